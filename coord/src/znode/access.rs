@@ -211,6 +211,12 @@ impl SharedLists {
     }
 }
 
+/// What a list counts for in the memory of each node that has it. Short ones are few and shared, as a rule. Bytes.
+pub(super) fn counted_bytes(list: &[Acl<'_>]) -> usize {
+    const FREE_BYTES: usize = 512;
+    list.iter().map(|entry| entry_bytes(&entry.id)).sum::<usize>().saturating_sub(FREE_BYTES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

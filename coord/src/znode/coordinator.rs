@@ -157,11 +157,11 @@ impl ZnodeCoordinator {
             acl_version: 0,
             lifetime: Lifetime::Persistent,
         };
-        let mut tree = Tree::new(given(&open, Some(b"")));
+        let mut tree = Tree::new(&given(&open, Some(b"")));
         for path in [path::ZOOKEEPER, path::QUOTA] {
-            tree.put(path, given(&open, Some(b"")));
+            tree.put(path, &given(&open, Some(b"")));
         }
-        tree.put(path::CONFIG, given(&readable, Some(b"")));
+        tree.put(path::CONFIG, &given(&readable, Some(b"")));
         ZnodeCoordinator {
             quotas: Quotas::new(settings.enforces_quotas),
             view: View::new(settings.shows_kafka),
@@ -345,7 +345,6 @@ impl ZnodeCoordinator {
 
     fn replay_node(&mut self, path: &Rc<str>, state: Option<&NodeState>) {
         let zxid = self.replaying;
-        let bytes = |state: &NodeState| state.extra_bytes();
         let Some(state) = state else {
             let Some(former) = self.tree.remove(path) else { return };
             if let Lifetime::Session(id) = former.lifetime
@@ -355,7 +354,7 @@ impl ZnodeCoordinator {
             }
             self.passing.remove(path);
             if self.is_loaded {
-                self.quotas.changed(&self.tree, path, Some(bytes(&former)), None);
+                self.quotas.changed(&self.tree, path, Some(former.data_bytes), None);
                 self.tell(path, EventKind::Deleted, zxid, &former.acl);
             }
             return;
@@ -375,15 +374,14 @@ impl ZnodeCoordinator {
             }
             Lifetime::Persistent => {}
         }
-        let (acl, modified, size) = (Rc::clone(&state.acl), state.modified, bytes(&state));
-        let former = self.tree.put(path, state);
+        let former = self.tree.put(path, &state).map(|former| former.data_bytes);
         if !self.is_loaded {
             return;
         }
-        self.quotas.changed(&self.tree, path, former.as_ref().map(bytes), Some(size));
+        self.quotas.changed(&self.tree, path, former, Some(state.data_bytes()));
         match former {
-            None => self.tell(path, EventKind::Created, zxid, &acl),
-            Some(_) if modified == zxid => self.tell(path, EventKind::DataChanged, zxid, &acl),
+            None => self.tell(path, EventKind::Created, zxid, &state.acl),
+            Some(_) if state.modified == zxid => self.tell(path, EventKind::DataChanged, zxid, &state.acl),
             Some(_) => self.acl_changed = zxid,
         }
     }
@@ -394,10 +392,10 @@ impl ZnodeCoordinator {
         let mut limits = Vec::new();
         let mut ephemeral = Vec::new();
         self.tree.walk("/", &mut |path, node| {
-            if path::is_within(path, path::QUOTA) && node.children.is_empty() {
+            if path::is_within(path, path::QUOTA) && node.child_count() == 0 {
                 limits.push(path.to_owned());
             }
-            if let Some(Lifetime::Session(id)) = node.state.as_ref().map(|state| state.lifetime) {
+            if let Lifetime::Session(id) = node.state.lifetime {
                 ephemeral.push((id, Rc::from(path)));
             }
         });
@@ -464,8 +462,7 @@ impl Coordinator for ZnodeCoordinator {
                 self.tree.set_family(path, *family);
                 if self.is_loaded
                     && family.is_some()
-                    && let Some(acl) =
-                        self.tree.get(path).and_then(|node| Some(Rc::clone(&node.state.as_ref()?.acl)))
+                    && let Some(acl) = self.tree.get(path).map(|node| node.state.acl)
                 {
                     self.tell(path, EventKind::ChildrenChanged, self.replaying, &acl);
                 }

@@ -42,16 +42,16 @@ impl<'t> Draft<'t> {
     }
 
     /// A node as the transaction sees it.
-    pub fn node(&self, path: &str) -> Option<&NodeState> {
+    pub fn node(&self, path: &str) -> Option<NodeState<&[u8]>> {
         match self.nodes.get(path) {
-            Some(changed) => changed.as_ref(),
-            None => self.tree.get(path)?.state.as_ref(),
+            Some(changed) => changed.as_ref().map(NodeState::borrowed),
+            None => Some(self.tree.get(path)?.state),
         }
     }
 
     /// The changes of a node's children, and how many children it has.
     pub fn family(&self, path: &str) -> (Family, usize) {
-        let of_tree = || self.tree.get(path).map(|node| (node.family, node.children.len()));
+        let of_tree = || self.tree.get(path).map(|node| (node.family(), node.child_count()));
         self.families.get(path).copied().or_else(of_tree).unwrap_or_default()
     }
 

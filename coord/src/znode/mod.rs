@@ -9,7 +9,7 @@
 //! | [`request`] | requests of clients |
 //! | [`read`], [`write`](mod@write) | what they read and change |
 //! | [`draft`] | a transaction while it is decided |
-//! | [`tree`], [`node`], [`path`] | the nodes |
+//! | [`tree`], [`node`], `packed`, [`path`] | the nodes |
 //! | [`record`] | the records of the partition |
 //! | [`watches`] | who wants to hear of what |
 //! | [`outbox`] | what clients are told, in order, when it is safe |
@@ -26,6 +26,7 @@ pub mod draft;
 pub mod kafka;
 pub mod node;
 pub mod outbox;
+mod packed;
 pub mod path;
 pub mod quota;
 pub mod read;

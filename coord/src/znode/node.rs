@@ -1,6 +1,5 @@
 //! One node: what a record says of it, and what follows from its place in the tree.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use protocol::zookeeper::{Acl, Stat};
@@ -24,9 +23,9 @@ pub type AclList = Rc<Vec<Acl<'static>>>;
 
 /// A node without its children: what its record says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeState {
+pub struct NodeState<Data = Rc<[u8]>> {
     /// Its data; absent and empty differ.
-    pub data: Option<Rc<[u8]>>,
+    pub data: Option<Data>,
     /// Who may do what.
     pub acl: AclList,
     /// The zxid that created it.
@@ -54,18 +53,20 @@ pub struct Family {
     pub creations: i32,
 }
 
-/// A node and everything below it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Node {
-    /// What its record says; none while a compacted log is read that has the node later than its children.
-    pub state: Option<NodeState>,
-    /// The changes of its children.
-    pub family: Family,
-    /// Its children by name. (Boxes, because a map moves its values.)
-    pub children: BTreeMap<Box<str>, Box<Node>>,
-}
+impl<Data: AsRef<[u8]>> NodeState<Data> {
+    /// The same with other data.
+    pub fn with_data<Other>(&self, data: Option<Other>) -> NodeState<Other> {
+        let NodeState { created, modified, created_ms, modified_ms, version, acl_version, lifetime, .. } =
+            *self;
+        let acl = Rc::clone(&self.acl);
+        NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime }
+    }
 
-impl NodeState {
+    /// The same with data that it does not own.
+    pub fn borrowed(&self) -> NodeState<&[u8]> {
+        self.with_data(self.data.as_ref().map(Data::as_ref))
+    }
+
     /// What a client is told, for a node with such children.
     pub fn stat(&self, family: Family, children: usize) -> Stat {
         let children = i32::try_from(children).unwrap_or(i32::MAX);
@@ -82,26 +83,14 @@ impl NodeState {
                 Lifetime::Session(id) => id,
                 Lifetime::Persistent | Lifetime::Container | Lifetime::TimeToLive(_) => 0,
             },
-            data_length: self.data.as_ref().map_or(0, |data| i32::try_from(data.len()).unwrap_or(i32::MAX)),
+            data_length: i32::try_from(self.data_bytes()).unwrap_or(i32::MAX),
             num_children: children,
             pzxid: family.changed.max(self.created),
         }
     }
 
-    /// Bytes that it takes in memory beside those of every node.
-    pub fn extra_bytes(&self) -> usize {
-        self.data.as_ref().map_or(0, |data| data.len())
-    }
-}
-
-impl Node {
-    /// A node of which nothing is known yet.
-    pub fn unknown() -> Self {
-        Node { state: None, family: Family::default(), children: BTreeMap::new() }
-    }
-
-    /// What a client is told of it.
-    pub fn stat(&self) -> Option<Stat> {
-        self.state.as_ref().map(|state| state.stat(self.family, self.children.len()))
+    /// The length of its data.
+    pub fn data_bytes(&self) -> usize {
+        self.data.as_ref().map_or(0, |data| data.as_ref().len())
     }
 }

@@ -72,19 +72,19 @@ impl Quotas {
     }
 
     fn set(&mut self, tree: &Tree, limited: &str, limits: &str) {
-        let limits = tree.get(limits).and_then(|node| node.state.as_ref()?.data.clone());
+        let limits = tree.get(limits).and_then(|node| node.state.data);
         let Some(limits) = limits else {
             self.by_path.remove(limited);
             return;
         };
-        let (count_max, bytes_max) = hard_limits(&String::from_utf8_lossy(&limits));
+        let (count_max, bytes_max) = hard_limits(&String::from_utf8_lossy(limits));
         let (mut count, mut bytes) = (0, 0);
         match self.by_path.get(limited) {
             Some(known) => (count, bytes) = (known.count, known.bytes),
             None => tree.walk(limited, &mut |path, node| {
                 if !path::is_within(path, path::ZOOKEEPER) {
                     count += 1;
-                    bytes += node.state.as_ref().map_or(0, |state| state.extra_bytes() as i64);
+                    bytes += node.state.data_bytes() as i64;
                 }
             }),
         }

@@ -36,7 +36,7 @@ pub struct Found<'a> {
 pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
     match view.is_shown(path) {
         true => view.find(path).map(|found| found.stat),
-        false => tree.get(path)?.stat(),
+        false => Some(tree.get(path)?.stat()),
     }
 }
 
@@ -48,9 +48,8 @@ impl<'a> Source<'a> {
         }
         let above = path::upwards(path).find_map(|at| Some((at, self.tree.get(at)?)));
         let Some((at, node)) = above else { return 0 };
-        let of_node =
-            node.state.as_ref().filter(|_| at == path).map_or(0, |state| state.created.max(state.modified));
-        of_node.max(node.family.changed)
+        let of_node = if at == path { node.state.created.max(node.state.modified) } else { 0 };
+        of_node.max(node.family().changed)
     }
 
     /// A node.
@@ -65,12 +64,11 @@ impl<'a> Source<'a> {
             return self.view.find(path).ok_or(ErrorCode::NO_NODE);
         }
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
-        let state = node.state.as_ref().ok_or(ErrorCode::NO_NODE)?;
         let data = match self.quotas.stats(path) {
             Some(stats) => Some(stats.into_bytes().into()),
-            None => state.data.as_deref().map(Cow::Borrowed),
+            None => node.state.data.map(Cow::Borrowed),
         };
-        let mut stat = state.stat(node.family, node.children.len());
+        let mut stat = node.stat();
         if path == "/" {
             stat.num_children += self.view.roots().len() as i32;
         }
@@ -83,7 +81,7 @@ impl<'a> Source<'a> {
     /// There is none, or the client may not.
     pub fn readable(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
         let found = self.find(path)?;
-        let acl = self.tree.get(path).and_then(|node| Some(&node.state.as_ref()?.acl));
+        let acl = self.tree.get(path).map(|node| node.acl());
         match acl {
             Some(acl) if !self.view.is_shown(path) && !self.who.may(acl, permission::READ) => {
                 Err(ErrorCode::NO_AUTH)
@@ -98,7 +96,7 @@ impl<'a> Source<'a> {
             return self.view.children(path).into_iter().map(Cow::Owned).collect();
         }
         let Some(node) = self.tree.get(path) else { return Vec::new() };
-        let mut names: Vec<Cow<'a, str>> = node.children.keys().map(|name| Cow::Borrowed(&**name)).collect();
+        let mut names: Vec<Cow<'a, str>> = node.child_names().map(Cow::Borrowed).collect();
         if path == "/" {
             names.extend(self.view.roots().iter().map(|name| Cow::Borrowed(*name)));
             names.sort();
@@ -115,11 +113,11 @@ impl<'a> Source<'a> {
         if self.view.is_shown(path) {
             return Ok((vec![Acl::OPEN], stat));
         }
-        let state = self.tree.get(path).and_then(|node| node.state.as_ref()).ok_or(ErrorCode::NO_NODE)?;
-        if !self.who.may(&state.acl, permission::READ | permission::ADMIN) {
+        let acl = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?.acl();
+        if !self.who.may(acl, permission::READ | permission::ADMIN) {
             return Err(ErrorCode::NO_AUTH);
         }
-        Ok((self.who.shown(&state.acl), stat))
+        Ok((self.who.shown(acl), stat))
     }
 
     /// How many nodes there are below a node.

@@ -70,7 +70,22 @@ impl ZnodeCoordinator {
         request: &Request<'_>,
     ) -> Output {
         let xid = header.xid;
+        let (watch_bytes, limit) = (self.watches.bytes(), self.settings.memory_bytes);
         match request {
+            Request::Exists { watch: true, .. }
+            | Request::GetData { watch: true, .. }
+            | Request::GetChildren { watch: true, .. }
+            | Request::AddWatch { .. }
+                if watch_bytes > limit =>
+            {
+                self.answer(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
+                Output::default()
+            }
+            // Watches that were granted have more room. Clients do not look at this answer: after an error they would wait for events in vain.
+            Request::SetWatches { .. } if watch_bytes / 2 > limit => {
+                self.close(connection);
+                Output::default()
+            }
             Request::Op(op) => self.change(connection, session, header, op),
             Request::Multi(ops) => self.transaction(connection, session, xid, ops),
             Request::SetAcl { path, acl, version } => {

@@ -204,8 +204,7 @@ impl ZnodeCoordinator {
         let Some(session) = self.sessions.get(&id) else { return Output::default() };
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
         let is_own = |path: &&Rc<str>| {
-            let state = self.tree.get(path).and_then(|node| node.state.as_ref());
-            state.is_some_and(|state| state.lifetime == Lifetime::Session(id))
+            self.tree.get(path).is_some_and(|node| node.state.lifetime == Lifetime::Session(id))
         };
         let is_all = delete_some(&mut draft, session.ephemeral.iter().filter(is_own));
         let mut records = draft.records;
@@ -220,12 +219,10 @@ impl ZnodeCoordinator {
         // A wall clock that has jumped ahead deletes nothing.
         let now_ms = self.now.proven.0;
         let is_over = |path: &&Rc<str>| {
-            let Some(node) = self.tree.get(path).filter(|node| node.children.is_empty()) else {
-                return false;
-            };
-            node.state.as_ref().is_some_and(|state| match state.lifetime {
-                Lifetime::Container => node.family.creations != 0,
-                Lifetime::TimeToLive(ms) => now_ms.saturating_sub(state.modified_ms) > ms,
+            let childless = self.tree.get(path).filter(|node| node.child_count() == 0);
+            childless.is_some_and(|node| match node.state.lifetime {
+                Lifetime::Container => node.family().creations != 0,
+                Lifetime::TimeToLive(ms) => now_ms.saturating_sub(node.state.modified_ms) > ms,
                 Lifetime::Persistent | Lifetime::Session(_) => false,
             })
         };

@@ -7,7 +7,7 @@ use crate::planted::Planted;
 pub struct ZnodeSettings {
     /// Sessions last between 2 and 20 of these, ms.
     pub tick_ms: i32,
-    /// What the tree may take in memory, about. Bytes.
+    /// What the tree may take in memory, about, and its watches as much again. Bytes.
     pub memory_bytes: usize,
     /// The user and digest of who may do everything.
     pub super_digest: Option<String>,

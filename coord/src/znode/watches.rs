@@ -22,6 +22,9 @@ pub const PERSISTENT: Kinds = 4;
 /// Of `addWatch`, on a node and everything below it.
 pub const RECURSIVE: Kinds = 8;
 
+/// What the watches of one connection on one path take in memory beside the path, about. Bytes.
+const WATCH_BYTES: usize = 250;
+
 /// The kinds that a client means when it asks for watches, or removes them.
 pub fn kinds_of(kind: WatcherKind) -> Kinds {
     match kind {
@@ -40,6 +43,7 @@ pub struct Watches {
     by_connection: BTreeMap<ConnectionId, BTreeSet<Rc<str>>>,
     /// Recursive ones: without any nobody walks up the paths.
     recursive: usize,
+    bytes: usize,
 }
 
 impl Watches {
@@ -51,6 +55,7 @@ impl Watches {
         };
         let known = self.by_path.entry(Rc::clone(&path)).or_default().entry(connection).or_default();
         self.recursive += usize::from(kinds & !*known & RECURSIVE != 0);
+        self.bytes += if *known == 0 { WATCH_BYTES + path.len() } else { 0 };
         *known |= kinds;
         self.by_connection.entry(connection).or_default().insert(path);
     }
@@ -71,6 +76,7 @@ impl Watches {
         *known &= !kinds;
         self.recursive -= usize::from(removed & RECURSIVE != 0);
         if *known == 0 {
+            self.bytes -= WATCH_BYTES + path.len();
             watching.remove(&connection);
             if watching.is_empty() {
                 self.by_path.remove(path);
@@ -112,6 +118,11 @@ impl Watches {
             }
         }
         hearing
+    }
+
+    /// What they take in memory, about.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// How many watches there are, and on how many paths.
@@ -170,7 +181,7 @@ mod tests {
         }
         watches.add("/a", TWO, CHILDREN);
         watches.disconnected(ONE);
-        assert_eq!((watches.count(), watches.recursive), ((1, 1), 0));
+        assert_eq!((watches.count(), watches.recursive, watches.bytes()), ((1, 1), 0, WATCH_BYTES + 2));
         assert!(watches.has("/a", TWO, CHILDREN) && !watches.has("/a", TWO, DATA));
     }
 }

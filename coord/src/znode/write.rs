@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use protocol::zookeeper::{Acl, CreateMode, ErrorCode, Op, OpCode, OpResult, Stat, permission};
 
-use super::access::Identities;
+use super::access::{Identities, counted_bytes};
 use super::draft::Draft;
 use super::node::{Lifetime, NodeState};
 use super::path;
@@ -59,7 +59,7 @@ pub fn apply<'a>(
         }
         Op::Check { path, version } => {
             let node = find(draft, path)?;
-            allow(context, node, permission::READ)?;
+            allow(context, &node, permission::READ)?;
             next_version(node.version, *version)?;
             Ok(OpResult::Check)
         }
@@ -67,14 +67,14 @@ pub fn apply<'a>(
     }
 }
 
-fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<&'d NodeState, ErrorCode> {
+fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d [u8]>, ErrorCode> {
     if !path::is_valid(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     draft.node(path).ok_or(ErrorCode::NO_NODE)
 }
 
-fn allow(context: Context<'_>, node: &NodeState, permission: i32) -> Result<(), ErrorCode> {
+fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i32) -> Result<(), ErrorCode> {
     if context.who.may(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
@@ -109,7 +109,7 @@ fn create(
     })?;
     let acl = context.who.resolve(acl)?;
     let above = find(draft, parent)?;
-    allow(context, above, permission::CREATE)?;
+    allow(context, &above, permission::CREATE)?;
     let is_below_ephemeral = matches!(above.lifetime, Lifetime::Session(_));
     let mut path = path.to_owned();
     if mode.is_sequential() {
@@ -153,7 +153,7 @@ fn delete(draft: &mut Draft<'_>, context: Context<'_>, path: &str, version: i32)
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let node = find(draft, path)?;
-    allow(context, find(draft, parent)?, permission::DELETE)?;
+    allow(context, &find(draft, parent)?, permission::DELETE)?;
     next_version(node.version, version)?;
     if draft.family(path).1 > 0 {
         return Err(ErrorCode::NOT_EMPTY);
@@ -170,18 +170,17 @@ fn set_data(
     version: i32,
 ) -> Result<Stat, ErrorCode> {
     let node = find(draft, path)?;
-    allow(context, node, permission::WRITE)?;
-    let more_bytes = data.map_or(0, <[u8]>::len) as i64 - node.extra_bytes() as i64;
+    allow(context, &node, permission::WRITE)?;
+    let more_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
     if more_bytes > 0 && context.is_full {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     context.quotas.check(path, 0, more_bytes)?;
     let state = NodeState {
         version: next_version(node.version, version)?,
-        data: data.map(Rc::from),
         modified: draft.zxid,
         modified_ms: draft.now_ms,
-        ..node.clone()
+        ..node.with_data(data.map(Rc::from))
     };
     draft.set(path, state);
     Ok(draft.stat(path).expect("it was found"))
@@ -203,11 +202,14 @@ pub fn set_acl(
     }
     let acl = context.who.resolve(acl)?;
     let node = find(draft, path)?;
-    allow(context, node, permission::ADMIN)?;
+    allow(context, &node, permission::ADMIN)?;
+    if context.is_full && counted_bytes(&acl) > counted_bytes(&node.acl) {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
     let state = NodeState {
         acl_version: next_version(node.acl_version, version)?,
         acl: Rc::new(acl),
-        ..node.clone()
+        ..node.with_data(node.data.map(Rc::from))
     };
     draft.set(path, state);
     Ok(draft.stat(path).expect("it was found"))

@@ -51,3 +51,4 @@ pub use header::{
 };
 pub use record::{Record, RecordHeader, RecordHeaders, RecordIter};
 pub use validate::{Depth, Origin, ValidatedBatch, ValidationLimits, validate};
+pub use varint::put_varlong;

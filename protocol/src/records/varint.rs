@@ -1,7 +1,7 @@
 //! Zigzag varints as records use them.
 
 /// Appends `value` as a zigzag varint.
-pub(super) fn put_varlong(out: &mut Vec<u8>, value: i64) {
+pub fn put_varlong(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);

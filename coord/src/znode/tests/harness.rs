@@ -271,7 +271,7 @@ impl Server {
     pub(super) fn dump(&self) -> String {
         let mut text = String::new();
         self.core.tree.walk("/", &mut |path, node| {
-            text += &format!("{path} {:?} {:?}\n", node.stat().unwrap(), node.state.as_ref().unwrap());
+            text += &format!("{path} {:?} {:?}\n", node.stat(), node.state);
         });
         text
     }

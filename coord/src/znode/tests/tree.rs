@@ -233,3 +233,17 @@ fn short_requests_cannot_ask_for_gigabytes() {
     assert_eq!(std::iter::from_fn(|| server.hear(&client)).count(), 33);
     assert_eq!(server.closed, [client.connection]);
 }
+
+#[test]
+fn names_count_as_memory_and_all_of_it_comes_back() {
+    let mut server = Server::new();
+    let client = server.connect();
+    let (empty, long) = (server.core.figures().bytes, format!("/a/{}", "n".repeat(10_000)));
+    server.create(&client, "/a", 0).unwrap();
+    server.create(&client, &long, 0).unwrap();
+    server.set(&client, "/a", &[1; 5_000]).unwrap();
+    assert!(server.core.figures().bytes > empty + 15_000);
+    server.delete(&client, &long).unwrap();
+    server.delete(&client, "/a").unwrap();
+    assert_eq!(server.core.figures().bytes, empty);
+}

@@ -4,6 +4,7 @@ use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Dele
 use protocol::zookeeper::{ErrorCode, Op, Request};
 
 use super::harness::{Server, create};
+use crate::znode::ZnodeSettings;
 
 #[test]
 fn an_event_comes_once_and_before_the_answer_to_the_write() {
@@ -116,4 +117,24 @@ fn events_of_a_transaction_come_in_the_order_of_its_operations() {
     for event in [(Created, "/b"), (Created, "/a"), (DataChanged, "/b"), (Deleted, "/a")] {
         assert_eq!(server.event(&client), Some((event.0, event.1.into())));
     }
+}
+
+#[test]
+fn watches_beyond_their_memory_are_refused_and_those_that_were_granted_go_on() {
+    let mut server = Server::with(ZnodeSettings { memory_bytes: 5_000, ..ZnodeSettings::default() });
+    let (client, other) = (server.connect(), server.connect());
+    let paths: Vec<_> = (0..100).map(|number| format!("/{number}")).collect();
+    let mut watch = |path| server.ask(&client, &Request::Exists { path, watch: true }, |_| ());
+    let granted = paths.iter().take_while(|path| watch(path) == Err(ErrorCode::NO_NODE)).count();
+    assert_eq!((granted, watch("/more")), (20, Err(ErrorCode::QUOTA_EXCEEDED)));
+    assert!(server.exists(&client, "/", false));
+    server.create(&other, "/0", 0).unwrap();
+    assert_eq!(server.event(&client), Some((Created, "/0".into())));
+    assert!(server.exists(&client, "/0", true), "the event has made room");
+
+    let paths = [vec![], vec![], vec![], paths.iter().map(String::as_str).collect(), vec![]];
+    let old = Request::SetWatches { relative_zxid: 0, paths };
+    server.ask(&other, &old, |_| ()).unwrap();
+    server.send(&other, -8, &old);
+    assert_eq!(server.core.figures().watches, granted, "its connection has ended");
 }

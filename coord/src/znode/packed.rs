@@ -1,0 +1,144 @@
+//! A node as the tree keeps it: name, numbers and data in one block of memory, the numbers as short as they can be.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::rc::Rc;
+
+use protocol::records::put_varlong;
+use protocol::wire::Decoder;
+
+use super::access::counted_bytes;
+use super::node::{AclList, Lifetime, NodeState};
+
+/// What a node takes beside its block: its place among its siblings, and what the allocator adds. Bytes.
+const OVERHEAD_BYTES: usize = 56;
+const WRITTEN_HERE: &str = "only `Packed::new` makes these bytes";
+
+/// See the module. Nodes are ordered and compared by their names alone.
+#[derive(Debug, Clone)]
+pub(super) struct Packed {
+    block: Box<[u8]>,
+    pub acl: AclList,
+}
+
+impl Packed {
+    /// `scratch` is where the block is put together: one that was cut to size would leave a hole behind.
+    pub fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
+        let (kind, of_kind) = match state.lifetime {
+            Lifetime::Persistent => (0, 0),
+            Lifetime::Session(id) => (1, id),
+            Lifetime::Container => (2, 0),
+            Lifetime::TimeToLive(ms) => (3, ms),
+        };
+        let numbers = [
+            state.data.is_some().into(),
+            state.created,
+            state.modified.wrapping_sub(state.created),
+            state.created_ms,
+            state.modified_ms.wrapping_sub(state.created_ms),
+            state.version.into(),
+            state.acl_version.into(),
+            kind,
+            of_kind,
+        ];
+        scratch.clear();
+        put_varlong(scratch, name.len() as i64);
+        scratch.extend_from_slice(name.as_bytes());
+        numbers.into_iter().for_each(|number| put_varlong(scratch, number));
+        let block = [&scratch[..], state.data.as_deref().unwrap_or_default()].concat();
+        Packed { block: block.into(), acl: Rc::clone(&state.acl) }
+    }
+
+    pub fn name(&self) -> &str {
+        str::from_utf8(self.split().0).expect(WRITTEN_HERE)
+    }
+
+    pub fn state(&self) -> NodeState<&[u8]> {
+        let mut rest = Decoder::new(self.split().1);
+        let [has_data, created, later, created_ms, later_ms, version, acl_version, kind, of_kind] =
+            std::array::from_fn(|_| rest.varlong().expect(WRITTEN_HERE));
+        NodeState {
+            data: (has_data != 0).then(|| rest.rest()),
+            acl: Rc::clone(&self.acl),
+            created,
+            modified: created.wrapping_add(later),
+            created_ms,
+            modified_ms: created_ms.wrapping_add(later_ms),
+            version: version as i32,
+            acl_version: acl_version as i32,
+            lifetime: match kind {
+                0 => Lifetime::Persistent,
+                1 => Lifetime::Session(of_kind),
+                2 => Lifetime::Container,
+                _ => Lifetime::TimeToLive(of_kind),
+            },
+        }
+    }
+
+    /// What it takes in memory, about.
+    pub fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.block.len() + counted_bytes(&self.acl)
+    }
+
+    /// The name, and what follows it.
+    fn split(&self) -> (&[u8], &[u8]) {
+        let mut rest = Decoder::new(&self.block);
+        let length = rest.varint().expect(WRITTEN_HERE);
+        rest.rest().split_at(length as usize)
+    }
+}
+
+impl Borrow<[u8]> for Packed {
+    fn borrow(&self) -> &[u8] {
+        self.split().0
+    }
+}
+
+impl Ord for Packed {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.split().0.cmp(other.split().0)
+    }
+}
+
+impl PartialOrd for Packed {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Packed {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Packed {}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_node_comes_back_as_it_was_packed(
+            name in ".{0,100}",
+            data in any::<Option<Vec<u8>>>(),
+            [created, modified, created_ms, modified_ms, number] in any::<[i64; 5]>(),
+            [version, acl_version] in any::<[i32; 2]>(),
+            kind in 0..4usize,
+        ) {
+            use Lifetime::*;
+            let lifetime = [Persistent, Session(number), Container, TimeToLive(number)][kind];
+            let (data, acl) = (data.map(Rc::from), AclList::default());
+            let state =
+                NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime };
+            let packed = Packed::new(&name, &state, &mut vec![7]);
+            prop_assert_eq!((packed.name(), packed.state()), (&*name, state.borrowed()));
+        }
+    }
+}
