@@ -159,6 +159,8 @@ settings! {
     low_space_bytes: ByteSize = ByteSize(1 << 30);
     /// How often old segments are looked for (Kafka: `log.retention.check.interval.ms`).
     log_retention_check_interval_ms as "log.retention.check.interval.ms": u64 = 300_000;
+    /// A partition keeps as many files of deleted segments as it has filled within this time, and writes its next segments over them, which is faster. 0: never.
+    log_segment_recycle_ms: u64 = 300_000;
 
     /// Whether topics with `cleanup.policy=compact` are compacted (Kafka: `log.cleaner.enable`).
     log_cleaner_enable as "log.cleaner.enable": bool = true;

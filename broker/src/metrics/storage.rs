@@ -65,6 +65,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             stats.direct_bytes,
         ),
         (
+            "recycled_segments",
+            "Segments that were begun in the file of a deleted one.",
+            stats.recycled_segments,
+        ),
+        (
             "segment_written_bytes",
             "Bytes written to segment files, in whole blocks.",
             stats.segment_written_bytes,

@@ -16,7 +16,7 @@
 
 use super::{
     config::JournalConfig,
-    entry::{CommitSeq, EntryHeader, FileSeq, Location},
+    entry::{CommitSeq, EntryHeader, EntryKind, FileSeq, Location},
     format::{
         self, COMMIT_HEADER_BYTES, CommitHeader, FILE_HEADER_BYTES, FORMAT_VERSION, FileHeader, Identity,
         Parsed,
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     disk::{BLOCK, Disk, DiskFile, DiskResult, OpenMode},
     error::StorageError,
-    types::TopicIdPartition,
+    types::{Offset, TopicIdPartition},
 };
 use bytes::Bytes;
 use std::{
@@ -116,6 +116,8 @@ struct Place {
     /// Of a commit that is not whole: whether all entries could be named, and those that were hit.
     is_listed: bool,
     hit: BTreeSet<TopicIdPartition>,
+    /// The large batches that it names, each by the offset behind it.
+    named: Vec<(TopicIdPartition, Offset)>,
 }
 
 /// Removes what a crash left half-made.
@@ -192,6 +194,13 @@ impl<D: Disk> Scan<D> {
             self.readers[place.file].forget();
         }
         Ok(Some(ScannedCommit { seq, file_seq: place.header.file_seq, entries, bytes: commit }))
+    }
+
+    /// The large batches that the commits to come name, in order, each by the offset behind it.
+    pub fn named_batches(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition, Offset)> {
+        self.pending
+            .iter()
+            .flat_map(|place| place.named.iter().map(|(id, end)| (place.header.seq, *id, *end)))
     }
 
     /// Acknowledged commits that are damaged or missing. Empty on a healthy disk, whatever crashed.
@@ -441,7 +450,12 @@ fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place 
         listed_bytes == header.entries_bytes as usize && entries.len() == header.entry_count as usize;
     let is_hit = |entry: &&format::EntryView| !entry.is_intact || entry.header.is_none();
     let hit = entries.iter().filter(is_hit).map(|entry| entry.partition).collect();
-    Place { file, pos, header, is_whole, is_listed, hit }
+    let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
+    let named = headers
+        .filter(|entry| entry.kind == EntryKind::BatchInSegment)
+        .map(|entry| (entry.partition, entry.last_offset.next()))
+        .collect();
+    Place { file, pos, header, is_whole, is_listed, hit, named }
 }
 
 /// Reads a file in large pieces.

@@ -10,6 +10,7 @@
 //! | `lookup` | records by timestamp |
 //! | `write` | from memory into segment files; opening the next segment |
 //! | `large_batch`, `write_large` | large batches, which go straight to the segment |
+//! | `recycle` | segments that are written over the files of deleted ones |
 //! | `recover` | a partition's segments at a start |
 //! | `truncate` | a follower's log gives up its end, or all of it |
 //! | [`cleaner`] | log compaction |
@@ -43,6 +44,7 @@ pub mod producer_state;
 mod read;
 pub(crate) mod read_cold;
 pub(crate) mod recover;
+pub(crate) mod recycle;
 mod replica;
 pub mod retention;
 pub(crate) mod scan;

@@ -7,8 +7,9 @@ use crate::{
     partition::{
         aborted,
         cleaner::swap,
-        directory::{METADATA_FILE, metadata_in, remove_directory},
+        directory::{METADATA_FILE, metadata_in, remove_directory, remove_index},
         log::LogInner,
+        recycle::MARK_FILE,
         scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
     },
@@ -53,12 +54,16 @@ impl<E: Into<StorageError>> From<E> for LogFault {
 
 impl<D: Disk> LogInner<D> {
     /// Brings the log to what its segments hold, of which `directory` tells the files, if there is one. Answers how many bytes had to be checked.
+    ///
+    /// Behind `proven_end` the journal holds all of the log, and a [recycled](super::recycle) segment may hold anything.
     pub(crate) async fn recover(
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
         directory: Option<Surveyed>,
+        proven_end: Option<Offset>,
         is_clean: bool,
     ) -> Result<u64, LogFault> {
+        let is_recycled = directory.iter().flat_map(|found| &found.files).any(|file| file.name == MARK_FILE);
         let mut segments = match directory {
             Some(found) => self.list_segments(found).await?,
             None => Vec::new(),
@@ -67,6 +72,9 @@ impl<D: Disk> LogInner<D> {
         if let Some(checkpoint) = checkpoint.filter(|c| c.is_truncated) {
             self.truncate_files(&mut segments, checkpoint.active.as_ref()).await?;
         }
+        // The others were cut to their size before the next one was begun.
+        let last = segments.last().map(|last| last.base_offset).filter(|_| is_recycled);
+        let limit = |segment: &SegmentMeta| proven_end.filter(|_| Some(segment.base_offset) == last);
         let from = {
             let mut state = self.state.borrow_mut();
             if let Some(checkpoint) = checkpoint {
@@ -106,7 +114,7 @@ impl<D: Disk> LogInner<D> {
         let unscanned = if segments.is_empty() { unscanned } else { 1 };
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= unscanned;
         if let Some(active) = from.filter(|active| !is_clean && has_more(active)) {
-            let bytes = self.extend_from(active.size, true).await?.0;
+            let bytes = self.extend_from(active.size, limit(&active), true).await?.0;
             if bytes > 0 {
                 self.note_findings(|findings| findings.unsynced.push(active.base_offset));
             }
@@ -136,7 +144,7 @@ impl<D: Disk> LogInner<D> {
             }
             self.state.borrow_mut().segment_found(segment);
             self.note_findings(|findings| findings.unsynced.push(segment.base_offset));
-            let (bytes, complete) = self.extend_from(segment.size, is_trusted).await?;
+            let (bytes, complete) = self.extend_from(segment.size, limit(&segment), is_trusted).await?;
             scanned_bytes += bytes;
             is_complete = complete;
         }
@@ -210,8 +218,13 @@ impl<D: Disk> LogInner<D> {
     /// Takes over the whole batches that lie behind the active segment's known end, and cuts the file behind them. Answers how many
     /// bytes, and whether that was all of the file.
     ///
-    /// `is_dense` says that the batches must continue the log without a gap, as all do that were not compacted.
-    async fn extend_from(&self, file_bytes: u64, is_dense: bool) -> Result<(u64, bool), LogFault> {
+    /// `is_dense` says that the batches must continue the log without a gap, as all do that were not compacted. None is taken from `limit` on.
+    async fn extend_from(
+        &self,
+        file_bytes: u64,
+        limit: Option<Offset>,
+        is_dense: bool,
+    ) -> Result<(u64, bool), LogFault> {
         let known = *self.state.borrow().segments.last().expect("there is an active segment");
         let file = self.segment_for_writing(known.base_offset).await?;
         let scanned = scan_batches(&*file, known.size, file_bytes, |_, batch| {
@@ -219,7 +232,8 @@ impl<D: Disk> LogInner<D> {
             let base_offset = Offset(batch.base_offset());
             let follows =
                 if is_dense { base_offset == state.written_end } else { base_offset >= state.written_end };
-            if !follows || batch.last_offset() < base_offset.0 || batch.check_crc().is_err() {
+            let is_beyond = limit.is_some_and(|limit| base_offset >= limit);
+            if !follows || is_beyond || batch.last_offset() < base_offset.0 || batch.check_crc().is_err() {
                 return ControlFlow::Break(());
             }
             state.batch_found(batch);
@@ -231,6 +245,10 @@ impl<D: Disk> LogInner<D> {
         })
         .await?;
         let is_complete = scanned.end == ScanEnd::Complete;
+        if !is_complete && limit.is_some() {
+            // If the segment was being closed, its index files tell of batches that were not taken.
+            remove_index(&self.shared.disk, &self.directory(), known.base_offset).await?;
+        }
         // Less than a block is the padding of the last write; the next one rewrites that block.
         if !is_complete && file_bytes - scanned.position >= BLOCK as u64 {
             self.note_findings(|findings| findings.is_untrimmed = true);

@@ -110,7 +110,7 @@ pub(crate) struct LogFields {
     pub clean_end: Offset,
     /// Compaction is putting new segment files in the place of old ones, or the log is being truncated: nobody should open any meanwhile.
     pub is_swapping: bool,
-    /// How often that has happened.
+    /// How often that has happened, or a file was recycled.
     pub swaps: u64,
     /// How often the log was truncated.
     pub truncations: u64,

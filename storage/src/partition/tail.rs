@@ -82,12 +82,17 @@ impl Tail {
 
     /// The batches whose last offset is at or after `offset`, oldest first.
     pub fn from(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBatch> + '_ {
-        let is_earlier = |batch: &TailBatch| batch.last_offset() < offset;
-        // Most readers are at the end, and a search through a million batches touches memory that is in no cache.
-        let later = self.batches.iter().rev().take(4).position(is_earlier);
-        let first = later
-            .map_or_else(|| self.batches.partition_point(is_earlier), |later| self.batches.len() - later);
-        self.batches.range(first..)
+        self.batches.range(self.count_earlier(|batch| batch.last_offset() < offset)..)
+    }
+
+    /// How many batches lie before a place. Most places are near the end, and a search through a million batches touches memory that is in no cache.
+    fn count_earlier(&self, is_earlier: impl Fn(&TailBatch) -> bool) -> usize {
+        const NEAR_END: usize = 64;
+        let near = self.batches.len().saturating_sub(NEAR_END);
+        match self.batches.range(near..).rposition(&is_earlier) {
+            Some(last) => near + last + 1,
+            None => self.batches.partition_point(is_earlier),
+        }
     }
 
     /// The newest batch in memory.
@@ -102,7 +107,7 @@ impl Tail {
 
     /// Offset after the last batch that `commit` or an older one holds.
     pub fn end_of_commit(&self, commit: u64) -> Option<Offset> {
-        let next = self.batches.partition_point(|b| b.commit <= commit);
+        let next = self.count_earlier(|batch| batch.commit <= commit);
         Some(self.batches.get(next.checked_sub(1)?)?.end_offset())
     }
 

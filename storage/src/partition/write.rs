@@ -295,14 +295,23 @@ impl<D: Disk> LogInner<D> {
             }
         }
         let base_offset = self.state.borrow().written_end;
+        let is_recycled = match &active {
+            Some(closed) => self.recycle(closed, base_offset).await?,
+            None => false,
+        };
         let file = shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::CREATE).await?;
-        if file.len().await? > 0 {
+        let old_bytes = file.len().await?;
+        if old_bytes > 0 && !is_recycled {
             // Left behind by a crash before its directory entry counted for anything.
             file.truncate(0).await?;
         }
         shared.disk.sync_dir(&self.directory()).await?;
         shared.files.put_file(self.segment_key(&SegmentMeta::new(base_offset)), Rc::new(file));
-        self.state.borrow_mut().segment_opened();
+        let mut state = self.state.borrow_mut();
+        state.segment_opened();
+        if is_recycled {
+            state.file_extended(old_bytes);
+        }
         Ok(())
     }
 

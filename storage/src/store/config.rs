@@ -60,6 +60,10 @@ pub struct StoreConfig {
     pub low_space_bytes: u64,
     /// Batches from this size on are written once, straight to their segment, and only named in the journal. Bytes.
     pub large_batch_bytes: usize,
+    /// A log keeps as many files of deleted segments, to write them again, as it has filled segments within this time. Milliseconds.
+    pub recycle_ms: i64,
+    /// Smaller files are not worth that. Bytes.
+    pub recycle_from_bytes: u64,
     /// From so many logs in a round on the flusher has the file system synced as a whole, where that can be, and not each log's segment.
     pub sync_together_from: usize,
     /// Open segment files kept. Those who write, and who recover logs, have at most as many again open for a moment.
@@ -91,6 +95,8 @@ impl StoreConfig {
             cache_bytes: 256 << 20,
             low_space_bytes: 1 << 30,
             large_batch_bytes: 256 << 10,
+            recycle_ms: 300_000,
+            recycle_from_bytes: 16 << 20,
             sync_together_from: 64,
             max_open_files: 512,
             index_cache_bytes: 32 << 20,
@@ -187,6 +193,8 @@ pub struct StoreStats {
     pub segment_written_bytes: u64,
     /// Bytes of large batches that went straight to segments, and not through the journal.
     pub direct_bytes: u64,
+    /// Segments that were begun in the file of a deleted one.
+    pub recycled_segments: u64,
     /// Bytes of commits written to the journal, in whole blocks.
     pub journal_written_bytes: u64,
     /// Segment files synced.

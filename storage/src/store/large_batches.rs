@@ -14,9 +14,9 @@
 //!
 //! Batches of compacted topics always go through the journal, and so do all batches with [`Durability::Write`](crate::journal::Durability::Write).
 //!
-//! The limit is the file system. A segment is new space: its blocks are reserved, but with each sync the file system
+//! The limit is the file system. A new segment is new space: its blocks are reserved, but with each sync the file system
 //! has to note that something is there now. Such writes are about 0.6 times as fast as overwriting, which is what a
-//! journal does.
+//! journal does, and a [recycled](crate::partition::recycle) segment.
 //!
 //! Tried, and slower: commits that name at most 1 MiB of such batches, so that early ones do not wait for late ones;
 //! and ordinary writes with a sync of their own instead of O_DSYNC.

@@ -13,7 +13,7 @@
 //! | `large_batches` | large batches, written straight to segments |
 //! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
 //! | `recovery` | from checkpoints, segments and journal to logs that can be served |
-//! | `retention` | the segments that retention lets go of |
+//! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
 //! | `compaction` | which log is compacted next |
 //! | `unstable` | logs with transactions that have not ended |
 //! | `disk_gates` | how much may be under way to the disk beside commits |
@@ -39,6 +39,7 @@ mod retention;
 pub(crate) mod segment_files;
 mod shard_store;
 pub(crate) mod shared;
+mod spares;
 mod strays;
 mod together;
 mod unstable;

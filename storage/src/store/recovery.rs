@@ -25,7 +25,7 @@ use crate::{
     },
     store::{
         cache::{CommitCache, LogIndex},
-        checkpoint::Checkpoints,
+        checkpoint::{Checkpoints, PartitionCheckpoint},
         config::{RecoveryReport, TopicStatus},
         flusher::flush_log_set,
         shared::Shared,
@@ -44,11 +44,36 @@ const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
 
+/// The last large batch of each partition that the journals name.
+#[derive(Debug, Default)]
+pub(crate) struct NamedBatches {
+    /// Its commit, and the offset behind it.
+    last: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
+    is_damaged: bool,
+}
+
+impl NamedBatches {
+    pub fn of<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
+        let mut named = Self::default();
+        for scan in scans {
+            named.last.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
+            named.is_damaged |= scan.damage().iter().any(|damage| !damage.is_complete);
+        }
+        named
+    }
+
+    /// Up to where a log is known to be in its segments; the journal holds the rest. Nobody knows if commits are lost.
+    fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
+        let named = self.last.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
+        (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
+    }
+}
+
 /// Opens all logs of the table with what checkpoints and segments hold.
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &Checkpoints,
-    is_clean: bool,
+    named: &NamedBatches,
     report: &mut RecoveryReport,
 ) -> Result<(), StorageError> {
     let names = match shared.disk.list(&shared.topics_dir()).await {
@@ -58,7 +83,7 @@ pub(crate) async fn recover_logs<D: Disk>(
     };
     let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
     for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
-        recover_some(shared, logs, &names, checkpoints, is_clean, report).await?;
+        recover_some(shared, logs, &names, checkpoints, named, report).await?;
     }
     Ok(())
 }
@@ -68,7 +93,7 @@ async fn recover_some<D: Disk>(
     logs: &[Rc<LogInner<D>>],
     names: &AHashSet<String>,
     checkpoints: &Checkpoints,
-    is_clean: bool,
+    named: &NamedBatches,
     report: &mut RecoveryReport,
 ) -> Result<(), StorageError> {
     let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
@@ -76,10 +101,12 @@ async fn recover_some<D: Disk>(
     let mut found = shared.disk.survey(directories, METADATA_FILE).await?.into_iter();
     let looked_into: Vec<(_, Option<Surveyed>)> =
         logs.iter().map(|log| (log.clone(), if has_directory(log) { found.next() } else { None })).collect();
+    let is_clean = report.was_clean;
     let mut opening = stream::iter(looked_into)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);
-            let outcome = log.recover(checkpoint, directory, is_clean).await;
+            let proven_end = checkpoint.and_then(|checkpoint| named.proven_end(&log.id, checkpoint));
+            let outcome = log.recover(checkpoint, directory, proven_end, is_clean).await;
             shared.files.remove_log(log.index);
             (log, checkpoint, outcome)
         })

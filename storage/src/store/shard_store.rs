@@ -19,7 +19,7 @@ use crate::{
         config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
         flusher, large_batches,
         layout::Layout,
-        recovery::{Replay, recover_logs, release},
+        recovery::{NamedBatches, Replay, recover_logs, release},
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -108,7 +108,8 @@ impl<D: Disk> ShardStore<D> {
             }
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;
-        recover_logs(&shared, &checkpoints, report.was_clean, &mut report).await?;
+        let named = NamedBatches::of(old_scans.iter().chain([&scan]));
+        recover_logs(&shared, &checkpoints, &named, &mut report).await?;
         let mut replay = Replay::new(&shared, &mut report);
         for old_scan in &mut old_scans {
             replay.apply(old_scan).await?;
@@ -331,7 +332,7 @@ impl<D: Disk> ShardStore<D> {
         if self.shared.needs_flush() {
             self.shared.flush_wanted.notify_all();
         }
-        Ok(())
+        Ok(self.shared.expire_spares().await?)
     }
 
     async fn check_space(&self) -> Result<(), StorageError> {
@@ -452,6 +453,7 @@ impl<D: Disk> ShardStore<D> {
             segment_written_bytes: counters.segment_written_bytes.get(),
             direct_bytes: counters.direct_bytes.get(),
             journal_written_bytes: shared.journal.written_bytes(),
+            recycled_segments: counters.recycled_segments.get(),
             segment_syncs: counters.segment_syncs.get(),
             cache_reads: counters.cache_reads.get(),
             cold_reads: counters.cold_reads.get(),
@@ -486,7 +488,7 @@ impl<D: Disk> ShardStore<D> {
 /// Takes over what the directory of a partition holds that this store did not know.
 async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
     let found = log.survey().await?;
-    match log.recover(None, Some(found), false).await {
+    match log.recover(None, Some(found), None, false).await {
         Ok(_) => {
             log.sync_findings().await?;
             log.trim_findings().await?;

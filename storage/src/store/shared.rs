@@ -14,6 +14,7 @@ use crate::{
         pacing::{PRESSED_FROM, Throttle},
         read_ahead::{PieceRead, ReadAhead},
         segment_files::FileCache,
+        spares::Spares,
     },
     types::TopicIdPartition,
     wake::Notify,
@@ -40,6 +41,7 @@ pub(crate) struct Counters {
     pub segment_written_bytes: Cell<u64>,
     /// Of large batches that went straight to segments.
     pub direct_bytes: Cell<u64>,
+    pub recycled_segments: Cell<u64>,
     pub segment_syncs: Cell<u64>,
     pub cache_reads: Cell<u64>,
     pub cold_reads: Cell<u64>,
@@ -80,6 +82,7 @@ pub(crate) struct Shared<D: Disk> {
     pub journal: Journal<D>,
     pub cache: RefCell<CommitCache>,
     pub files: FileCache<D::File>,
+    pub spares: RefCell<Spares>,
     pub read_ahead: RefCell<ReadAhead>,
     /// What is to be read ahead and has not been begun.
     pub pieces_wanted: RefCell<Vec<PieceRead>>,
@@ -140,6 +143,7 @@ impl<D: Disk> Shared<D> {
         Rc::new(Self {
             files: FileCache::new(config.max_open_files, config.index_cache_bytes),
             read_ahead: RefCell::new(ReadAhead::new(config.read_ahead_bytes)),
+            spares: RefCell::default(),
             pieces_wanted: RefCell::default(),
             piece_wanted: Notify::default(),
             gates: DiskGates::default(),

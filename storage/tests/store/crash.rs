@@ -302,6 +302,33 @@ fn random_lives_lose_no_large_batch() {
 }
 
 #[test]
+fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
+    let specs = specs();
+    let mut recycled = 0;
+    for seed in 0..45 {
+        let config = [direct_config, mixed_config, together_config][seed as usize % 3]();
+        let config = StoreConfig { recycle_from_bytes: 0, ..config };
+        let (mut disk, mut random) = (SimDisk::new(seed), Random(seed));
+        let mut models = vec![Model::default(); PARTITIONS as usize];
+        for life in 0..4 {
+            let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
+            for (spec, model) in specs.iter().zip(&mut models) {
+                let log = run.log(spec);
+                model.check(&mut run, &disk, &log, &format!("seed {seed}, life {life}"));
+            }
+            disk.crash_at(disk.operations() + 300 + random.below(1200));
+            work(&mut run, &specs, &mut models, &mut random, 200);
+            recycled += run.store.stats().recycled_segments;
+            drop(run);
+            let survival =
+                [Survival::AnySubset, Survival::Nothing, Survival::Everything][random.below(3) as usize];
+            disk = disk.crash(survival, seed + life);
+        }
+    }
+    assert!(recycled > 150, "{recycled}");
+}
+
+#[test]
 fn random_lives_lose_nothing() {
     for seed in 100..130 {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];

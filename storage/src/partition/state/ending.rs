@@ -8,6 +8,11 @@ use crate::{
 use std::rc::Rc;
 
 impl LogState {
+    /// The file of a deleted segment is about to be written again: whoever still reads it must not believe what comes.
+    pub fn file_recycled(&mut self) {
+        self.log.swaps += 1;
+    }
+
     /// Nothing is appended from now on, until the log is truncated.
     pub fn truncation_began(&mut self) {
         self.log.is_truncating = true;

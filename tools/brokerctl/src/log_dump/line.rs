@@ -38,6 +38,11 @@ pub(super) enum Line<'a> {
         position: u64,
         bytes: u64,
     },
+    OldBytes {
+        path: &'a str,
+        position: u64,
+        bytes: u64,
+    },
     SegmentSummary {
         path: &'a str,
         batches: u64,
@@ -210,6 +215,12 @@ impl fmt::Display for Line<'_> {
             }
             Self::Padding { position, bytes } => {
                 write!(f, "{bytes} zero bytes from position {position}: room that is not written yet")
+            }
+            Self::OldBytes { path, position, bytes } => {
+                write!(
+                    f,
+                    "{path}: {bytes} bytes from position {position} are taken for what is left of a deleted segment"
+                )
             }
             Self::SegmentSummary { path, batches, records, bytes, sound } => {
                 let state = state(*sound);

@@ -26,13 +26,20 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let mut reader = SegmentReader::open(path).map_err(read_error)?;
     let (mut batches, mut records, mut sound) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
+    let is_recycled = may_have_old_bytes(path).map_err(read_error)?;
     loop {
         let position = reader.position;
         let mut damage = |output: &mut Output<'_, _>, reason: String| {
             sound = false;
             output.print(&Line::Damage { path: &name, position, reason })
         };
-        let bytes = match reader.next().map_err(read_error)? {
+        let found = reader.next().map_err(read_error)?;
+        if is_recycled && found.breaks_off(next_offset) {
+            output.print(&Line::OldBytes { path: &name, position, bytes: reader.len - position })?;
+            reader.position = position;
+            break;
+        }
+        let bytes = match found {
             Found::End => break,
             Found::Zeros(bytes) => {
                 output.detail(&Line::Padding { position, bytes })?;
@@ -69,6 +76,20 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     Ok(sound)
 }
 
+/// Whether this is the last segment of a partition that writes new segments over deleted ones.
+fn may_have_old_bytes(path: &Path) -> io::Result<bool> {
+    if !path.with_file_name("recycled").exists() {
+        return Ok(false);
+    }
+    for other in path.with_file_name(".").read_dir()? {
+        let other = other?.path();
+        if other.extension() == path.extension() && base_offset_of(&other) > base_offset_of(path) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 fn check(bytes: &[u8]) -> Result<(), BatchError> {
     let mut limits = ValidationLimits {
         origin: Origin::Replication,
@@ -97,6 +118,19 @@ pub(super) enum Found {
     Zeros(u64),
     /// The end of the file.
     End,
+}
+
+impl Found {
+    /// Whether this is something else than a batch from this offset on, or the end.
+    fn breaks_off(&self, next_offset: i64) -> bool {
+        match self {
+            Found::Batch(bytes) => {
+                BatchView::parse(bytes).is_ok_and(|batch| batch.base_offset() < next_offset)
+            }
+            Found::NoBatch { .. } => true,
+            Found::Zeros(_) | Found::End => false,
+        }
+    }
 }
 
 /// Reads a segment batch by batch.

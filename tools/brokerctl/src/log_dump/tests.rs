@@ -247,3 +247,21 @@ fn a_directory_without_segments_says_so() {
     let data = tempfile::tempdir().unwrap();
     assert!(matches!(dumped(&args(data.path())).1, Err(LogDumpError::NoFiles(_))));
 }
+
+#[test]
+fn old_bytes_are_no_damage_in_the_last_segment_of_a_partition_that_recycles() {
+    for old in [batch(0, Compression::None), vec![7; 500]] {
+        let data = tempfile::tempdir().unwrap();
+        let content = [batch(10, Compression::None), old].concat();
+        fs::write(data.path().join("00000000000000000010.log"), content).unwrap();
+        assert!(dumped(&args(data.path())).1.is_err());
+        fs::write(data.path().join("recycled"), "").unwrap();
+        let (text, result) = dumped(&args(data.path()));
+        assert!(
+            result.is_ok() && text.contains("left of a deleted segment") && text.contains("1 batches"),
+            "{text}"
+        );
+        fs::write(data.path().join("00000000000000000012.log"), "").unwrap();
+        assert!(dumped(&args(data.path())).1.is_err(), "a closed segment was cut to its size");
+    }
+}

@@ -49,6 +49,7 @@ impl Logs {
         config.max_open_files = one_of(&[2, 64]);
         config.sync_together_from = one_of(&[1, 64]);
         config.idle_flush_ms = one_of(&[200, 1_000, 5_000]) as i64;
+        config.recycle_from_bytes = 0;
         config.low_space_bytes = 1 << 20;
         let log_config = LogConfig {
             segment_bytes: one_of(&[2 << 10, 8 << 10, 32 << 10]) as u64,

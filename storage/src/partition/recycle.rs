@@ -1,0 +1,104 @@
+//! Segments made of files that retention has let go of. Writing over old bytes is up to twice as fast as writing into new space, which the file system has to
+//! note with each sync.
+//!
+//! A file stays with its partition, so nobody's records come into another's directory. While it waits it has the name of a deleted file, and a start removes it.
+//!
+//! Until such a segment is closed, old bytes lie behind its end. They are what producers once sent, and may look like anything, also like the next batch with
+//! a right checksum. So the file [`MARK_FILE`] tells recovery not to judge by looks: behind the checkpoint it takes from the last segment only what reaches up to
+//! the last large batch that the journal names. All of that was durable before it was named, and what was acknowledged behind it is in the journal itself.
+
+use crate::{
+    disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode},
+    partition::{log::LogInner, segment::SegmentMeta},
+    store::shared::{Shared, add},
+    types::Offset,
+};
+use std::path::PathBuf;
+
+/// An empty file in the directory of a partition whose last segment may have old bytes behind its end.
+pub(crate) const MARK_FILE: &str = "recycled";
+/// Files are kept only while so many times `low_space_bytes` are free.
+const FREE_SPACE_FACTOR: u64 = 4;
+
+impl<D: Disk> LogInner<D> {
+    /// Takes the file of a segment that is no longer part of the log aside, if the log will soon need one.
+    pub(crate) async fn keep_as_spare(&self, segment: &SegmentMeta) -> DiskResult<()> {
+        let Shared { disk, spares, .. } = &*self.shared;
+        if !self.suits_recycling(segment) || !spares.borrow().is_wanted(self.index) {
+            return Ok(());
+        }
+        let base_offset = segment.base_offset;
+        match disk.rename(&self.segment_file(base_offset, "log"), &self.spare_file(base_offset)).await {
+            Err(error) if error.is_not_found() => Ok(()),
+            renamed => renamed.map(|()| spares.borrow_mut().kept(self.index, base_offset)),
+        }
+    }
+
+    /// Gives a spare file the name of the segment that follows `closed`, if there is one; answers whether. Durable after a sync of the directory.
+    pub(super) async fn recycle(&self, closed: &SegmentMeta, base_offset: Offset) -> DiskResult<bool> {
+        let Shared { disk, spares, now_ms, .. } = &*self.shared;
+        if !self.suits_recycling(closed) {
+            return Ok(false);
+        }
+        let spare = spares.borrow_mut().filled(self.index, now_ms.get());
+        let Some(spare) = spare.map(|spare| self.spare_file(spare)) else { return Ok(false) };
+        let renamed: DiskResult<bool> = async {
+            // A backup made of hard links must stay as it is.
+            if disk.open(&spare, OpenMode::READ).await?.is_shared().await? {
+                return Ok(false);
+            }
+            disk.open(&self.directory().join(MARK_FILE), OpenMode::CREATE).await?.close().await?;
+            disk.sync_dir(&self.directory()).await?;
+            disk.rename(&spare, &self.segment_file(base_offset, "log")).await.map(|()| true)
+        }
+        .await;
+        match renamed {
+            Ok(true) => {
+                self.state.borrow_mut().file_recycled();
+                add(&self.shared.counters.recycled_segments, 1);
+                Ok(true)
+            }
+            // Its name has said that anybody may remove it.
+            Err(error) if error.is_not_found() => Ok(false),
+            unused => {
+                let given_back = disk.give_back(&spare).await;
+                unused.and(given_back).map(|()| false)
+            }
+        }
+    }
+
+    /// Whether a segment is about as large as the log's next one will be, and that is worth the trouble.
+    fn suits_recycling(&self, segment: &SegmentMeta) -> bool {
+        let config = &self.state.borrow().config;
+        let least = self.shared.config.recycle_from_bytes.max(config.segment_bytes / 2);
+        self.shared.recycle_ms() > 0
+            && !config.cleanup_compact
+            && (least..=config.segment_bytes).contains(&segment.size)
+    }
+
+    fn spare_file(&self, base_offset: Offset) -> PathBuf {
+        self.segment_file(base_offset, &format!("spare{DELETED_ENDING}"))
+    }
+}
+
+impl<D: Disk> Shared<D> {
+    /// How far back it counts that a log has filled segments: not at all while space is short. Milliseconds.
+    fn recycle_ms(&self) -> i64 {
+        let is_plenty = self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes;
+        if is_plenty && self.switches.low_space.get().is_none() { self.config.recycle_ms } else { 0 }
+    }
+
+    /// Gives back the spare files that will not be needed soon.
+    pub(crate) async fn expire_spares(&self) -> DiskResult<()> {
+        let surplus = self.spares.borrow_mut().expire(self.now_ms.get(), self.recycle_ms());
+        for (index, file) in surplus {
+            // Those of a deleted log go with its directory.
+            let Some(log) = self.log(index) else { continue };
+            match self.disk.give_back(&log.spare_file(file)).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

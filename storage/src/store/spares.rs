@@ -1,0 +1,50 @@
+//! Which files of deleted segments are kept to be written again, and for how long. Pure; see [`recycle`](crate::partition::recycle).
+//!
+//! A log keeps as many as it has filled segments lately. So it holds no space that it would not take again soon, and a log that grows slowly keeps none.
+
+use crate::{clock::MonotonicMs, store::cache::LogIndex, types::Offset};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The spare files of a shard's logs, each known by the base offset that its segment had.
+#[derive(Debug, Default)]
+pub(crate) struct Spares {
+    by_log: BTreeMap<LogIndex, OfLog>,
+}
+
+#[derive(Debug, Default)]
+struct OfLog {
+    /// When it has filled segments, oldest first.
+    filled_ms: VecDeque<MonotonicMs>,
+    files: VecDeque<Offset>,
+}
+
+impl Spares {
+    /// A log has filled a segment. Answers the file for its next one, if there is any.
+    pub fn filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Offset> {
+        let of_log = self.by_log.entry(log).or_default();
+        of_log.filled_ms.push_back(now_ms);
+        of_log.files.pop_front()
+    }
+
+    /// Whether the log has use for another file.
+    pub fn is_wanted(&self, log: LogIndex) -> bool {
+        self.by_log.get(&log).is_some_and(|of_log| of_log.files.len() < of_log.filled_ms.len())
+    }
+
+    /// The log has another file.
+    pub fn kept(&mut self, log: LogIndex, file: Offset) {
+        self.by_log.entry(log).or_default().files.push_back(file);
+    }
+
+    /// Forgets what was filled `lately_ms` ago or earlier. Answers the files that are too many then.
+    pub fn expire(&mut self, now_ms: MonotonicMs, lately_ms: i64) -> Vec<(LogIndex, Offset)> {
+        let mut surplus = Vec::new();
+        self.by_log.retain(|log, OfLog { filled_ms, files }| {
+            while filled_ms.pop_front_if(|at_ms| now_ms - *at_ms >= lately_ms).is_some() {}
+            let count = files.len().saturating_sub(filled_ms.len());
+            surplus.extend(files.drain(..count).map(|file| (*log, file)));
+            !filled_ms.is_empty()
+        });
+        surplus
+    }
+}
