@@ -13,6 +13,7 @@ import tempfile
 import time
 
 from certificates import Certificates
+from console import console
 from kafka import Kafka
 from machine import Discard, Machine, finished
 from small import small
@@ -131,6 +132,20 @@ def throughput(machine, figures, options):
         amplification(figures, "largest produce, batches of 64 KiB", before, broker.metrics())
 
 
+def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -> None:
+    """The largest rate of produce while retention deletes as much as comes: with recycled segments, and with new ones."""
+    limits = machine.limits()
+    load = ["--rate", "max", "--size", "1KiB", "--batch-bytes", "900KiB", "--topic", "r", "--partitions", "4", "--connections", "4"]
+    segment_bytes = 256 << 20
+    # Until each partition has filled three segments.
+    warmup = 2 + round(4 * 3 * segment_bytes / limits["segments_bytes_per_second"])
+    for name, recycle_ms in (("recycled", 300_000), ("new", 0)):
+        with machine.broker("--memory", "1G", "--set", "log_retention_check_interval_ms=1000", "--set", f"log_segment_recycle_ms={recycle_ms}") as broker:
+            broker.ask("topics", {"name": "r", "partitions": 4, "configs": {"segment.bytes": segment_bytes, "retention.bytes": segment_bytes}})
+            result = broker.bench("produce", *load, "--duration", "10s", "--warmup", f"{warmup}s")
+            figures.throughput(f"largest produce beside retention, {name} segments", result, journal_limit(limits), "overwriting")
+
+
 def cache(machine, figures, options):
     """Reading what is in memory."""
     with machine.broker("--memory", "6G") as broker:
@@ -162,7 +177,9 @@ def million(machine, figures, options):
 
 def tail(machine, figures, options):
     """A producer and a consumer at 2,000/s, alone and beside a consumer of everything that was written before, which gives way to them on their core."""
-    seconds = str(options.tail_fill_seconds) + "s"
+    disk = machine.limits()
+    # Enough for a scan of 12 s.
+    seconds = f"{options.tail_fill_seconds or max(10, round(12 * disk['disk_read_bytes_per_second'] / disk['segments_bytes_per_second']))}s"
     paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "tail", "--partitions", "1", "--producers", "1", "--consumers", "1", "--duration", "5s", "--warmup", "1s"]
     scan = ["--topic", "scan", "--from", "beginning"]
     with machine.broker("--memory", "1G") as broker:
@@ -325,7 +342,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, cache, tls, million, tail, partitions, placement, transactions, kafka, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, recycling, cache, tls, million, tail, partitions, placement, transactions, console, kafka, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "zookeeper")]
 
@@ -342,7 +359,7 @@ def main():
     parser.add_argument("--zookeeper-jars", help="folder of the jars of ZooKeeper, for the section zookeeper")
     parser.add_argument("--zookeeper-classes", help="folder of the compiled client, for the section zookeeper")
     parser.add_argument("--zookeeper-nodes", type=int, default=1_000_000, help="how many are created to see what memory they take [default: 1000000]")
-    parser.add_argument("--tail-fill-seconds", type=int, default=10, help="how long data for the scan is written [default: 10]")
+    parser.add_argument("--tail-fill-seconds", type=int, help="how long data for the scan is written [default: 10, more on a disk that writes slowly]")
     parser.add_argument("--json", help="file for all values")
     options = parser.parse_args()
     unknown = set(options.only.split(",")) - set(SECTIONS)

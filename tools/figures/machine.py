@@ -135,6 +135,13 @@ class Broker(Served):
         self.process.wait()
         return self.launch()
 
+    def ask(self, path, body=None):
+        """What the admin port answers below /v1/; with a body it is a POST."""
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(f"http://{self.admin}/v1/{path}", data, {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request, timeout=60) as answer:
+            return answer.read()
+
     def metrics(self):
         """The values of all metrics, those of several shards added up."""
         values = {}

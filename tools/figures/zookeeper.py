@@ -14,6 +14,15 @@ from machine import Broker, Machine, Served, finished, settle, start
 
 # What `zkServer.sh` gives it.
 JVM = ["-Xmx1000m"]
+LOADS: dict[str, tuple[object, ...]] = {
+    "set, 1 client": ("set", 1, 1),
+    "set, 50 clients": ("set", 50, 1),
+    "set, 50 clients in one thread": ("set-again", 50),
+    "create, pipelined": ("create", 1, 500),
+    "get, pipelined": ("get", 1, 500),
+}
+# So long the JVMs compile what they do often.
+WARMUP_SECONDS = 8
 
 
 class ZooKeeper(Served):
@@ -63,19 +72,19 @@ def served_at(served: ZooKeeper | Broker) -> str:
 def zookeeper(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """`set` by one client and by 50, `create` and `get` with 500 unanswered requests, and the memory that nodes of 100 B take."""
     clients = Clients(machine, options.zookeeper_jars, options.zookeeper_classes)
-    settings = ["--set", "zookeeper_listen=127.0.0.1:0", "--set", "zookeeper_max_connections_per_address=0"]
-    servers = {"ZooKeeper": lambda: ZooKeeper(machine, options.zookeeper_jars), "this broker": lambda: machine.broker("--memory", "2G", *settings)}
+    settings = ["--set", "zookeeper_listen=127.0.0.1:0", "--set", "zookeeper_max_connections_per_address=0", "--set", "zookeeper_memory=1G"]
+    servers = {"ZooKeeper": lambda: ZooKeeper(machine, options.zookeeper_jars), "this broker": lambda: machine.broker("--memory", "256M", *settings)}
     for name, serve in servers.items():
         with serve() as served:
             address = served_at(served)
-            for what, load in {"set, 1 client": ("set", 1, 1), "set, 50 clients": ("set", 50, 1), "create, pipelined": ("create", 1, 500), "get, pipelined": ("get", 1, 500)}.items():
-                result = clients.run(address, *load, 3, 5)
+            for what, load in LOADS.items():
+                result = clients.run(address, *load, WARMUP_SECONDS, 5)
                 figures.add(f"{what}: {name}", result["per_second"], "/s")
                 figures.latency(f"{what}: {name}", result)
             if isinstance(served, Broker):
-                producing = start(served.command("produce", "--rate", "100k", "--duration", "10s", "--warmup", "0s"))
+                producing = start(served.command("produce", "--rate", "100k", "--duration", f"{WARMUP_SECONDS + 7}s", "--warmup", "0s"))
                 try:
-                    figures.latency(f"set, 1 client, while 100,000 records/s are produced: {name}", clients.run(address, "set", 1, 1, 3, 5))
+                    figures.latency(f"set, 1 client, while 100,000 records/s are produced: {name}", clients.run(address, "set", 1, 1, WARMUP_SECONDS, 5))
                 finally:
                     finished(producing)
         with serve() as served:
@@ -85,4 +94,6 @@ def zookeeper(machine: Machine, figures: Any, options: argparse.Namespace) -> No
             result = clients.run(address, "fill", options.zookeeper_nodes)
             figures.add(f"{options.zookeeper_nodes:,} nodes of 100 B, created: {name}", result["per_second"], "/s")
             figures.add(f"{options.zookeeper_nodes:,} nodes of 100 B, resident memory: {name}", (resident_bytes(served) - before) / 1e6, "MB")
+            if isinstance(served, Broker):
+                figures.add(f"of that the cache of records: {name}", served.metrics()["broker_cache_bytes"] / 1e6, "MB")
             figures.add(f"with them in all: {name}", resident_bytes(served) / 1e6, "MB")

@@ -5,6 +5,7 @@ import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.LongStream;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.ZooKeeper;
@@ -14,13 +15,14 @@ import org.apache.zookeeper.data.Id;
 /**
  * Load by ZooKeeper's own client, without a thread that waits for an answer: what is answered makes room for the next request.
  *
- * <p>usage: Znodes HOST:PORT set|get|create SESSIONS UNANSWERED WARMUP_SECONDS SECONDS, or Znodes HOST:PORT fill NODES; prints JSON
+ * <p>usage: Znodes HOST:PORT set|get|create SESSIONS UNANSWERED WARMUP_SECONDS SECONDS, or Znodes HOST:PORT fill NODES, or, behind a `set` of as many
+ * sessions, Znodes HOST:PORT set-again SESSIONS WARMUP_SECONDS SECONDS; prints JSON
  */
 public final class Znodes {
-    private static final int SESSION_MS = 30_000;
+    static final int SESSION_MS = 30_000;
     private static final int PARENTS = 1_000;
     private static final List<ACL> EVERYBODY = Collections.singletonList(new ACL(31, new Id("world", "anyone")));
-    private static final byte[] DATA = new byte[100];
+    static final byte[] DATA = new byte[100];
     private static final AtomicLong NAMES = new AtomicLong(System.currentTimeMillis() << 20);
 
     private interface Answered {
@@ -109,7 +111,11 @@ public final class Znodes {
         }
         places.forEach(Place::next);
         done.await();
-        long[] all = places.stream().flatMapToLong(place -> Arrays.stream(place.took, 0, place.count)).sorted().toArray();
+        report(places.stream().flatMapToLong(place -> Arrays.stream(place.took, 0, place.count)), seconds);
+    }
+
+    private static void report(LongStream took, int seconds) {
+        long[] all = took.sorted().toArray();
         System.out.printf("{\"per_second\": %.1f, \"latency\": {\"p50_ns\": %d, \"p99_ns\": %d, \"p999_ns\": %d}}%n", (double) all.length / seconds,
                 quantile(all, 0.5), quantile(all, 0.99), quantile(all, 0.999));
     }
@@ -158,7 +164,9 @@ public final class Znodes {
                     (code, path, context, name) -> then.answered(code), null);
             default -> null;
         };
-        if (request == null) {
+        if (arguments[1].equals("set-again")) {
+            report(OneThread.set(server, numbers[0], numbers[1], numbers[2]), numbers[2]);
+        } else if (request == null) {
             fill(server, numbers[0]);
         } else {
             load(server, request, numbers[0], numbers[1], numbers[2], numbers[3]);
