@@ -1,4 +1,4 @@
-//! The process's allocator: malloc, but for large disk buffers, which are mapped one by one.
+//! The process's allocator: malloc, but for large disk buffers, which are mapped one by one, and for the [small blocks](super::small_blocks) that shards keep.
 //!
 //! Disk buffers live in the cache for seconds or hours, requests for milliseconds. On one heap a full load mixes them, and what either kind gives back are
 //! holes that the other cannot use: a third of the process's memory was lost to that. Mapped, a disk buffer that is given back is the system's at once.
@@ -13,6 +13,8 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ptr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::small_blocks::Size;
 
 /// Disk buffers are known by their alignment, which is a page's.
 const PAGE_BYTES: usize = 4096;
@@ -108,10 +110,14 @@ fn unmap(memory: *mut u8, bytes: usize) {
     unsafe { libc::munmap(memory.cast(), bytes) };
 }
 
-// SAFETY: `is_mapped` and `mapping_bytes` depend on the layout alone, so memory goes back to where it came from. What is mapped is aligned to pages and nobody
+// SAFETY: `Size::of`, `is_mapped` and `mapping_bytes` depend on the layout alone, so memory goes back to where it came from. What is mapped is aligned to pages and nobody
 // else's: a block is either in use or kept. The default `realloc` copies by `alloc` and `dealloc`.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if let Some(size) = Size::of(&layout) {
+            // SAFETY: no size is 0.
+            return size.take().unwrap_or_else(|| unsafe { System.alloc(size.layout()) });
+        }
         if !is_mapped(&layout) {
             if layout.align() == PAGE_BYTES {
                 grow_heap_ahead(layout.size());
@@ -127,6 +133,15 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        if let Some(size) = Size::of(&layout) {
+            // SAFETY: it was allocated with this size's layout, and the caller has done with it.
+            unsafe {
+                if !size.put(memory) {
+                    System.dealloc(memory, size.layout());
+                }
+            }
+            return;
+        }
         if !is_mapped(&layout) {
             // SAFETY: the caller keeps the contract of `dealloc`.
             return unsafe { System.dealloc(memory, layout) };
@@ -144,14 +159,18 @@ unsafe impl GlobalAlloc for Allocator {
             map(mapping_bytes(&layout))
         } else {
             // SAFETY: the caller keeps the contract of `alloc_zeroed`.
-            unsafe { System.alloc_zeroed(layout) }
+            unsafe { System.alloc_zeroed(Size::of(&layout).map_or(layout, Size::layout)) }
         }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_bytes: usize) -> *mut u8 {
         // SAFETY: the caller has made sure that the new size is valid for this alignment.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_bytes, layout.align()) };
-        if !is_mapped(&layout) && !is_mapped(&new_layout) {
+        let (size, new_size) = (Size::of(&layout), Size::of(&new_layout));
+        if size.is_some() && size == new_size {
+            return memory;
+        }
+        if size.or(new_size).is_none() && !is_mapped(&layout) && !is_mapped(&new_layout) {
             // SAFETY: the caller keeps the contract of `realloc`.
             return unsafe { System.realloc(memory, layout, new_bytes) };
         }

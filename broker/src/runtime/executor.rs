@@ -71,6 +71,7 @@ where
         .blocking_thread_pool_placement(PoolPlacement::Unbound(1));
     launch::spawn(&options.name, builder, move || {
         launch::beat(HEARTBEATS);
+        super::small_blocks::keep_on_this_thread();
         Ok(Turns::new()?.run(options.spin_before_park, async { start().await }))
     })
 }

@@ -12,7 +12,7 @@
 //! - [`inbox`]: wakes between shards;
 //! - [`limits`]: what the system allows the process; [`cgroup`]: what its control groups do;
 //! - [`descriptors`]: who gets the file descriptors that there are;
-//! - [`allocator`]: where memory comes from;
+//! - [`allocator`], `small_blocks`: where memory comes from;
 //! - [`clock`]: the clocks, and which of them is for what;
 //! - [`memory`]: how malloc is set up, how much memory there is.
 
@@ -32,6 +32,7 @@ pub mod memory;
 mod nudge;
 pub mod probe;
 mod ring;
+mod small_blocks;
 mod tcp;
 #[cfg(test)]
 mod tests;
