@@ -30,6 +30,8 @@ pub struct ExecutorOptions {
     pub spin_before_park: Duration,
     /// See [`PREEMPT_TIMER`].
     pub preempt_timer: Duration,
+    /// Whether the ring uses what Linux has from 6.1 on, where it can. Without it tests see what older kernels do.
+    pub defers_results: bool,
 }
 
 /// The executor-wide preemption timer. glommio takes "preempted before anything ran" for "nothing to run" and parks although work is
@@ -51,6 +53,7 @@ impl Default for ExecutorOptions {
             name: "shard".into(),
             spin_before_park: Duration::ZERO,
             preempt_timer: PREEMPT_TIMER,
+            defers_results: true,
         }
     }
 }
@@ -72,6 +75,6 @@ where
     launch::spawn(&options.name, builder, move || {
         launch::beat(HEARTBEATS);
         super::small_blocks::keep_on_this_thread();
-        Ok(Turns::new()?.run(options.spin_before_park, async { start().await }))
+        Ok(Turns::new(options.defers_results)?.run(options.spin_before_park, async { start().await }))
     })
 }

@@ -50,14 +50,13 @@ pub(super) struct Operation {
 
 impl Ring {
     /// A ring for this thread, which writes to the eventfd `signal` while [`Ring::signal_results`] says so.
-    pub fn new(signal: RawFd) -> io::Result<Rc<Ring>> {
-        // From Linux 6.1 on, results are gathered when the shard asks for them, and nothing interrupts it before.
-        let deferring = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_taskrun_flag()
-            .build(ENTRIES);
-        let uring = deferring.or_else(|_| IoUring::new(ENTRIES))?;
+    pub fn new(signal: RawFd, defers_results: bool) -> io::Result<Rc<Ring>> {
+        let mut builder = IoUring::builder();
+        if defers_results {
+            // From Linux 6.1 on, results are gathered when the shard asks for them, and nothing interrupts it before.
+            builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
+        }
+        let uring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
         uring.submitter().register_eventfd(signal)?;
         let ring = Ring { uring: RefCell::new(uring), queued: RefCell::default(), slots: RefCell::default() };
         ring.signal_results(false);

@@ -146,9 +146,16 @@ fn after_the_probe_no_disk_is_taken_for_pollable() {
     assert!(!cure.expect("an executor").join().expect("an orderly end"));
 }
 
-fn on_executor<F: Future<Output: Send> + 'static>(test: impl FnOnce() -> F + Send + 'static) -> F::Output {
-    let executor = spawn_executor(ExecutorOptions::default(), || timeout(DEADLINE, test()));
-    executor.expect("an executor").join().expect("an orderly end").expect("no hang")
+/// Runs a test with the ring of older kernels, and with that of today's; what the latter comes to.
+fn on_executor<F: Future<Output: Send> + 'static>(
+    test: impl FnOnce() -> F + Clone + Send + 'static,
+) -> F::Output {
+    let [_, outcome] = [false, true].map(|defers_results| {
+        let (options, test) = (ExecutorOptions { defers_results, ..Default::default() }, test.clone());
+        let executor = spawn_executor(options, || timeout(DEADLINE, test()));
+        executor.expect("an executor").join().expect("an orderly end").expect("no hang")
+    });
+    outcome
 }
 
 /// A connection of this executor, and its other end.
@@ -245,7 +252,8 @@ fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
     let path = dir.path().to_owned();
     on_executor(move || async move {
         let disk = super::disk::open(&path, 1 << 20, &Arc::default()).await.expect("a disk");
-        let file = disk.open(&path.join("file"), OpenMode::CREATE_NEW).await.expect("created");
+        let file = disk.open(&path.join("file"), OpenMode::CREATE).await.expect("created");
+        file.truncate(0).await.expect("emptied");
         let mut block = disk.alloc(BLOCK);
         block.fill(7);
         assert!(file.write_at(0, &block.freeze(), BLOCK).now_or_never().is_none());

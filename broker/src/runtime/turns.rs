@@ -104,12 +104,12 @@ impl Remote {
 
 impl Turns {
     /// Those of this thread, which runs an executor of glommio's.
-    pub fn new() -> io::Result<Rc<Turns>> {
+    pub fn new(defers_results: bool) -> io::Result<Rc<Turns>> {
         let signal = eventfd(0)?;
         // SAFETY: the descriptor is new, and nobody else has it.
         let signalled = unsafe { BufferedFile::from_raw_fd(signal.try_clone()?.into_raw_fd()) };
         let turns = Rc::new(Turns {
-            ring: Ring::new(signal.as_raw_fd())?,
+            ring: Ring::new(signal.as_raw_fd(), defers_results)?,
             timers: Timers::default(),
             ready: RefCell::default(),
             remote: Arc::new(Remote { woken: Mutex::default(), signal: eventfd(libc::EFD_NONBLOCK)? }),

@@ -55,7 +55,7 @@ fn explain(error: &io::Error, disabled: Option<&str>) -> String {
              `--security-opt seccomp=profile.json` (or seccomp=unconfined), under systemd take them out of SystemCallFilter=."
             .into(),
         (Some(libc::ENOSYS), _) => {
-            "The broker needs io_uring, which this kernel does not have. Use Linux 5.11 or later, with CONFIG_IO_URING.".into()
+            "The broker needs io_uring, which this kernel does not have. Use Linux 5.19 or later, with CONFIG_IO_URING.".into()
         }
         (Some(libc::ENOMEM), _) => "The broker needs io_uring, but the kernel has no locked memory left for a ring. \
              Raise the limit: LimitMEMLOCK=infinity in the systemd unit, or `ulimit -l` in the shell."
@@ -73,7 +73,7 @@ mod tests {
         let refused = io::Error::from_raw_os_error(libc::EPERM);
         assert!(explain(&refused, Some("2")).contains("sysctl kernel.io_uring_disabled=0"));
         assert!(explain(&refused, Some("0")).contains("seccomp"));
-        assert!(explain(&io::Error::from_raw_os_error(libc::ENOSYS), None).contains("Linux 5.11"));
+        assert!(explain(&io::Error::from_raw_os_error(libc::ENOSYS), None).contains("Linux 5.19"));
     }
 
     #[test]
