@@ -190,6 +190,7 @@ impl Replica {
             return;
         }
         let mut members = leader.in_sync.committed.clone();
+        let is_too_few = members.len() < self.min_insync_replicas;
         let mut additions = Vec::new();
         let joins_at = match self.config.planted.has(PlantedBug::JoinAtHighWatermark) {
             true => self.high_watermark,
@@ -208,7 +209,7 @@ impl Replica {
             } else if progress.broker.is_active
                 && progress.durable_match.is_some_and(|end| end >= joins_at)
                 && behind_ms <= self.config.slow_replica_time_max_ms
-                && progress.may_rejoin(now_ms)
+                && (is_too_few || progress.may_rejoin(now_ms))
             {
                 additions.push(id);
             }
@@ -290,4 +291,24 @@ fn with_epochs(members: &[BrokerId], followers: &[Progress], config: &ReplicaCon
         follower.map_or(config.broker_epoch, |progress| progress.broker.broker_epoch)
     };
     members.iter().map(|id| (*id, epoch(id))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::testing::leader;
+
+    #[test]
+    fn a_replica_that_was_too_slow_comes_back_at_once_only_if_it_is_needed() {
+        for (min_insync_replicas, is_proposed) in [(1, false), (2, true)] {
+            let mut replica = leader(&[(2, 0)], &[1]);
+            replica.min_insync_replicas = min_insync_replicas;
+            let State::Leader(leader) = &mut replica.state else { panic!("it leads") };
+            leader.followers[0].stay_out_until(MonotonicMs(1_000));
+            let body = ReplyBody::Durable { end: Offset(10) };
+            let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };
+            replica.replied(BrokerId(2), &reply, MonotonicMs(1), &mut Vec::new());
+            assert_eq!(replica.awaits_controller(), is_proposed);
+        }
+    }
 }

@@ -23,7 +23,7 @@ pub struct ReplicaConfig {
     pub replica_lag_time_max_ms: i64,
     /// Who has not had everything for this long leaves if `min.insync.replicas` are left without it: one slow disk shall not own everybody's latency.
     pub slow_replica_time_max_ms: i64,
-    /// For how long a replica that was too slow stays out at least.
+    /// For how long a replica that was too slow stays out at least, unless nothing can be committed without it.
     pub rejoin_after_ms: i64,
     /// After this time without an answer a proposal is sent again.
     pub alter_partition_retry_ms: i64,
