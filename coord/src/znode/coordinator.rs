@@ -122,6 +122,8 @@ pub struct ZnodeCoordinator {
     pending: Vec<Pending>,
     /// A session that has a connection as soon as its record is there.
     pub(super) opened: Option<(i64, ConnectionId)>,
+    /// Connections that wait to hear that they have their session, each with the zxid that this depends on. Until then clients send nothing.
+    pub(super) welcomed: BTreeMap<ConnectionId, i64>,
     pub(super) timers: Timers<Timer>,
     /// Nodes that go by themselves.
     pub(super) passing: BTreeSet<Rc<str>>,
@@ -178,6 +180,7 @@ impl ZnodeCoordinator {
             outbox: Outbox::default(),
             pending: Vec::new(),
             opened: None,
+            welcomed: BTreeMap::new(),
             timers: Timers::default(),
             passing: BTreeSet::new(),
             asked: Vec::new(),
@@ -211,6 +214,12 @@ impl ZnodeCoordinator {
     pub fn committed(&mut self, high_watermark: i64, now: Now) {
         self.advance_clock(now);
         self.outbox.commit(high_watermark, now.monotonic);
+        let told: Vec<_> = self.welcomed.extract_if(.., |_, zxid| *zxid <= high_watermark).collect();
+        for (connection, _) in told {
+            if let Some(id) = self.clients.get(&connection).and_then(|client| client.session) {
+                self.renew(id);
+            }
+        }
     }
 
     /// To be called after each decision, when its records are replayed: its answers count.

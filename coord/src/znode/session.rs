@@ -68,6 +68,7 @@ impl ZnodeCoordinator {
     /// Nothing that comes from a connection counts any more, and it hears of no further changes.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.watches.disconnected(connection);
+        self.welcomed.remove(&connection);
         let Some(client) = self.clients.remove(&connection) else { return };
         if let Some(session) = client.session.and_then(|id| self.sessions.get_mut(&id))
             && session.connection == Some(connection)
@@ -151,6 +152,16 @@ impl ZnodeCoordinator {
             client.session = Some(id);
         }
         self.opened = Some((id, connection));
+        if depends_on > self.outbox.committed() {
+            self.welcomed.insert(connection, depends_on);
+        }
+    }
+
+    /// A session has its whole timeout from now on.
+    pub(super) fn renew(&mut self, id: i64) {
+        if let Some(session) = self.sessions.get(&id) {
+            self.timers.schedule(Timer::Session(id), self.now.monotonic + i64::from(session.timeout_ms));
+        }
     }
 
     fn secret(&self) -> &[u8; SECRET_BYTES] {
@@ -193,6 +204,10 @@ impl ZnodeCoordinator {
             return Output::default();
         };
         if let Some(connection) = connection {
+            if self.welcomed.contains_key(&connection) {
+                self.renew(id);
+                return Output::default();
+            }
             self.close(connection);
         }
         self.remove_session(id)

@@ -225,3 +225,16 @@ fn watches_of_a_former_connection_are_confirmed_when_what_they_were_compared_wit
     server.commit();
     assert_eq!(server.hear(&watcher).unwrap().0.xid, 2);
 }
+
+#[test]
+fn the_time_of_a_session_begins_when_its_client_has_the_answer() {
+    let mut server = Server::new();
+    server.commits = false;
+    assert!(server.connect_with(&request(0, &[])).1.is_none());
+    server.pass(29_000);
+    server.commit();
+    server.pass(9_999);
+    assert_eq!((server.core.figures().sessions, server.closed.len()), (1, 0));
+    server.pass(1);
+    assert_eq!(server.core.figures().sessions, 0);
+}
