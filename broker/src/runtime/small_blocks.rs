@@ -118,7 +118,10 @@ mod tests {
         let kept = move || {
             // SAFETY: the blocks are given back unused, with their layout.
             unsafe {
-                [(); 1_000].map(|()| Allocator.alloc(layout)).map(|block| Allocator.dealloc(block, layout))
+                [(); 1_000]
+                    .map(|()| Allocator.alloc(layout))
+                    .into_iter()
+                    .for_each(|block| Allocator.dealloc(block, layout))
             };
             std::iter::from_fn(|| Size::of(&layout)?.take()).count()
         };
