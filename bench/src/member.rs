@@ -37,6 +37,8 @@ const CONSUMER_PROTOCOL: i16 = 0;
 /// Later versions of OffsetFetch ask for several groups.
 const LAST_VERSION_WITH_ONE_GROUP: i16 = 7;
 const PAUSE: Duration = Duration::from_millis(100);
+/// So often a member that joins looks for another coordinator, with a pause each time.
+const LOOKS_MAX: u32 = 300;
 
 /// What a group reads.
 #[derive(Debug, Clone)]
@@ -116,6 +118,7 @@ impl Member {
     /// Enters the group, as often as it takes until it has an assignment.
     pub async fn join(&mut self) -> Result<(), BenchError> {
         let metadata = self.subscription.metadata();
+        let mut looks = 0;
         loop {
             let request = JoinGroupRequest {
                 group_id: Cow::Owned(self.group.clone()),
@@ -143,6 +146,13 @@ impl Member {
                 }
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::REBALANCE_IN_PROGRESS => {
                     sleep(PAUSE).await;
+                    continue;
+                }
+                // Kafka names the coordinator of its first group before that knows of it.
+                ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE if looks < LOOKS_MAX => {
+                    looks += 1;
+                    sleep(PAUSE).await;
+                    self.reconnect().await?;
                     continue;
                 }
                 code => return Err(refused("joining the group", code)),

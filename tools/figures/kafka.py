@@ -40,6 +40,8 @@ class Kafka(Served):
                 f"controller.quorum.voters=1@127.0.0.1:{controller_port}\n"
                 f"log.dirs={os.path.join(self.folder, 'data')}\noffsets.topic.replication.factor=1\n"
                 "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n"
+                # With its default of 50, some of a thousand clients that connect at once are never answered.
+                "socket.listen.backlog.size=4096\n"
             )
             if certificates:
                 file.write(
