@@ -104,18 +104,17 @@ impl ZnodeCoordinator {
         if let Some(former) = former.filter(|former| *former != connection) {
             self.close(former);
         }
-        let zxid = self.begin();
-        let records = if former_ms == timeout_ms {
-            self.timers
-                .schedule(Timer::Session(request.session_id), self.now.monotonic + i64::from(timeout_ms));
-            Vec::new()
+        // A write of the former connection may lie in another replica's log. Once this leader has committed something, that write is either here or will never
+        // count: a client that looks whether its lock's node was made can rely on what it finds.
+        let (zxid, output) = if former_ms == timeout_ms {
+            self.renew(request.session_id);
+            self.confirm()
         } else {
-            vec![ZnodeRecord::Session(request.session_id, Some(timeout_ms))]
+            let records = vec![ZnodeRecord::Session(request.session_id, Some(timeout_ms))];
+            (self.begin(), Output { records, ..Output::default() })
         };
-        // The session itself may not be safe yet.
-        let depends_on = if records.is_empty() { request.session_id } else { zxid };
-        self.welcome(connection, request.session_id, timeout_ms, depends_on, request.read_only);
-        Output { records, ..Output::default() }
+        self.welcome(connection, request.session_id, timeout_ms, zxid, request.read_only);
+        output
     }
 
     fn open(&mut self, connection: ConnectionId, timeout_ms: i32, read_only: Option<bool>) -> Output {

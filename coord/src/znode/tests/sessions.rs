@@ -238,3 +238,13 @@ fn the_time_of_a_session_begins_when_its_client_has_the_answer() {
     server.pass(1);
     assert_eq!(server.core.figures().sessions, 0);
 }
+
+#[test]
+fn a_session_goes_on_only_at_a_leader_that_can_commit() {
+    let mut server = Server::new();
+    let client = server.connect();
+    (server.is_replicated, server.commits) = (true, false);
+    assert!(server.connect_with(&request(client.session, &client.password)).1.is_none());
+    server.commits = true;
+    assert_eq!(server.reconnect(&client).session, client.session);
+}
