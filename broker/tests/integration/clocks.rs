@@ -1,0 +1,91 @@
+//! What a broker deletes when its wall clock is not what it was.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use crate::client::Client;
+use crate::harness::{RunningBroker, wait_until};
+use protocol::ErrorCode;
+use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::records::{BatchBuilder, BatchOptions};
+use protocol::wire::{Few, Records};
+
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
+const LIST_EARLIEST: i64 = -2;
+
+/// Creates a topic and puts a record of that time into it.
+fn fill(client: &mut Client, name: &str, config: (&str, &str), written: SystemTime) {
+    let (config, value) = config;
+    let config =
+        CreatableTopicConfig { name: config.into(), value: Some(value.into()), ..Default::default() };
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: vec![config],
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let error = client.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
+    assert_eq!(error, ErrorCode::NONE);
+
+    let timestamp_ms = written.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(timestamp_ms, None, Some(b"value"), &[]);
+    let batch = builder.build().expect("small");
+    let partition =
+        PartitionProduceData { index: 0, records: Some(Records::Borrowed(&batch)), ..Default::default() };
+    let topic =
+        TopicProduceData { name: name.into(), partition_data: Few::one(partition), ..Default::default() };
+    let request =
+        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: Few::one(topic), ..Default::default() };
+    let error = client
+        .call(&request, 9, |response| ErrorCode(response.responses[0].partition_responses[0].error_code));
+    assert_eq!(error, ErrorCode::NONE);
+}
+
+fn log_start(client: &mut Client, name: &str) -> i64 {
+    let partition = ListOffsetsPartition { timestamp: LIST_EARLIEST, ..Default::default() };
+    let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
+    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    client.call(&request, 7, |response| response.topics[0].partitions[0].offset)
+}
+
+/// Makes everything below the folder look as if it was written then.
+fn date_back(folder: &Path, to: SystemTime) {
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("readable").path();
+        if path.is_dir() {
+            date_back(&path, to);
+        }
+        File::open(&path).and_then(|file| file.set_modified(to)).expect("it is ours");
+    }
+}
+
+#[test]
+fn a_broker_whose_clock_is_a_week_ahead_of_its_last_write_deletes_by_size_and_not_yet_by_time() {
+    let flags = ["--cores", "0", "--set", "log.retention.check.interval.ms=200"];
+    let broker = RunningBroker::start(&["--cores", "0"]);
+    let last_week = SystemTime::now() - WEEK;
+    let mut client = Client::new(&broker);
+    fill(&mut client, "by-time", ("retention.ms", "86400000"), last_week);
+    fill(&mut client, "with-size", ("retention.bytes", "0"), SystemTime::now());
+    let (_, dir) = broker.terminate_keeping_data();
+
+    date_back(&dir.path().join("data/shards"), last_week);
+    let broker = RunningBroker::start_in(dir, &flags);
+    let mut client = Client::new(&broker);
+    wait_until(|| log_start(&mut client, "with-size") == 1);
+    assert_eq!(log_start(&mut client, "by-time"), 0, "either the broker was away, or its clock is wrong");
+    let doubted_seconds = broker.metric("broker_clock_doubted_seconds");
+    assert!((600_000.0..610_000.0).contains(&doubted_seconds), "{doubted_seconds}");
+    let (_, dir) = broker.terminate_keeping_data();
+
+    let broker = RunningBroker::start_in(dir, &flags);
+    let mut client = Client::new(&broker);
+    wait_until(|| log_start(&mut client, "by-time") == 1);
+    assert_eq!(broker.metric("broker_clock_doubted_seconds"), 0.0, "it has written a moment ago");
+}

@@ -1,0 +1,356 @@
+//! The console's JSON and who may use it; the page itself is tried in a browser by `tools/compat/console`.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use crate::harness::brokerctl::{brokerctl, numbers};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::{JSON, TOKEN, delete, get, http, post};
+use crate::harness::{DEADLINE, RunningBroker, wait_until};
+use serde_json::{Value, json};
+
+/// The values of records, as text.
+fn values(records: &Value) -> Vec<&str> {
+    let records = records["records"].as_array().expect("a list");
+    records.iter().map(|record| record["value"]["text"].as_str().expect("text")).collect()
+}
+
+#[test]
+fn a_browser_gets_the_page_and_others_get_the_list() {
+    let broker = RunningBroker::start(&[]);
+    let page = http(&broker, "GET", "/", &["Accept: text/html,*/*;q=0.8"], "");
+    assert_eq!(page.status, 200);
+    assert!(
+        page.head.contains("content-security-policy: default-src 'none'; script-src 'self';"),
+        "{}",
+        page.head
+    );
+    let text = String::from_utf8(page.body).expect("text");
+    // Whatever it names is there, and here.
+    let names = text.split(['"', '\'']).filter(|part| part.starts_with("console/"));
+    let found: Vec<u16> =
+        names.map(|name| http(&broker, "GET", &format!("/{name}"), &[], "").status).collect();
+    assert!(found.len() >= 3 && found.iter().all(|status| *status == 200), "{found:?}");
+    assert!(!text.contains("://"), "nothing is loaded from elsewhere");
+    assert_eq!(broker.http_get("/").1, "/metrics\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n");
+    let tag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag").to_owned();
+    let again = http(&broker, "GET", "/", &["Accept: text/html", &format!("If-None-Match: {tag}")], "");
+    assert_eq!((again.status, again.body.len()), (304, 0));
+    assert_eq!(http(&broker, "HEAD", "/v1/node", &[], "").body.len(), 0);
+    assert_eq!(http(&broker, "PUT", "/metrics", &[], "").status, 405);
+}
+
+#[test]
+fn a_topic_is_created_filled_read_changed_and_deleted() {
+    let broker = RunningBroker::start(&[]);
+    let new = json!({ "name": "orders", "partitions": 2, "configs": { "retention.ms": 123_456 } });
+    assert_eq!(post(&broker, "/v1/topics", &new), (201, json!({ "name": "orders" })));
+    let (status, refused) = post(&broker, "/v1/topics", &new);
+    assert_eq!((status, &refused["code"]), (409, &json!("TOPIC_ALREADY_EXISTS")));
+    let (status, refused) = post(&broker, "/v1/topics", &json!({ "name": "x", "colour": 1 }));
+    assert!(
+        status == 400 && refused["error"].as_str().is_some_and(|text| text.contains("colour")),
+        "{refused}"
+    );
+
+    for n in 0..5 {
+        let record = json!({ "partition": n % 2, "key": format!("k{n}"), "value": format!("<b>{n}</b>") });
+        assert_eq!(post(&broker, "/v1/topics/orders/records", &record).0, 201);
+    }
+    let bytes = json!({ "partition": 0, "value": { "base64": "//4A" }, "headers": [{ "name": "trace", "value": "42" }] });
+    let (_, sent) = post(&broker, "/v1/topics/orders/records", &bytes);
+    assert_eq!(sent, json!({ "partition": 0, "offset": 3 }));
+
+    let records = |query: &str| get(&broker, &format!("/v1/topics/orders/records?{query}"));
+    let oldest = records("oldest&limit=5");
+    assert_eq!(values(&oldest), ["<b>0</b>", "<b>1</b>", "<b>2</b>", "<b>3</b>", "<b>4</b>"]);
+    let last = records(&format!("after={}", oldest["after"].as_str().expect("text")));
+    assert_eq!(last["records"][0]["value"], json!({ "base64": "//4A", "bytes": 3 }));
+    assert_eq!(
+        last["records"][0]["headers"],
+        json!([{ "name": "trace", "value": { "text": "42", "bytes": 2 } }])
+    );
+    assert_eq!((last["records"].as_array().map(Vec::len), &last["is_complete"]), (Some(1), &json!(true)));
+
+    let newest = records("limit=2");
+    assert_eq!(newest["records"][0]["offset"], 3);
+    let before = records(&format!("limit=2&before={}", newest["before"].as_str().expect("text")));
+    assert_eq!(values(&before), ["<b>3</b>", "<b>2</b>"]);
+    assert_eq!(values(&records("partition=1")), ["<b>3</b>", "<b>1</b>"]);
+    assert_eq!(values(&records("key=K4")), ["<b>4</b>"]);
+    assert_eq!(values(&records("oldest&text=%3E2%3C")), ["<b>2</b>"]);
+    assert_eq!(values(&records("partition=0&offset=1&limit=1")), ["<b>2</b>"]);
+    assert_eq!(http(&broker, "GET", "/v1/topics/orders/records?partition=2", &[], "").status, 400);
+
+    let whole = get(&broker, "/v1/topics/orders/records/0/3");
+    assert_eq!(whole["value"]["bytes"], 3);
+    let file = http(&broker, "GET", "/v1/topics/orders/records/0/3?part=value", &[], "");
+    assert_eq!(file.body, [0xff, 0xfe, 0]);
+    assert!(file.head.contains("content-disposition: attachment"), "{}", file.head);
+    assert_eq!(http(&broker, "GET", "/v1/topics/orders/records/0/99", &[], "").status, 404);
+
+    let value = |configs: &Value, name: &str| {
+        let found = configs.as_array().expect("a list").iter().find(|config| config["name"] == name).cloned();
+        found.map(|config| (config["value"].clone(), config["source"].clone())).expect("it is listed")
+    };
+    let configs = get(&broker, "/v1/topics/orders/configs");
+    assert_eq!(value(&configs, "retention.ms"), (json!("123456"), json!("topic")));
+    let change = json!({ "retention.ms": null, "cleanup.policy": "compact" });
+    let (status, configs) = post(&broker, "/v1/topics/orders/configs", &change);
+    assert_eq!((status, value(&configs, "cleanup.policy").0), (200, json!("compact")));
+    assert_eq!(value(&configs, "retention.ms").1, "default");
+
+    assert_eq!(post(&broker, "/v1/topics/orders/partitions", &json!({ "count": 3 })).0, 200);
+    let topic = get(&broker, "/v1/topics/orders");
+    let row = &topic["partitions"]["items"][0];
+    assert_eq!(
+        (&topic["partitions"]["total"], &row["start_offset"], &row["end_offset"]),
+        (&json!(3), &json!(0), &json!(4))
+    );
+    assert_eq!(get(&broker, "/v1/topics?search=ORD")["items"][0]["name"], "orders");
+    assert_eq!(get(&broker, "/v1/topics?search=other")["total"], 0);
+    assert_eq!(delete(&broker, "/v1/topics/orders"), 200);
+    assert_eq!(http(&broker, "GET", "/v1/topics/orders", &[], "").status, 404);
+}
+
+#[test]
+fn long_lists_come_in_parts_and_a_long_search_says_how_far_it_got() {
+    let broker = RunningBroker::start(&[]);
+    for n in 0..30 {
+        post(&broker, "/v1/topics", &json!({ "name": format!("t{n:02}"), "partitions": 1 }));
+    }
+    let part = get(&broker, "/v1/topics?from=25&limit=10");
+    assert_eq!((&part["total"], part["items"].as_array().map(Vec::len)), (&json!(30), Some(5)));
+    assert_eq!(part["items"][0]["name"], "t25");
+
+    brokerctl(&broker, "produce t00", &numbers(1..=20_000));
+    let search = |query: String| get(&broker, &format!("/v1/topics/t00/records?text=19999&{query}"));
+    for (start, onwards) in [("oldest", "after"), ("", "before")] {
+        let (mut found, mut seen) = (search(start.to_owned()), 0);
+        while found["records"].as_array().is_some_and(Vec::is_empty) {
+            assert_eq!(found["is_complete"], false, "it is there: {found}");
+            seen += found["searched"]["records"].as_u64().expect("a number");
+            found = search(format!("{onwards}={}", found[onwards].as_str().expect("text")));
+        }
+        assert_eq!(values(&found), ["19999"], "after {seen} records");
+    }
+}
+
+#[test]
+fn a_body_that_is_too_large_is_refused_before_it_comes() {
+    let broker = RunningBroker::start(&[]);
+    let mut stream = TcpStream::connect(broker.admin).expect("connected");
+    stream.set_read_timeout(Some(DEADLINE)).expect("set");
+    let head = format!(
+        "POST /v1/topics HTTP/1.1\r\nHost: {}\r\n{JSON}\r\nContent-Length: 99999999999\r\n\r\n",
+        broker.admin
+    );
+    stream.write_all(head.as_bytes()).expect("sent");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("answered");
+    assert_eq!(&status, b"HTTP/1.1 413");
+}
+
+#[test]
+fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
+    let broker = RunningBroker::start(&[]);
+    let status = |method: &str, headers: &[&str], body: &str| {
+        http(&broker, method, "/v1/topics", headers, body).status
+    };
+    assert_eq!(status("GET", &[], ""), 200);
+    let port = broker.admin.port();
+    assert_eq!(status("GET", &[&format!("Host: localhost:{port}")], ""), 200);
+    assert_eq!(status("GET", &[&format!("Host: rebound.example:{port}")], ""), 403);
+    assert_eq!(status("GET", &["Origin: https://evil.example"], ""), 403);
+    assert_eq!(status("GET", &["Sec-Fetch-Site: cross-site"], ""), 403);
+    assert_eq!(status("GET", &["X-Forwarded-For: 10.0.0.1"], ""), 403);
+    let new = r#"{"name": "made-by-a-form"}"#;
+    assert_eq!(status("POST", &["Content-Type: text/plain"], new), 415);
+    assert_eq!(status("POST", &[JSON, "Origin: null"], new), 403);
+    assert_eq!(status("POST", &[JSON, &format!("Origin: http://{}", broker.admin)], new), 201);
+    // What was there before the console goes on for everybody.
+    assert_eq!(http(&broker, "GET", "/v1/node", &["Host: rebound.example"], "").status, 200);
+
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let file = dir.path().join("token");
+    std::fs::write(&file, "0123456789abcdef\n").expect("written");
+    let flag = format!("--set=admin_token_file={}", file.display());
+    let broker = RunningBroker::start(&[&flag, "--set=console=read-only"]);
+    let with_token = |method: &str, path: &str| {
+        http(&broker, method, path, &["Authorization: Bearer 0123456789abcdef", "Host: any.example"], "")
+            .status
+    };
+    assert_eq!(http(&broker, "GET", "/v1/topics", &[], "").status, 401);
+    assert_eq!(http(&broker, "GET", "/", &["Accept: text/html"], "").status, 200, "the page asks for it");
+    assert_eq!(with_token("GET", "/v1/topics"), 200);
+    assert_eq!(with_token("DELETE", "/v1/topics/x"), 403);
+    let broker = RunningBroker::start(&["--set=console=off"]);
+    assert_eq!(broker.http_get("/v1/topics").0, 404);
+    assert!(http(&broker, "GET", "/", &["Accept: text/html"], "").body.starts_with(b"/metrics\n"));
+}
+
+#[test]
+fn a_group_with_any_name_is_shown_reset_and_deleted() {
+    let broker = RunningBroker::start(&[]);
+    post(&broker, "/v1/topics", &json!({ "name": "t", "partitions": 1 }));
+    brokerctl(&broker, "produce t", &numbers(1..=10));
+    // As it stands in a query: a slash, markup, and a mark that turns text around.
+    let id = "..%2F%3Cb%3E%E2%80%AE";
+    let offsets = |offset: i64| json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": offset }] });
+    wait_until(|| post(&broker, &format!("/v1/group/offsets?id={id}"), &offsets(4)).0 == 200);
+    let groups = get(&broker, "/v1/groups");
+    assert_eq!(groups["items"][0]["id"], "../<b>\u{202e}");
+    assert_eq!((&groups["items"][0]["lag"], &groups["items"][0]["state"]), (&json!(6), &json!("Empty")));
+    let group = get(&broker, &format!("/v1/group?id={id}"));
+    assert_eq!(
+        (&group["offsets"]["items"][0]["committed"], &group["history"][0]["lag"]),
+        (&json!(4), &json!(6))
+    );
+
+    let plan = get(&broker, &format!("/v1/group/offsets?id={id}&to=shift&value=-3"));
+    assert_eq!((&plan["offsets"][0]["new"], &plan["offsets"][0]["new_lag"]), (&json!(1), &json!(9)));
+    assert_eq!(get(&broker, &format!("/v1/group?id={id}"))["lag"], 6, "a plan changes nothing");
+    assert_eq!(post(&broker, &format!("/v1/group/offsets?id={id}"), &offsets(1)).0, 200);
+    assert_eq!(get(&broker, &format!("/v1/group?id={id}"))["lag"], 9);
+    assert_eq!(delete(&broker, &format!("/v1/group?id={id}")), 200);
+    assert_eq!(get(&broker, "/v1/groups")["total"], 0);
+    assert_eq!(http(&broker, "GET", "/v1/group?id=none", &[], "").status, 404);
+}
+
+#[test]
+fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let file = dir.path().join("token");
+    std::fs::write(&file, TOKEN).expect("written");
+    let token = format!("--set=admin_token_file={}", file.display());
+    let mut flags = vec![
+        "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "--set=super_users=User:admin",
+    ];
+    let open = RunningBroker::start(&flags);
+    assert_eq!(
+        http(&open, "GET", "/v1/topics", &[], "").status,
+        403,
+        "rights are in force, and there is no token"
+    );
+    open.terminate();
+    flags.push(&token);
+    let broker = RunningBroker::start(&flags);
+    assert_eq!(post(&broker, "/v1/topics", &json!({ "name": "t" })).0, 201);
+    assert_eq!(post(&broker, "/v1/users", &json!({ "name": "ali<ce", "password": "secret" })).0, 200);
+    let users = get(&broker, "/v1/users");
+    assert_eq!(
+        users["items"],
+        json!([{ "name": "ali<ce", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"] }])
+    );
+    assert_eq!(delete(&broker, "/v1/user?name=ali%3Cce"), 200);
+    assert_eq!(delete(&broker, "/v1/user?name=ali%3Cce"), 404);
+
+    let entry = json!({
+        "resource_type": "TOPIC", "resource_name": "t", "pattern_type": "LITERAL", "principal": "User:alice", "host": "*",
+        "operation": "READ", "permission": "ALLOW",
+    });
+    assert_eq!(post(&broker, "/v1/acls", &entry).0, 201);
+    assert_eq!(get(&broker, "/v1/acls?search=alice")["items"], json!([entry]));
+    let mut wrong = entry.clone();
+    wrong["operation"] = json!("DANCE");
+    assert_eq!(post(&broker, "/v1/acls", &wrong).0, 400);
+    assert_eq!(post(&broker, "/v1/acls/delete", &entry), (200, json!({ "deleted": 1 })));
+    assert_eq!(get(&broker, "/v1/acls")["total"], 0);
+}
+
+#[test]
+fn quotas_are_set_shown_and_taken_away() {
+    let broker = RunningBroker::start(&[]);
+    let set = |entity: Value, quotas: Value| {
+        post(&broker, "/v1/quotas", &json!({ "entity": entity, "quotas": quotas }))
+    };
+    let both = json!({ "client-id": null, "user": "ali<ce" });
+    let quotas = json!({ "producer_byte_rate": 1_000_000, "request_percentage": 12.5 });
+    assert_eq!(set(both.clone(), quotas).0, 200);
+    assert_eq!(set(json!({ "ip": "127.0.0.9" }), json!({ "connection_creation_rate": 5 })).0, 200);
+    let all = get(&broker, "/v1/quotas");
+    assert_eq!(all["total"], 2);
+    let of_user =
+        json!([{ "entity": both, "quotas": { "producer_byte_rate": 1e6, "request_percentage": 12.5 } }]);
+    assert_eq!(get(&broker, "/v1/quotas?search=ALI")["items"], of_user);
+    // A quota that is not named stays.
+    assert_eq!(set(both.clone(), json!({ "producer_byte_rate": null })).0, 200);
+    assert_eq!(
+        get(&broker, "/v1/quotas?search=ali")["items"][0]["quotas"],
+        json!({ "request_percentage": 12.5 })
+    );
+    assert_eq!(set(both, json!({ "request_percentage": null })).0, 200);
+    assert_eq!(get(&broker, "/v1/quotas")["total"], 1);
+
+    for (entity, quotas) in [
+        (json!({ "user": "a" }), json!({ "speed": 1 })),
+        (json!({ "user": "a" }), json!({ "producer_byte_rate": -1 })),
+        (json!({ "group": "a" }), json!({ "producer_byte_rate": 1 })),
+        (json!({ "ip": "nowhere" }), json!({ "connection_creation_rate": 1 })),
+        (json!({}), json!({ "producer_byte_rate": 1 })),
+    ] {
+        let (status, refused) = set(entity, quotas);
+        assert!(status == 409 && refused["error"].as_str().is_some_and(|text| !text.is_empty()), "{refused}");
+    }
+    assert_eq!(set(json!({ "user": "a" }), json!({})).0, 400);
+    assert_eq!(set(json!({ "user": "a" }), json!({ "producer_byte_rate": "fast" })).0, 400);
+}
+
+#[test]
+fn one_node_shows_the_whole_cluster_and_names_who_does_not_answer() {
+    let settings = [
+        "broker_session_timeout_ms=6000",
+        "controller_quorum_election_timeout_ms=1000",
+        "offsets_topic_num_partitions=3",
+        "offsets_topic_replication_factor=3",
+    ];
+    let mut cluster = RunningCluster::start(3, &settings);
+    let first = |path: &str| get(cluster.node(1), path);
+    wait_until(|| first("/v1/cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    let new = json!({ "name": "t", "partitions": 3, "replicas": 1 });
+    wait_until(|| [201, 409].contains(&post(cluster.node(1), "/v1/topics", &new).0));
+    for partition in 0..3 {
+        let record = json!({ "partition": partition, "value": partition.to_string() });
+        wait_until(|| post(cluster.node(1), "/v1/topics/t/records", &record).0 == 201);
+    }
+    assert_eq!(values(&first("/v1/topics/t/records?oldest")), ["0", "1", "2"]);
+    let group = json!({ "offsets": [{ "topic": "t", "partition": 2, "offset": 0 }] });
+    for id in ["a", "b", "c"] {
+        wait_until(|| post(cluster.node(1), &format!("/v1/group/offsets?id={id}"), &group).0 == 200);
+    }
+    let groups = first("/v1/groups");
+    assert_eq!((&groups["total"], &groups["items"][2]["lag"]), (&json!(3), &json!(1)));
+    let quorum = first("/v1/quorum");
+    assert_eq!(quorum["nodes"].as_array().map(Vec::len), Some(3), "{quorum}");
+    wait_until(|| {
+        first("/v1/history?broker=2")["points"].as_array().is_some_and(|points| !points.is_empty())
+    });
+
+    cluster.kill(3);
+    let lost = get(cluster.node(1), "/v1/topics/t/records?oldest");
+    assert_eq!((values(&lost).len(), lost["errors"].as_array().map(Vec::len)), (2, Some(1)), "{lost}");
+    wait_until(|| get(cluster.node(1), "/v1/cluster")["offline"] == 1);
+    let topics = get(cluster.node(1), "/v1/topics?problems");
+    assert_eq!((&topics["total"], &topics["items"][0]["offline"]), (&json!(1), &json!(1)));
+}
+
+#[test]
+fn the_tree_of_zookeepers_clients_is_shown_and_changed() {
+    let broker = RunningBroker::start(&[]);
+    assert_eq!(get(&broker, "/v1/znodes")["is_used"], json!(false));
+    let written = json!({ "path": "/a", "data": "<b>x</b>" });
+    for _ in 0..2 {
+        assert_eq!(post(&broker, "/v1/znodes", &written), (200, json!({ "path": "/a" })));
+    }
+    let (status, refused) = post(&broker, "/v1/znodes", &json!({ "path": "/x/y", "data": "" }));
+    assert!(
+        status == 404 && refused["error"].as_str().is_some_and(|text| text.contains("/x/y")),
+        "{refused}"
+    );
+    let shown = get(&broker, "/v1/znodes?path=/a");
+    assert_eq!((&shown["data"]["text"], &shown["version"]), (&json!("<b>x</b>"), &json!(1)));
+    assert_eq!(get(&broker, "/v1/znodes?search=a&limit=1")["children"], json!(["a"]));
+    assert_eq!(delete(&broker, "/v1/znodes?path=/a"), 200);
+    assert_eq!(http(&broker, "GET", "/v1/znodes?path=/a", &[JSON], "").status, 404);
+}

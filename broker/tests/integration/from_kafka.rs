@@ -1,0 +1,171 @@
+//! Brokers that are started with the files and variables of Apache Kafka, and the page that says what becomes of them.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::client::Client;
+use crate::harness::RunningBroker;
+use broker::config::from_kafka::names::{Group, Matters, OF_IMAGES, REFUSED, WITHOUT_MEANING};
+use protocol::messages::metadata::MetadataRequest;
+
+/// A broker that is told nothing of Kafka's settings but what the file or the variables say.
+fn command(dir: &Path) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
+    command.args(["--admin", "127.0.0.1:0", "--memory", "512M", "--cores", &first_core()]);
+    command.arg("--ready-file").arg(dir.join("ready.json")).stdout(Stdio::null());
+    let log = std::fs::File::create(dir.join("log")).expect("a file for the log");
+    command.stderr(log);
+    command
+}
+
+fn first_core() -> String {
+    broker::runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string()
+}
+
+fn folder() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+}
+
+/// The ids and ports of all brokers, as a client is told them.
+fn brokers(broker: &RunningBroker) -> Vec<(i32, String, i32)> {
+    Client::new(broker).call(&MetadataRequest::default(), 9, |response| {
+        let one = |broker: &protocol::messages::metadata::MetadataResponseBroker<'_>| {
+            (broker.node_id, broker.host.to_string(), broker.port)
+        };
+        response.brokers.iter().map(one).collect()
+    })
+}
+
+fn start(mut command: Command, dir: &Path) -> RunningBroker {
+    let mut broker = RunningBroker::launch(&mut command, dir);
+    broker.wait_until_ready();
+    broker
+}
+
+#[test]
+fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
+    let dir = folder();
+    let controllers =
+        TcpListener::bind("127.0.0.1:0").expect("a port that is taken").local_addr().expect("an address");
+    let start_with = |id: &str| {
+        let text = format!(
+            "process.roles=broker,controller\r\n{id}\r\ncontroller.quorum.voters=1@localhost:{port}\r\n\
+             listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}\r\ncontroller.listener.names=CONTROLLER\r\n\
+             inter.broker.listener.name=PLAINTEXT\r\nlistener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\r\n\
+             num.network.threads=3\r\nlog.dirs={}\r\nlog.retention.hours=168\r\n",
+            dir.path().join("kraft-combined-logs").display(),
+            port = controllers.port(),
+        );
+        let file = dir.path().join("server.properties");
+        std::fs::write(&file, text).expect("written");
+        let mut command = command(dir.path());
+        command.arg("--config").arg(file);
+        start(command, dir.path())
+    };
+    let broker = start_with("node.id=1");
+    let port = i32::from(broker.kafka.port());
+    assert_eq!(brokers(&broker), [(1, "127.0.0.1".to_owned(), port)]);
+    assert!(dir.path().join("kraft-combined-logs/format").exists());
+    let log = std::fs::read_to_string(dir.path().join("log")).expect("readable");
+    let named = log.lines().filter(|line| {
+        line.contains(
+            "no meaning here: controller.quorum.voters, inter.broker.listener.name, num.network.threads",
+        )
+    });
+    assert_eq!(named.count(), 1, "{log}");
+    assert_eq!(broker.terminate(), Some(0));
+    let broker = start_with("broker.id=-1");
+    assert_eq!(brokers(&broker)[0].0, 1);
+    broker.terminate();
+}
+
+#[test]
+fn the_variables_of_an_image_configure_a_broker_whose_id_is_chosen_and_kept() {
+    let dir = folder();
+    let start = || {
+        let mut command = command(dir.path());
+        command.envs([
+            ("KAFKA_BROKER_ID", "-1"),
+            ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
+            ("KAFKA_LISTENERS", "INSIDE://127.0.0.1:0"),
+            ("KAFKA_ADVERTISED_LISTENERS", "INSIDE://kafka:9092"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "INSIDE:PLAINTEXT"),
+        ]);
+        command.env("KAFKA_LOG_DIRS", dir.path().join("data"));
+        start(command, dir.path())
+    };
+    for _ in 0..2 {
+        let broker = start();
+        assert_eq!(brokers(&broker), [(1001, "kafka".to_owned(), 9092)]);
+        assert_eq!(broker.terminate(), Some(0));
+    }
+}
+
+#[test]
+fn a_folder_with_data_of_kafka_is_left_alone() {
+    let dir = folder();
+    let data = dir.path().join("kafka-logs");
+    std::fs::create_dir_all(data.join("orders-0")).expect("created");
+    std::fs::write(data.join("meta.properties"), "version=0\nbroker.id=0\ncluster.id=abc\n")
+        .expect("written");
+    std::fs::write(data.join("orders-0/00000000000000000000.log"), "records").expect("written");
+    let file = dir.path().join("server.properties");
+    std::fs::write(&file, format!("listeners=PLAINTEXT://127.0.0.1:0\nlog.dirs={}", data.display()))
+        .expect("written");
+    let status = command(dir.path()).arg("--config").arg(file).status().expect("it runs");
+    let log = std::fs::read_to_string(dir.path().join("log")).expect("readable");
+    assert_eq!(status.code(), Some(1), "{log}");
+    assert!(log.contains("has data of Apache Kafka"), "{log}");
+    assert_eq!(
+        std::fs::read(data.join("orders-0/00000000000000000000.log")).expect("still there"),
+        b"records"
+    );
+}
+
+/// The tables of `docs/from-kafka.md`.
+fn tables() -> [String; 3] {
+    let code = |names: &[&str]| names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
+    let row = |group: &Group| format!("| {} | {} |\n", code(group.names), group.reason);
+    let variable = |name: &&str| format!("KAFKA_{}", name.to_uppercase().replace('.', "_"));
+    let variables = OF_IMAGES.iter().map(|group| {
+        let names: Vec<String> = group.names.iter().map(variable).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        format!("| {} | {} |\n", code(&names), group.reason)
+    });
+    let refused = REFUSED.iter().map(|refusal| {
+        let when = match refusal.matters {
+            Matters::Always => "",
+            Matters::WithTls => " (with TLS)",
+            Matters::WithSasl => " (with SASL)",
+        };
+        format!("| {}{when} | {} |\n", code(refusal.names), refusal.reason)
+    });
+    [WITHOUT_MEANING.iter().map(row).collect(), variables.collect(), refused.collect()]
+}
+
+#[test]
+fn the_page_for_people_from_kafka_has_the_tables_of_the_code() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/from-kafka.md");
+    let mut page = std::fs::read_to_string(path).expect("docs/from-kafka.md exists");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        for (heading, table) in
+            ["| without meaning | because |", "| variable | because |", "| refused | because |"]
+                .iter()
+                .zip(tables())
+        {
+            let start =
+                page.find(heading).expect("the table is there") + heading.len() + "\n|---|---|\n".len();
+            let rows = page[start..].split_inclusive('\n').take_while(|line| line.starts_with('|'));
+            let end = start + rows.map(str::len).sum::<usize>();
+            page.replace_range(start..end, &table);
+        }
+        std::fs::write(path, &page).expect("docs is writable");
+    }
+    for table in tables() {
+        assert!(
+            page.contains(&table),
+            "docs/from-kafka.md is out of date: UPDATE_DOCS=1 cargo test -p broker --test integration from_kafka"
+        );
+    }
+}

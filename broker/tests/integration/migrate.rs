@@ -1,0 +1,187 @@
+//! `brokerctl migrate` from one broker to others: records keep their offsets, groups go on where they were, and producers are let in when it is finished.
+
+use crate::client::Client;
+use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{RunningBroker, wait_until};
+use protocol::ErrorCode;
+use protocol::messages::copy_records::{CopyPartition, CopyRecordsRequest, CopyTopic};
+use protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use protocol::records::{BatchBuilder, BatchOptions, fill_gap};
+use protocol::wire::Records;
+
+/// Each partition's first offset and its end.
+fn bounds(broker: &RunningBroker, topic: &str) -> Vec<(i64, i64)> {
+    let described = json(broker, &format!("topic describe {topic}"));
+    let partitions = described["partitions"].as_array().cloned().unwrap_or_default();
+    let offset = |row: &serde_json::Value, name: &str| row[name].as_i64().expect("an offset");
+    partitions.iter().map(|row| (offset(row, "log_start_offset"), offset(row, "log_end_offset"))).collect()
+}
+
+#[test]
+fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
+    let old = RunningBroker::start(&[]);
+    let new = RunningBroker::start(&[]);
+    brokerctl(&old, "topic create orders --partitions 2 --config retention.ms=7200000", "");
+    brokerctl(&old, "topic create empty", "");
+    brokerctl(&new, "topic create empty", "");
+    brokerctl(&old, "produce orders --partition 0 --idempotent -z lz4 -K : -H a=b", "k:v\nk:w\nl:x\n");
+    brokerctl(&old, "produce orders --partition 1 --idempotent", &numbers(1..=100));
+    brokerctl(&old, "records delete orders --before 2 --execute", "");
+    brokerctl(&old, "group reset billing --topic orders:0 --to-latest --execute", "");
+    brokerctl(&old, "group reset billing --topic orders:1 --to-offset 60 --execute", "");
+    let migrate = format!("migrate --from {}", old.kafka);
+    let plan = brokerctl(&new, &format!("{migrate} --dry-run"), "");
+    assert!(plan.contains("create and copy") && plan.ends_with("Nothing has been changed.\n"), "{plan}");
+    assert_eq!(json(&new, "topic list").as_array().map(Vec::len), Some(1));
+    let done = brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
+    assert!(done.contains("checked: 99 records are the same in both clusters"), "{done}");
+    assert_eq!(bounds(&new, "orders"), [(2, 3), (2, 100)]);
+
+    // The copy belongs to its original still.
+    let (code, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("refused");
+    assert!(code == 1 && message.contains("follows its original"), "{message}");
+    brokerctl(&old, "produce orders --partition 1", &numbers(101..=150));
+    let new = RunningBroker::start_in(new.kill(), &[]);
+    let status = json(&new, &migrate.replace("migrate", "migrate status"));
+    assert_eq!(
+        (&status["topics"][1]["topic"], &status["topics"][1]["behind"]),
+        (&"orders".into(), &50.into())
+    );
+    let (code, message) =
+        try_brokerctl(&new, &format!("{migrate} finish --exclude-topic empty --topic nosuch"), "")
+            .expect_err("misspelt");
+    assert!(code == 4 && message.contains("nosuch"), "{message}");
+    let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0"), "");
+    assert!(finished.starts_with("switched 2 topics"), "{finished}");
+
+    assert_eq!(brokerctl(&new, "--json consume orders", ""), brokerctl(&old, "--json consume orders", ""));
+    assert_eq!(
+        json(&new, "topic describe orders")["configs"],
+        serde_json::json!({ "retention.ms": "7200000" })
+    );
+    brokerctl(&new, "produce orders --partition 1 --idempotent", "151\n");
+    assert_eq!(brokerctl(&new, "consume orders --group billing", ""), numbers(61..=151));
+    let (code, message) = try_brokerctl(&new, &format!("{migrate} finish"), "").expect_err("nothing is left");
+    assert!(code == 4 && message.contains("all have been switched"), "{message}");
+    let (code, _) = try_brokerctl(&new, &format!("{migrate} --once"), "").expect_err("nothing is left");
+    assert_eq!(code, 4);
+}
+
+#[test]
+fn nothing_is_switched_while_the_old_cluster_is_in_use() {
+    let old = RunningBroker::start(&[]);
+    let new = RunningBroker::start(&[]);
+    brokerctl(&old, "topic create orders", "");
+    brokerctl(&old, "produce orders", &numbers(1..=10));
+    let migrate = format!("migrate --from {}", old.kafka);
+    let (code, message) = try_brokerctl(&new, &format!("{migrate} finish"), "").expect_err("too early");
+    assert!(code == 1 && message.contains("not been copied"), "{message}");
+    brokerctl(&new, &format!("{migrate} --once --no-check"), "");
+    std::thread::scope(|scope| {
+        let member =
+            scope.spawn(|| brokerctl(&old, "consume orders --group billing --follow --count 11", ""));
+        wait_until(|| match try_brokerctl(&old, "--json group describe billing", "") {
+            Ok(text) => text.contains("\"Stable\""),
+            Err(_) => false,
+        });
+        let finish = format!("{migrate} finish --quiet 0 --wait 1");
+        let (code, message) = try_brokerctl(&new, &finish, "").expect_err("a consumer is there");
+        assert!(code == 1 && message.contains("billing"), "{message}");
+        let (_, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("still a copy");
+        assert!(message.contains("POLICY_VIOLATION"), "{message}");
+        brokerctl(&old, "produce orders", "11\n");
+        member.join().expect("no panic");
+    });
+    brokerctl(&new, &format!("{migrate} finish --quiet 0"), "");
+    assert_eq!(brokerctl(&new, "consume orders", ""), numbers(1..=11));
+    assert_eq!(json(&new, "group describe billing")["lag"], 0);
+}
+
+#[test]
+fn copies_are_replicated_like_everything_else() {
+    let old = RunningBroker::start(&[]);
+    brokerctl(&old, "topic create orders --partitions 3", "");
+    brokerctl(&old, "produce orders --partition 0", &numbers(1..=20_000));
+    brokerctl(&old, "records delete orders --before 10000 --execute", "");
+    let mut cluster = RunningCluster::start(3, &["broker_session_timeout_ms=6000", "low_space_bytes=1MiB"]);
+    let line = format!("migrate --from {} --replication-factor 3 --once", old.kafka);
+    brokerctl(cluster.node(1), &line, "");
+    let leader = json(cluster.node(1), "topic describe orders")["partitions"][0]["leader"].as_u64();
+    let leader = leader.and_then(|id| usize::try_from(id).ok()).expect("an id");
+    cluster.kill(leader);
+    let other = cluster.node(leader % 3 + 1);
+    assert_eq!(brokerctl(other, "consume orders", ""), numbers(10_001..=20_000));
+    assert_eq!(bounds(other, "orders")[0], (10_000, 20_000));
+}
+
+fn batch(base_offset: i64, producer_id: i64) -> Vec<u8> {
+    let options = BatchOptions {
+        base_offset,
+        producer_id,
+        producer_epoch: 0,
+        base_sequence: 0,
+        ..BatchOptions::default()
+    };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(7, None, Some(b"v"), &[]);
+    builder.build().expect("not compressed").to_vec()
+}
+
+#[test]
+fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "topic create orders --config migration.source=old/1", "");
+    let mut client = Client::new(&broker);
+    let mut copy = |source: &str, log_start_offset, records: &[u8]| {
+        let records = Some(Records::Borrowed(records)).filter(|records| !records.is_empty());
+        let partition = CopyPartition { records, log_start_offset, ..Default::default() };
+        let topic = CopyTopic {
+            name: "orders".into(),
+            source: source.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = CopyRecordsRequest { timeout_ms: 30_000, topics: vec![topic], ..Default::default() };
+        client.call(&request, 0, |response| {
+            let row = &response.topics[0].partitions[0];
+            (ErrorCode(row.error_code), row.log_end_offset)
+        })
+    };
+    assert_eq!(copy("old/1", -1, &[]), (ErrorCode::NONE, 0));
+    assert_eq!(copy("old/1", -1, &batch(5, -1)), (ErrorCode::OFFSET_OUT_OF_RANGE, 0));
+    // Far away, and one after the other.
+    let far = 10_000_000_000;
+    let mut bytes = Vec::new();
+    fill_gap(0, far, &mut bytes);
+    bytes.extend(batch(far, -1));
+    assert_eq!(copy("old/1", far, &bytes), (ErrorCode::NONE, far + 1));
+    assert_eq!(bounds(&broker, "orders"), [(far, far + 1)]);
+    assert_eq!(copy("old/1", -1, &bytes), (ErrorCode::OFFSET_OUT_OF_RANGE, far + 1), "a repetition");
+    assert_eq!(copy("old/1", -1, &batch(far + 1, 5)), (ErrorCode::INVALID_RECORD, far + 1));
+    assert_eq!(copy("old/2", -1, &batch(far + 1, -1)), (ErrorCode::POLICY_VIOLATION, -1));
+    let mut damaged = batch(far + 1, -1);
+    *damaged.last_mut().expect("bytes") ^= 1;
+    assert_eq!(copy("old/1", -1, &damaged), (ErrorCode::CORRUPT_MESSAGE, far + 1));
+    assert_eq!(copy("old/1", -1, &[1, 2, 3]).1, far + 1);
+
+    // A transaction whose batches were refused here ends without a trace.
+    let topics = vec![WritableTxnMarkerTopic {
+        name: "orders".into(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    }];
+    let marker = WritableTxnMarker { producer_id: 9, topics, ..Default::default() };
+    let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+    let code = Client::new(&broker)
+        .call(&request, 1, |response| ErrorCode(response.markers[0].topics[0].partitions[0].error_code));
+    assert_eq!(code, ErrorCode::NONE);
+    assert_eq!(copy("old/1", -1, &batch(far + 1, -1)), (ErrorCode::NONE, far + 2));
+
+    brokerctl(&broker, "config unset topic orders migration.source", "");
+    assert_eq!(copy("old/1", -1, &batch(far + 2, -1)).0, ErrorCode::POLICY_VIOLATION);
+    brokerctl(&broker, "produce orders --idempotent", "mine\n");
+    assert_eq!(brokerctl(&broker, "consume orders", ""), "v\nv\nmine\n");
+}

@@ -1,0 +1,113 @@
+//! What Prometheus and Grafana are told of topics and groups, and that they ask for what there is.
+
+use std::collections::BTreeSet;
+
+use crate::harness::brokerctl::{brokerctl, numbers};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{METRIC_OF_TLS, METRICS_OF_A_CLUSTER, RunningBroker, has_metric, wait_until};
+use ::brokerctl::ctl::generate::{alerts, dashboard};
+
+fn metrics(broker: &RunningBroker) -> String {
+    let (status, body) = broker.http_get("/metrics");
+    assert_eq!(status, 200);
+    body
+}
+
+#[test]
+fn traffic_and_size_of_topics_and_the_lag_of_groups_are_told() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "topic create orders --partitions 3", "");
+    brokerctl(&broker, "produce orders", &numbers(1..=100));
+    brokerctl(&broker, "consume orders --group billing --count 60", "");
+    let text = metrics(&broker);
+    let value = |series: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        line.unwrap_or_else(|| panic!("{series} is not in:\n{text}")).parse::<f64>().expect("a number")
+    };
+    assert_eq!(value("broker_topic_messages_in_total{topic=\"orders\"}"), 100.0);
+    assert_eq!(value("kafka_consumergroup_lag_sum{consumergroup=\"billing\",topic=\"orders\"}"), 40.0);
+    assert!(value("broker_topic_bytes_in_total{topic=\"orders\"}") > 100.0);
+    assert!(value("broker_topic_bytes_out_total{topic=\"orders\"}") > 60.0);
+    assert!(value("broker_topic_size_bytes{topic=\"orders\"}") > 100.0);
+    assert_eq!(value("broker_group_metrics_left_out"), 0.0);
+    broker.terminate();
+}
+
+#[test]
+fn topics_and_groups_can_be_left_out_of_the_metrics() {
+    let broker = RunningBroker::start(&["--set", "topic_metrics_max=0", "--set", "group_metrics_max=0"]);
+    brokerctl(&broker, "topic create orders", "");
+    brokerctl(&broker, "produce orders", &numbers(1..=3));
+    brokerctl(&broker, "consume orders --group billing --count 3", "");
+    let text = metrics(&broker);
+    assert!(!text.contains("orders") && !text.contains("billing"), "{text}");
+    broker.terminate();
+}
+
+#[test]
+fn the_lag_of_a_group_is_known_where_other_brokers_lead_its_partitions() {
+    let cluster = RunningCluster::start(3, &["offsets_topic_num_partitions=1"]);
+    brokerctl(cluster.node(1), "topic create orders --partitions 6 --replication-factor 1", "");
+    brokerctl(cluster.node(1), "produce orders", &numbers(1..=100));
+    brokerctl(cluster.node(1), "consume orders --group billing --count 60", "");
+    let lag = |id| {
+        let text = metrics(cluster.node(id));
+        let lines = text.lines().filter(|line| line.starts_with("kafka_consumergroup_lag_sum{"));
+        lines
+            .map(|line| line.rsplit(' ').next().expect("a value").parse::<u64>().expect("a number"))
+            .collect::<Vec<_>>()
+    };
+    let mut told = Vec::new();
+    wait_until(|| {
+        told = (1..=3).flat_map(lag).collect();
+        told == [40]
+    });
+    assert_eq!(told, [40], "one coordinator tells the lag of all partitions");
+}
+
+/// The names of metrics in a text.
+fn names(text: &str) -> impl Iterator<Item = &str> {
+    // Some settings begin like metrics.
+    let settings = include_str!("../../../tools/broker.example.toml");
+    let is_setting = |word: &str| settings.lines().any(|line| line.starts_with(&format!("#{word} = ")));
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    words.filter(move |word| {
+        let begins_like_one = ["broker_", "kafka_", "process_"].iter().any(|start| word.starts_with(start));
+        // `broker_*.deb` is a file.
+        begins_like_one && !word.ends_with('_') && !is_setting(word)
+    })
+}
+
+#[test]
+fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
+    let manual = [
+        include_str!("../../../docs/install.md"),
+        include_str!("../../../docs/configure.md"),
+        include_str!("../../../docs/cluster.md"),
+        include_str!("../../../docs/monitor.md"),
+        include_str!("../../../docs/troubleshoot.md"),
+        include_str!("../../../docs/upgrade.md"),
+    ];
+    let queries = alerts::OF_BROKERS.iter().chain(alerts::OF_CLUSTERS).map(|alert| alert.expr);
+    let panels = dashboard::ROWS.iter().flat_map(|(_, row)| row.iter().flat_map(|panel| panel.queries));
+    let texts = manual.into_iter().chain(queries).chain(panels.map(|(query, _)| *query));
+    let wanted: BTreeSet<&str> = texts.flat_map(names).collect();
+    assert!(wanted.len() > 50, "{wanted:?}");
+    let broker = RunningBroker::start(&[]);
+    // Metrics of requests, topics, groups and znodes exist once there are some.
+    let node = serde_json::json!({ "path": "/a", "data": "" });
+    assert_eq!(crate::harness::http::post(&broker, "/v1/znodes", &node).0, 200);
+    brokerctl(&broker, "topic create orders", "");
+    brokerctl(&broker, "produce orders", &numbers(1..=3));
+    brokerctl(&broker, "consume orders --group billing --count 3", "");
+    let text = metrics(&broker);
+    // For these others look.
+    let is_elsewhere = |name: &str| METRICS_OF_A_CLUSTER.contains(&name) || name == METRIC_OF_TLS;
+    let is_series = |name: &str| {
+        text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))
+    };
+    let exists = |name: &str| is_elsewhere(name) || has_metric(&text, name) || is_series(name);
+    let missing: Vec<&str> = wanted.into_iter().filter(|name| !exists(name)).collect();
+    assert!(missing.is_empty(), "{missing:?} not in\n{text}");
+    broker.terminate();
+}

@@ -1,0 +1,626 @@
+//! Who may do what, asked with real requests: with exactly the rights that the table names a request works, and without any one of them it does not.
+
+use std::net::SocketAddr;
+
+use crate::client::Client;
+use crate::harness::{DEADLINE, RunningBroker, wait_until};
+use broker::api::authorize::refusal;
+use broker::api::table::{Right, SERVED};
+use brokerctl::client::{Client as Operator, ClientError, Connector};
+use client_security::ClientSecurity;
+use client_security::settings::Credentials;
+use coord::security::{
+    AclBinding, Operation, PatternType, Permission, ResourceType, ScramCredential, UserLine,
+};
+use protocol::messages::*;
+use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism, to_base64};
+use protocol::wire::Few;
+use protocol::{ApiKey, ErrorCode};
+
+const PASSWORD: &str = "a password";
+
+/// A broker at whose first listener clients are nobody, and at whose second `admin` may do everything.
+fn start() -> (RunningBroker, Operator) {
+    start_with(&[])
+}
+
+/// The same with further settings.
+fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let mechanism = Mechanism::Sha256;
+    let keys = mechanism.keys(&mechanism.salt_password(PASSWORD, b"salt", ITERATIONS_MIN));
+    let credential = ScramCredential { salt: b"salt".to_vec(), iterations: ITERATIONS_MIN, keys };
+    let users = dir.path().join("users");
+    let admin = UserLine { user: "admin".into(), mechanism, credential };
+    std::fs::write(&users, format!("# the first\n{admin}\n")).expect("written");
+    let key = dir.path().join("token-key");
+    std::fs::write(&key, "a key that nobody can guess\n").expect("written");
+    let key = format!("delegation_token_secret_key_file={}", key.display());
+    let users = format!("bootstrap_users_file={}", users.display());
+    let settings = [
+        "--set",
+        "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+        "--set",
+        "super.users=User:admin",
+        "--set",
+        "sasl_plain_without_tls=true",
+        "--set",
+        "auto.create.topics.enable=false",
+        "--set",
+        &users,
+        "--set",
+        &key,
+    ];
+    let broker = RunningBroker::start_in(dir, &[&settings, flags].concat());
+    let operator = log_in(&broker, "SCRAM-SHA-256", PASSWORD);
+    (broker, operator)
+}
+
+fn log_in(broker: &RunningBroker, mechanism: &'static str, password: &str) -> Operator {
+    let (user, password) = ("admin".to_owned(), password.to_owned());
+    connect(broker, Credentials { mechanism, user, password, is_token: false })
+}
+
+fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
+    let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
+    let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
+    let address: SocketAddr =
+        ready["listeners"][1]["address"].as_str().expect("text").parse().expect("an address");
+    let security = ClientSecurity { tls: None, credentials: Some(credentials) };
+    let connector = Connector::new(security).expect("nothing to read");
+    Operator::new(vec![address.to_string()], DEADLINE).connecting_by(connector)
+}
+
+/// A right of everybody who has not logged in.
+fn entry((resource_type, operation, name): &Needed) -> AclBinding {
+    AclBinding {
+        resource_type: *resource_type,
+        resource_name: (*name).to_owned(),
+        pattern_type: PatternType::Literal,
+        principal: "User:ANONYMOUS".to_owned(),
+        host: "*".to_owned(),
+        operation: *operation,
+        permission: Permission::Allow,
+    }
+}
+
+/// The topic `t`, made by somebody who may do that for a moment.
+fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
+    let right = [entry(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
+    operator.add_acls(&right).expect("added");
+    let topic = create_topics::CreatableTopic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    Client::new(broker).call(&request, 5, |response| assert_eq!(response.topics[0].error_code, 0));
+    operator.remove_acls(&right).expect("removed");
+}
+
+type Needed = (ResourceType, Operation, &'static str);
+
+/// A request, what it needs, and how it is sent: the answer as text, with all its error codes.
+struct Case {
+    key: ApiKey,
+    needs: Vec<Needed>,
+    send: fn(&mut Client) -> String,
+}
+
+macro_rules! cases {
+    ($($key:ident $version:literal [$($resource:ident $operation:ident $name:literal),*] $request:expr;)*) => {
+        vec![$(Case {
+            key: ApiKey::$key,
+            needs: vec![$((ResourceType::$resource, Operation::$operation, $name)),*],
+            send: |client| client.call(&$request, $version, |response| format!("{response:?}")),
+        }),*]
+    };
+}
+
+/// Requests that leave out what may not be seen, and have no errors for it; and those about tokens, which only who has logged in may send.
+const OTHERS: [ApiKey; 5] = [
+    ApiKey::ListGroups,
+    ApiKey::ListTransactions,
+    ApiKey::DescribeCluster,
+    ApiKey::CreateDelegationToken,
+    ApiKey::DescribeDelegationToken,
+];
+
+fn cases() -> Vec<Case> {
+    cases! {
+        Produce 9 [Topic Write "t"] produce::ProduceRequest {
+            acks: 1,
+            timeout_ms: 1000,
+            topic_data: Few::one(produce::TopicProduceData {
+                name: "t".into(),
+                partition_data: Few::one(Default::default()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        Produce 9 [TransactionalId Write "x", Topic Write "t"] produce::ProduceRequest {
+            transactional_id: Some("x".into()),
+            acks: 1,
+            timeout_ms: 1000,
+            topic_data: Few::one(produce::TopicProduceData {
+                name: "t".into(),
+                partition_data: Few::one(Default::default()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        Fetch 12 [Topic Read "t"] fetch::FetchRequest {
+            topics: Few::one(fetch::FetchTopic {
+                topic: "t".into(),
+                partitions: Few::one(Default::default()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        ListOffsets 7 [Topic Describe "t"] list_offsets::ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![list_offsets::ListOffsetsTopic {
+                name: "t".into(),
+                partitions: vec![Default::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        Metadata 9 [Topic Describe "t"] metadata::MetadataRequest {
+            topics: Some(vec![metadata::MetadataRequestTopic { name: Some("t".into()), ..Default::default() }]),
+            ..Default::default()
+        };
+        OffsetCommit 8 [Group Read "g", Topic Read "t"] offset_commit::OffsetCommitRequest {
+            group_id: "g".into(),
+            topics: vec![offset_commit::OffsetCommitRequestTopic {
+                name: "t".into(),
+                partitions: vec![Default::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        OffsetFetch 8 [Group Describe "g", Topic Describe "t"] offset_fetch::OffsetFetchRequest {
+            groups: vec![offset_fetch::OffsetFetchRequestGroup {
+                group_id: "g".into(),
+                topics: Some(vec![offset_fetch::OffsetFetchRequestTopics {
+                    name: "t".into(),
+                    partition_indexes: vec![0],
+                    ..Default::default()
+                }]),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        FindCoordinator 4 [Group Describe "g"] find_coordinator::FindCoordinatorRequest {
+            coordinator_keys: vec!["g".into()],
+            ..Default::default()
+        };
+        FindCoordinator 4 [TransactionalId Describe "x"] find_coordinator::FindCoordinatorRequest {
+            key_type: 1,
+            coordinator_keys: vec!["x".into()],
+            ..Default::default()
+        };
+        JoinGroup 7 [Group Read "g"] join_group::JoinGroupRequest { group_id: "g".into(), ..Default::default() };
+        SyncGroup 4 [Group Read "g"] sync_group::SyncGroupRequest { group_id: "g".into(), ..Default::default() };
+        Heartbeat 4 [Group Read "g"] heartbeat::HeartbeatRequest { group_id: "g".into(), ..Default::default() };
+        LeaveGroup 4 [Group Read "g"] leave_group::LeaveGroupRequest { group_id: "g".into(), ..Default::default() };
+        DescribeGroups 5 [Group Describe "g"] describe_groups::DescribeGroupsRequest {
+            groups: vec!["g".into()],
+            ..Default::default()
+        };
+        CreateTopics 7 [Topic Create "new", Topic DescribeConfigs "new"] create_topics::CreateTopicsRequest {
+            topics: vec![create_topics::CreatableTopic {
+                name: "new".into(),
+                num_partitions: 1,
+                replication_factor: 1,
+                ..Default::default()
+            }],
+            validate_only: true,
+            ..Default::default()
+        };
+        CreateTopics 5 [Cluster Create "kafka-cluster", Topic DescribeConfigs "new"] create_topics::CreateTopicsRequest {
+            topics: vec![create_topics::CreatableTopic {
+                name: "new".into(),
+                num_partitions: 1,
+                replication_factor: 1,
+                ..Default::default()
+            }],
+            validate_only: true,
+            ..Default::default()
+        };
+        DeleteTopics 5 [Topic Delete "gone"] delete_topics::DeleteTopicsRequest {
+            topic_names: vec!["gone".into()],
+            ..Default::default()
+        };
+        DeleteRecords 2 [Topic Delete "t"] delete_records::DeleteRecordsRequest {
+            topics: vec![delete_records::DeleteRecordsTopic {
+                name: "t".into(),
+                partitions: vec![Default::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        InitProducerId 4 [TransactionalId Write "x"] init_producer_id::InitProducerIdRequest {
+            transactional_id: Some("x".into()),
+            transaction_timeout_ms: 1000,
+            ..Default::default()
+        };
+        InitProducerId 4 [Cluster IdempotentWrite "kafka-cluster"] init_producer_id::InitProducerIdRequest {
+            transactional_id: None,
+            ..Default::default()
+        };
+        OffsetForLeaderEpoch 4 [Topic Describe "t"] offset_for_leader_epoch::OffsetForLeaderEpochRequest {
+            topics: vec![offset_for_leader_epoch::OffsetForLeaderTopic {
+                topic: "t".into(),
+                partitions: vec![Default::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        AddPartitionsToTxn 3 [TransactionalId Write "x", Topic Write "t"] add_partitions_to_txn::AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: "x".into(),
+            v3_and_below_topics: vec![add_partitions_to_txn::AddPartitionsToTxnTopic {
+                name: "t".into(),
+                partitions: vec![0],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        AddPartitionsToTxn 4 [Cluster ClusterAction "kafka-cluster"] add_partitions_to_txn::AddPartitionsToTxnRequest::default();
+        AddOffsetsToTxn 3 [TransactionalId Write "x", Group Read "g"] add_offsets_to_txn::AddOffsetsToTxnRequest {
+            transactional_id: "x".into(),
+            group_id: "g".into(),
+            ..Default::default()
+        };
+        EndTxn 3 [TransactionalId Write "x"] end_txn::EndTxnRequest { transactional_id: "x".into(), ..Default::default() };
+        WriteTxnMarkers 1 [Cluster Alter "kafka-cluster"] write_txn_markers::WriteTxnMarkersRequest {
+            markers: vec![write_txn_markers::WritableTxnMarker {
+                topics: vec![write_txn_markers::WritableTxnMarkerTopic {
+                    name: "none".into(),
+                    partition_indexes: vec![0],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        TxnOffsetCommit 3 [TransactionalId Write "x", Group Read "g", Topic Read "t"] txn_offset_commit::TxnOffsetCommitRequest {
+            transactional_id: "x".into(),
+            group_id: "g".into(),
+            topics: vec![txn_offset_commit::TxnOffsetCommitRequestTopic {
+                name: "t".into(),
+                partitions: vec![Default::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        DescribeAcls 3 [Cluster Describe "kafka-cluster"] describe_acls::DescribeAclsRequest {
+            resource_type_filter: 1,
+            pattern_type_filter: 1,
+            operation: 1,
+            permission_type: 1,
+            ..Default::default()
+        };
+        CreateAcls 3 [Cluster Alter "kafka-cluster"] create_acls::CreateAclsRequest {
+            creations: vec![Default::default()],
+            ..Default::default()
+        };
+        DeleteAcls 3 [Cluster Alter "kafka-cluster"] delete_acls::DeleteAclsRequest {
+            filters: vec![Default::default()],
+            ..Default::default()
+        };
+        DescribeConfigs 4 [Topic DescribeConfigs "t", Group DescribeConfigs "g", Cluster DescribeConfigs "kafka-cluster"] describe_configs::DescribeConfigsRequest {
+            resources: [(2, "t"), (32, "g"), (4, "1")]
+                .map(|(resource_type, name)| describe_configs::DescribeConfigsResource {
+                    resource_type,
+                    resource_name: name.into(),
+                    configuration_keys: None,
+                    ..Default::default()
+                })
+                .into(),
+            ..Default::default()
+        };
+        AlterConfigs 2 [Topic AlterConfigs "t", Group AlterConfigs "g", Cluster AlterConfigs "kafka-cluster"] alter_configs::AlterConfigsRequest {
+            resources: [(2, "t"), (32, "g"), (4, "1")]
+                .map(|(resource_type, name)| alter_configs::AlterConfigsResource {
+                    resource_type,
+                    resource_name: name.into(),
+                    ..Default::default()
+                })
+                .into(),
+            validate_only: true,
+            ..Default::default()
+        };
+        IncrementalAlterConfigs 1 [Topic AlterConfigs "t", Group AlterConfigs "g", Cluster AlterConfigs "kafka-cluster"] incremental_alter_configs::IncrementalAlterConfigsRequest {
+            resources: [(2, "t"), (32, "g"), (4, "1")]
+                .map(|(resource_type, name)| incremental_alter_configs::AlterConfigsResource {
+                    resource_type,
+                    resource_name: name.into(),
+                    ..Default::default()
+                })
+                .into(),
+            validate_only: true,
+            ..Default::default()
+        };
+        DescribeLogDirs 4 [Cluster Describe "kafka-cluster"] describe_log_dirs::DescribeLogDirsRequest::default();
+        CreatePartitions 3 [Topic Alter "t"] create_partitions::CreatePartitionsRequest {
+            topics: vec![create_partitions::CreatePartitionsTopic {
+                name: "t".into(),
+                count: 9,
+                assignments: None,
+                ..Default::default()
+            }],
+            validate_only: true,
+            ..Default::default()
+        };
+        DeleteGroups 2 [Group Delete "g"] delete_groups::DeleteGroupsRequest {
+            groups_names: vec!["g".into()],
+            ..Default::default()
+        };
+        ElectLeaders 2 [Cluster Alter "kafka-cluster"] elect_leaders::ElectLeadersRequest::default();
+        AlterPartitionReassignments 0 [Cluster Alter "kafka-cluster"] alter_partition_reassignments::AlterPartitionReassignmentsRequest::default();
+        ListPartitionReassignments 0 [Cluster Describe "kafka-cluster"] list_partition_reassignments::ListPartitionReassignmentsRequest::default();
+        OffsetDelete 0 [Group Delete "g", Topic Read "t"] offset_delete::OffsetDeleteRequest {
+            group_id: "g".into(),
+            topics: vec![offset_delete::OffsetDeleteRequestTopic {
+                name: "t".into(),
+                partitions: vec![Default::default()],
+            }],
+        };
+        DescribeClientQuotas 1 [Cluster DescribeConfigs "kafka-cluster"] describe_client_quotas::DescribeClientQuotasRequest::default();
+        AlterClientQuotas 1 [Cluster AlterConfigs "kafka-cluster"] alter_client_quotas::AlterClientQuotasRequest {
+            entries: vec![Default::default()],
+            validate_only: true,
+            ..Default::default()
+        };
+        DescribeUserScramCredentials 0 [Cluster Describe "kafka-cluster"] describe_user_scram_credentials::DescribeUserScramCredentialsRequest::default();
+        AlterUserScramCredentials 0 [Cluster Alter "kafka-cluster"] alter_user_scram_credentials::AlterUserScramCredentialsRequest {
+            deletions: vec![alter_user_scram_credentials::ScramCredentialDeletion {
+                name: "nobody".into(),
+                mechanism: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        DescribeQuorum 2 [Cluster Describe "kafka-cluster"] describe_quorum::DescribeQuorumRequest::default();
+        UpdateFeatures 1 [Cluster Alter "kafka-cluster"] update_features::UpdateFeaturesRequest::default();
+        DescribeProducers 0 [Topic Read "t"] describe_producers::DescribeProducersRequest {
+            topics: vec![describe_producers::TopicRequest {
+                name: "t".into(),
+                partition_indexes: vec![0],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        UnregisterBroker 0 [Cluster Alter "kafka-cluster"] unregister_broker::UnregisterBrokerRequest { broker_id: 99, ..Default::default() };
+        DescribeTransactions 0 [TransactionalId Describe "x"] describe_transactions::DescribeTransactionsRequest {
+            transactional_ids: vec!["x".into()],
+            ..Default::default()
+        };
+        ConsumerGroupHeartbeat 1 [Group Read "g", Topic Describe "t"] consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_epoch: 5,
+            subscribed_topic_names: Some(vec!["t".into()]),
+            ..Default::default()
+        };
+        ConsumerGroupDescribe 0 [Group Describe "g"] consumer_group_describe::ConsumerGroupDescribeRequest {
+            group_ids: vec!["g".into()],
+            ..Default::default()
+        };
+        ListConfigResources 1 [Cluster DescribeConfigs "kafka-cluster"] list_config_resources::ListConfigResourcesRequest::default();
+        DescribeTopicPartitions 0 [Topic Describe "t"] describe_topic_partitions::DescribeTopicPartitionsRequest {
+            topics: vec![describe_topic_partitions::TopicRequest { name: "t".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        AddRaftVoter 0 [Cluster Alter "kafka-cluster"] add_raft_voter::AddRaftVoterRequest {
+            cluster_id: Some("another".into()),
+            ..Default::default()
+        };
+        RemoveRaftVoter 0 [Cluster Alter "kafka-cluster"] remove_raft_voter::RemoveRaftVoterRequest {
+            cluster_id: Some("another".into()),
+            ..Default::default()
+        };
+        CopyRecords 0 [Cluster ClusterAction "kafka-cluster"] copy_records::CopyRecordsRequest {
+            topics: vec![copy_records::CopyTopic {
+                name: "t".into(),
+                partitions: vec![copy_records::CopyPartition::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+    }
+}
+
+/// The refusals in an answer.
+fn refusals(answer: &str) -> Vec<i16> {
+    let codes = answer.split("error_code: ").skip(1).filter_map(|rest| {
+        let end = rest.find(|character: char| !character.is_ascii_digit() && character != '-')?;
+        rest[..end].parse().ok()
+    });
+    let all = ResourceType::ALL.iter().map(|kind| refusal(*kind).code()).collect::<Vec<_>>();
+    codes.filter(|code| all.contains(code)).collect()
+}
+
+#[test]
+fn each_request_works_with_its_rights_and_not_without_any_one_of_them() {
+    let (broker, mut operator) = start();
+    create_topic(&broker, &mut operator);
+    let cases = cases();
+    for served in SERVED.iter().filter(|served| !served.needs.is_empty() && !OTHERS.contains(&served.key)) {
+        assert!(cases.iter().any(|case| case.key == served.key), "{} is not tried", served.key.name());
+    }
+    let mut client = Client::new(&broker);
+    for case in &cases {
+        let name = case.key.name();
+        let row = SERVED.iter().find(|served| served.key == case.key).expect("served");
+        for (resource_type, operation, _) in &case.needs {
+            let right = Right { operation: *operation, resource_type: *resource_type };
+            assert!(row.needs.contains(&right), "the row of {name} lacks {right:?}");
+        }
+        let entries: Vec<AclBinding> = case.needs.iter().map(entry).collect();
+        operator.add_acls(&entries).expect("added");
+        let answer = (case.send)(&mut client);
+        assert!(refusals(&answer).is_empty(), "{name} with all its rights: {answer}");
+        for (place, missing) in entries.iter().enumerate() {
+            operator.remove_acls(std::slice::from_ref(missing)).expect("removed");
+            let answer = (case.send)(&mut client);
+            // The right to create topics anywhere is missed for a topic.
+            let expected = match (missing.resource_type, missing.operation) {
+                (ResourceType::Cluster, Operation::Create) => ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
+                (resource_type, _) => refusal(resource_type).code(),
+            };
+            assert!(
+                refusals(&answer).contains(&expected),
+                "{name} without {:?}: {answer}",
+                case.needs[place]
+            );
+            operator.add_acls(std::slice::from_ref(missing)).expect("added");
+        }
+        operator.remove_acls(&entries).expect("removed");
+    }
+}
+
+#[test]
+fn a_user_is_let_in_by_every_mechanism_and_nobody_else_is() {
+    let (broker, mut operator) = start();
+    assert_eq!(operator.scram_users().expect("told").len(), 1, "the users of the file are there");
+    for mechanism in ["SCRAM-SHA-256", "PLAIN"] {
+        log_in(&broker, mechanism, PASSWORD).brokers().expect("let in");
+        let refused = log_in(&broker, mechanism, "another").brokers().expect_err("not let in");
+        let ClientError::Refused { code, .. } = refused else { panic!("{refused}") };
+        assert_eq!(code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+    }
+    assert!(log_in(&broker, "SCRAM-SHA-512", PASSWORD).brokers().is_err(), "there is no password for it");
+    operator.set_password("admin", "a new one", &Mechanism::ALL, 8192, b"salt").expect("changed");
+    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("let in");
+    assert!(log_in(&broker, "SCRAM-SHA-256", PASSWORD).brokers().is_err(), "the old one is gone");
+    // Users are there after a restart, and those of the file do not come back.
+    let dir = broker.kill();
+    let users = format!("bootstrap_users_file={}", dir.path().join("users").display());
+    let listeners = "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0";
+    let broker = RunningBroker::start_in(dir, &["--set", listeners, "--set", &users]);
+    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("let in");
+}
+
+/// The error code of an answer, or what else a test wants of it.
+macro_rules! ask {
+    ($client:expr, $request:expr, $what:expr) => {
+        $client.any().expect("connected").call($request).map($what).expect("answered")
+    };
+}
+
+#[test]
+fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
+    let (broker, mut operator) = start();
+    let request = CreateDelegationTokenRequest {
+        owner_principal_type: Some("User".into()),
+        owner_principal_name: Some("worker".into()),
+        max_lifetime_ms: 60_000,
+        ..Default::default()
+    };
+    let (id, secret) = ask!(operator, &request, |made| {
+        assert_eq!((made.error_code, &*made.principal_name), (0, "worker"));
+        assert_eq!(made.max_timestamp_ms, made.issue_timestamp_ms + 60_000);
+        (made.token_id.to_string(), made.hmac.to_vec())
+    });
+    let connect = |password: &[u8]| {
+        let (user, password) = (id.clone(), to_base64(password));
+        connect(&broker, Credentials { mechanism: "SCRAM-SHA-512", user, password, is_token: true })
+    };
+    let mut worker = connect(&secret);
+    let again = ask!(worker, &CreateDelegationTokenRequest::default(), |answer| answer.error_code);
+    assert_eq!(again, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.code(), "a token makes no tokens");
+    assert!(connect(b"guessed").brokers().is_err());
+    let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    let told = ask!(operator, &all, |answer| answer
+        .tokens
+        .iter()
+        .map(|token| token.token_id.to_string())
+        .collect::<Vec<_>>());
+    assert_eq!(told, std::slice::from_ref(&id));
+    let hmac = || secret.as_slice().into();
+    let renew = RenewDelegationTokenRequest { hmac: hmac(), renew_period_ms: -1, ..Default::default() };
+    assert_eq!(ask!(operator, &renew, |answer| answer.error_code), 0);
+    let end = ExpireDelegationTokenRequest { hmac: hmac(), expiry_time_period_ms: -1, ..Default::default() };
+    assert_eq!(ask!(operator, &end, |answer| answer.error_code), 0);
+    assert!(connect(&secret).brokers().is_err(), "it has ended");
+    let gone = ErrorCode::DELEGATION_TOKEN_NOT_FOUND.code();
+    assert_eq!(ask!(operator, &renew, |answer| answer.error_code), gone);
+}
+
+#[test]
+fn a_pattern_finds_those_topics_that_the_member_may_describe() {
+    let (broker, mut operator) = start();
+    create_topic(&broker, &mut operator);
+    let hidden = create_topics::CreatableTopic {
+        name: "hidden".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let hidden = create_topics::CreateTopicsRequest { topics: vec![hidden], ..Default::default() };
+    assert_eq!(ask!(operator, &hidden, |made| made.topics[0].error_code), 0);
+    let rights =
+        [(ResourceType::Group, Operation::Read, "g"), (ResourceType::Topic, Operation::Describe, "t")];
+    operator.add_acls(&rights.each_ref().map(entry)).expect("added");
+    let mut client = Client::new(&broker);
+    let find =
+        find_coordinator::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+    wait_until(|| client.call(&find, 4, |found| found.coordinators[0].error_code == 0));
+    let join = consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_regex: Some(".*".into()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let mut assigned = Vec::new();
+    wait_until(|| {
+        client.call(&join, 1, |joined| {
+            let topics = joined.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
+            assigned = topics.map(|topic| topic.topic_id).collect();
+            joined.error_code == 0
+        })
+    });
+    let all = metadata::MetadataRequest { topics: None, ..Default::default() };
+    let shown: Vec<_> =
+        client.call(&all, 12, |answer| answer.topics.iter().map(|topic| topic.topic_id).collect());
+    assert_eq!((shown.len(), &assigned), (1, &shown));
+}
+
+#[test]
+fn expired_delegation_tokens_are_removed_in_the_interval_of_the_settings() {
+    let (broker, mut operator) = start_with(&["--set", "delegation_token_expiry_check_interval_ms=100"]);
+    let request = CreateDelegationTokenRequest { max_lifetime_ms: 1_000, ..Default::default() };
+    assert_eq!(ask!(operator, &request, |made| made.error_code), 0);
+    let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    wait_until(|| ask!(operator, &all, |answer| answer.tokens.is_empty()));
+    drop(broker);
+}
+
+#[test]
+fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
+    let (broker, mut operator) = start();
+    let everybody = [("user".to_owned(), None)];
+    operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), Some(100.0))]).expect("set");
+    assert_eq!(operator.quotas().expect("told").len(), 1);
+    let mut client = Client::new(&broker);
+    let name = "t".repeat(1100);
+    let request = produce::ProduceRequest {
+        acks: 1,
+        timeout_ms: 1000,
+        topic_data: Few::one(produce::TopicProduceData {
+            name: name.as_str().into(),
+            partition_data: Few::one(Default::default()),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    // More than ten seconds' worth; with several shards the wait is told with one of the next answers.
+    let is_told = (0..1000).any(|_| client.call(&request, 9, |response| response.throttle_time_ms > 0));
+    assert!(is_told, "nobody has to wait");
+    operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), None)]).expect("removed");
+    assert!(operator.quotas().expect("told").is_empty());
+}

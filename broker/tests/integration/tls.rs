@@ -1,0 +1,255 @@
+//! Clients and brokers that trust certificates, which each test makes for itself.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use crate::client::Client;
+use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
+use brokerctl::client::{Connection, Connector};
+use client_security::ClientSecurity;
+use client_security::settings::Tls;
+use jsonwebtoken::jwk::{Jwk, JwkSet};
+use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp};
+use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use protocol::sasl::bearer;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use serde_json::json;
+
+type Authority = CertifiedIssuer<'static, KeyPair>;
+
+fn authority(name: &str) -> Authority {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
+}
+
+/// A file with a certificate for `name`, and its key.
+fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) -> PathBuf {
+    let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).expect("names");
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_after = date_time_ymd(last_year, 12, 31);
+    let key = KeyPair::generate().expect("a key");
+    let signed = params.signed_by(&key, authority).expect("signed");
+    write(dir, &format!("{name}.pem"), &(signed.pem() + &key.serialize_pem()))
+}
+
+/// Keys are for their owner alone.
+fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
+    let path = dir.join(name);
+    let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");
+    path
+}
+
+fn folder() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+}
+
+#[test]
+fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() {
+    let dir = folder();
+    let (known, stranger) = (authority("known"), authority("stranger"));
+    let authorities = write(dir.path(), "ca.pem", &known.pem());
+    let settings = [
+        "listeners=SSL://127.0.0.1:0".to_owned(),
+        "ssl.client.auth=required".to_owned(),
+        format!("ssl.truststore.location={}", authorities.display()),
+        format!("ssl.keystore.location={}", certificate(dir.path(), "broker", &known, 4000).display()),
+    ];
+    let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
+    let log = dir.path().join("log");
+    let mut broker = RunningBroker::launch_logging(dir.path(), &flags, &log);
+    broker.wait_until_ready();
+    let connect = |certificate: Option<PathBuf>| {
+        let tls = Tls { authorities: Some(authorities.clone()), certificate, key: None, checks_name: true };
+        let security = ClientSecurity { tls: Some(tls), credentials: None };
+        let connector = Connector::new(security).expect("files that can be read");
+        Connection::open(&connector, &broker.kafka.to_string(), DEADLINE).map(drop)
+    };
+    connect(Some(certificate(dir.path(), "carol", &known, 4000))).expect("let in");
+    assert_eq!(refused(&broker), 0.0);
+    let causes = [
+        (None, "the client shows no certificate"),
+        (Some(certificate(dir.path(), "eve", &stranger, 4000)), "no authority in ssl.truststore.location"),
+        (Some(certificate(dir.path(), "old", &known, 2001)), "it has expired"),
+    ];
+    for (place, (shown, cause)) in causes.into_iter().enumerate() {
+        assert!(connect(shown).is_err(), "{cause}");
+        wait_until(|| refused(&broker) == place as f64 + 1.0);
+        let text = std::fs::read_to_string(&log).expect("readable");
+        let lines: Vec<&str> = text.lines().filter(|line| line.contains(cause)).collect();
+        assert!(lines.len() == 1 && lines[0].contains("127.0.0.1"), "{cause}: {lines:?}");
+    }
+}
+
+fn refused(broker: &RunningBroker) -> f64 {
+    broker.metric("kafka_server_socket_server_metrics_failed_authentication_total")
+}
+
+/// An HTTPS server on this machine that says the same to everybody.
+struct KeyServer {
+    address: SocketAddr,
+    answer: Arc<Mutex<String>>,
+}
+
+impl KeyServer {
+    fn start(certificate: &Path) -> KeyServer {
+        let chain = CertificateDer::pem_file_iter(certificate).expect("readable");
+        let chain = chain.collect::<Result<Vec<_>, _>>().expect("certificates");
+        let key = PrivateKeyDer::from_pem_file(certificate).expect("a key");
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.expect("versions").with_no_client_auth().with_single_cert(chain, key);
+        let config = Arc::new(config.expect("they belong together"));
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let server = KeyServer { address: listener.local_addr().expect("bound"), answer: Arc::default() };
+        let answer = Arc::clone(&server.answer);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let session = ServerConnection::new(Arc::clone(&config)).expect("a session");
+                // A client may go away at any time.
+                let _ = respond(StreamOwned::new(session, stream), &answer);
+            }
+        });
+        server
+    }
+
+    fn say(&self, status: &str, body: &str) {
+        let head =
+            format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+        *self.answer.lock().expect("nothing panics under it") = head + body;
+    }
+
+    fn have(&self, keys: &[&Signer]) {
+        let keys = JwkSet { keys: keys.iter().map(|signer| signer.public.clone()).collect() };
+        self.say("200 OK", &serde_json::to_string(&keys).expect("JSON"));
+    }
+}
+
+fn respond(
+    mut stream: StreamOwned<ServerConnection, TcpStream>,
+    answer: &Mutex<String>,
+) -> std::io::Result<()> {
+    let mut lines = BufReader::new(&mut stream).lines();
+    while !lines.next().transpose()?.unwrap_or_default().is_empty() {}
+    drop(lines);
+    let answer = answer.lock().expect("nothing panics under it").clone();
+    stream.write_all(answer.as_bytes())?;
+    stream.conn.send_close_notify();
+    stream.flush()
+}
+
+/// Somebody who signs tokens.
+struct Signer {
+    name: &'static str,
+    key: EncodingKey,
+    public: Jwk,
+}
+
+impl Signer {
+    fn new(name: &'static str) -> Signer {
+        let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
+        let key = EncodingKey::from_ec_der(key.expect("a key").as_ref());
+        let mut public = Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a public part");
+        public.common.key_id = Some(name.to_owned());
+        Signer { name, key, public }
+    }
+
+    /// Whether the broker lets in who has a token of this signer.
+    fn lets_in(&self, broker: &RunningBroker) -> bool {
+        let header = Header { kid: Some(self.name.to_owned()), ..Header::new(Algorithm::ES256) };
+        let claims = json!({ "sub": "alice", "exp": get_current_timestamp() + 600 });
+        let message = bearer::message(&encode(&header, &claims, &self.key).expect("signed"));
+        let mut client = Client::new(broker);
+        let handshake = SaslHandshakeRequest { mechanism: bearer::NAME.into() };
+        assert_eq!(client.call(&handshake, 1, |answer| answer.error_code), 0);
+        let login = SaslAuthenticateRequest { auth_bytes: message.as_slice().into(), ..Default::default() };
+        client.call(&login, 2, |answer| answer.error_code) == 0
+    }
+}
+
+/// A broker that gets the keys of tokens from the server.
+fn start_asking(dir: &Path, server: &KeyServer, authorities: &Path, settings: &[&str]) -> RunningBroker {
+    let mut command = broker_command(dir);
+    let truststore = "sasl_oauthbearer_jwks_endpoint_truststore_location";
+    for setting in [
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl_plain_without_tls=true",
+        "connection_failed_authentication_delay_ms=1",
+        &format!("sasl.oauthbearer.jwks.endpoint.url=https://{}/keys", server.address),
+        &format!("{truststore}={}", authorities.display()),
+    ]
+    .iter()
+    .chain(settings)
+    {
+        command.args(["--set", setting]);
+    }
+    // The server is on this machine.
+    for proxy in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"] {
+        command.env_remove(proxy);
+    }
+    let mut broker = RunningBroker::launch(&mut command, dir);
+    broker.wait_until_ready();
+    broker
+}
+
+#[test]
+fn the_keys_of_tokens_come_from_a_server_and_stay_in_use_while_it_has_none() {
+    let dir = folder();
+    let known = authority("known");
+    let authorities = write(dir.path(), "ca.pem", &known.pem());
+    let server = KeyServer::start(&certificate(dir.path(), "keys", &known, 4000));
+    let (first, second) = (Signer::new("first"), Signer::new("second"));
+    server.have(&[&first]);
+    let broker = start_asking(dir.path(), &server, &authorities, &[]);
+    assert!(first.lets_in(&broker));
+    // The next look is an hour away, but a token with an unknown key brings it forward.
+    server.have(&[&second]);
+    wait_until(|| second.lets_in(&broker));
+    assert!(!first.lets_in(&broker), "its key has gone");
+    drop(broker);
+
+    let often = [
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms=20",
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=20",
+    ];
+    let broker = start_asking(dir.path(), &server, &authorities, &often);
+    let failures = || broker.metric("broker_token_key_fetches_failed_total");
+    let too_long = format!("{{\"keys\": [], \"more\": \"{}\"}}", "x".repeat(2 << 20));
+    for (status, body) in [
+        ("503 Service Unavailable", ""),
+        ("200 OK", "<html>"),
+        ("200 OK", "{\"keys\": []}"),
+        ("200 OK", &too_long),
+    ] {
+        let before = failures();
+        server.say(status, body);
+        // The second of them has begun after the server has changed its mind.
+        wait_until(|| failures() >= before + 2.0);
+        assert!(second.lets_in(&broker), "the former keys are in use after {status}");
+    }
+    server.have(&[&first]);
+    wait_until(|| first.lets_in(&broker));
+}
+
+#[test]
+fn a_server_that_no_authority_vouches_for_names_no_keys() {
+    let dir = folder();
+    let (known, stranger) = (authority("known"), authority("stranger"));
+    let authorities = write(dir.path(), "ca.pem", &known.pem());
+    let server = KeyServer::start(&certificate(dir.path(), "keys", &stranger, 4000));
+    let signer = Signer::new("mallory");
+    server.have(&[&signer]);
+    let broker = start_asking(dir.path(), &server, &authorities, &[]);
+    assert!(broker.metric("broker_token_key_fetches_failed_total") >= 1.0);
+    assert!(!signer.lets_in(&broker));
+}

@@ -1,0 +1,189 @@
+//! ZooKeeper's clients as they see the broker: sessions, nodes and watches over restarts and the loss of leaders, and this cluster's topics among the nodes.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
+
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{RunningBroker, wait_until};
+use brokerctl::zookeeper::{Zookeeper, ZookeeperError};
+use protocol::zookeeper::{Acl, ErrorCode, EventKind, Op, OpCode, Reply, Request};
+
+/// The longest session that a broker grants, so that none ends on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(40);
+const LISTENS: [&str; 2] = ["--set", "zookeeper_listen=127.0.0.1:0"];
+
+fn address(broker: &RunningBroker) -> String {
+    let text = std::fs::read_to_string(&broker.ready_file).expect("readable");
+    let ready: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    ready["zookeeper"].as_str().expect("it listens").to_owned()
+}
+
+fn connect(broker: &RunningBroker) -> Zookeeper {
+    Zookeeper::connect(&address(broker), TIMEOUT).expect("a session")
+}
+
+fn create(client: &mut Zookeeper, path: &str, data: &str, flags: i32) -> Result<String, ErrorCode> {
+    let op = Op::Create {
+        kind: OpCode::CREATE,
+        path,
+        data: Some(data.as_bytes()),
+        acl: vec![Acl::OPEN],
+        flags,
+        ttl_ms: None,
+    };
+    told(client.ask(&Request::Op(op), |reply| match reply {
+        Reply::Path(path) => path.into_owned(),
+        other => panic!("{other:?}"),
+    }))
+}
+
+fn get(client: &mut Zookeeper, path: &str, watch: bool) -> Result<String, ErrorCode> {
+    told(client.ask(&Request::GetData { path, watch }, |reply| match reply {
+        Reply::Data(data, _) => String::from_utf8(data.unwrap_or_default().into_owned()).expect("text"),
+        other => panic!("{other:?}"),
+    }))
+}
+
+fn children(client: &mut Zookeeper, path: &str, watch: bool) -> Vec<String> {
+    let names = client.ask(&Request::GetChildren { path, watch, with_stat: false }, |reply| match reply {
+        Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
+        other => panic!("{other:?}"),
+    });
+    names.expect("it is there")
+}
+
+fn told<R>(answer: Result<R, ZookeeperError>) -> Result<R, ErrorCode> {
+    answer.map_err(|error| match error {
+        ZookeeperError::Refused { code, .. } => code,
+        broken => panic!("{broken}"),
+    })
+}
+
+fn word(broker: &RunningBroker, word: &str) -> String {
+    let mut stream = TcpStream::connect(address(broker)).expect("connected");
+    stream.write_all(word.as_bytes()).expect("sent");
+    // As nc does it.
+    stream.shutdown(Shutdown::Write).expect("half closed");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("answered");
+    text
+}
+
+fn topics(broker: &RunningBroker) -> String {
+    crate::harness::brokerctl::brokerctl(broker, "topic list --internal", "")
+}
+
+#[test]
+fn who_does_not_use_it_pays_nothing_and_health_checks_are_no_use() {
+    let broker = RunningBroker::start(&LISTENS);
+    assert_eq!(word(&broker, "ruok"), "imok");
+    assert!(word(&broker, "stat").contains("Mode: standalone\nNode count: "));
+    assert!(word(&broker, "mntr").contains("zk_server_state\tstandalone\n"));
+    assert!(word(&broker, "wchc").contains("not in the whitelist"));
+    assert!(!topics(&broker).contains("__znodes"));
+    let mut client = connect(&broker);
+    create(&mut client, "/a", "", 0).expect("created");
+    assert!(topics(&broker).contains("__znodes"));
+    assert!(word(&broker, "srvr").contains("Connections: 1\n"));
+    assert_eq!(broker.metric("broker_znode_sessions"), 1.0);
+}
+
+#[test]
+fn health_checks_are_answered_on_every_shard() {
+    let broker = RunningBroker::start(&LISTENS);
+    let _session = connect(&broker);
+    // Connections go to all shards, and one of them has the tree.
+    for _ in 0..40 {
+        assert_eq!(word(&broker, "ruok"), "imok");
+    }
+}
+
+#[test]
+fn nodes_sessions_and_their_nodes_survive_kill_minus_nine() {
+    let mut broker = RunningBroker::start(&LISTENS);
+    let mut client = connect(&broker);
+    create(&mut client, "/kept", "data", 0).expect("created");
+    create(&mut client, "/mine", "", 1).expect("created");
+    assert_eq!(create(&mut client, "/kept/n-", "", 2), Ok("/kept/n-0000000000".to_owned()));
+    for _ in 0..2 {
+        broker = RunningBroker::start_in(broker.kill(), &LISTENS);
+        client = client.reconnect(&address(&broker)).expect("the session goes on");
+        assert_eq!(get(&mut client, "/kept", false), Ok("data".to_owned()));
+        assert_eq!(get(&mut client, "/mine", false), Ok(String::new()));
+    }
+    assert_eq!(create(&mut client, "/kept/n-", "", 2), Ok("/kept/n-0000000001".to_owned()));
+    let mut other = connect(&broker);
+    assert_eq!(get(&mut other, "/mine", true), Ok(String::new()));
+    client.close().expect("said goodbye");
+    assert_eq!(other.event(TIMEOUT).expect("connected"), Some((EventKind::Deleted, "/mine".to_owned())));
+    assert_eq!(get(&mut other, "/mine", false), Err(ErrorCode::NO_NODE));
+}
+
+#[test]
+fn what_is_no_frame_costs_its_connection_and_nobody_elses() {
+    let broker = RunningBroker::start(&LISTENS);
+    let mut client = connect(&broker);
+    for bytes in [&b"\x7f\xff\xff\xff"[..], b"GET / HTTP/1.1\r\n\r\n", b"\0\0\0\x02ab", b"\xff\xff\xff\xff"] {
+        let mut stream = TcpStream::connect(address(&broker)).expect("connected");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
+        stream.write_all(bytes).expect("sent");
+        // It is closed, or broken off; nothing is said.
+        assert_eq!(stream.read(&mut [0; 10]).unwrap_or(0), 0, "{bytes:?}");
+    }
+    create(&mut client, "/a", "", 0).expect("created");
+}
+
+#[test]
+fn topics_are_nodes_and_nodes_make_topics() {
+    let broker = RunningBroker::start(&LISTENS);
+    let mut client = connect(&broker);
+    assert_eq!(children(&mut client, "/brokers/ids", false), ["1"]);
+    assert!(
+        get(&mut client, "/brokers/ids/1", false).expect("there").contains(&broker.kafka.port().to_string())
+    );
+    assert!(children(&mut client, "/brokers/topics", true).is_empty());
+    crate::harness::brokerctl::brokerctl(&broker, "topic create made-elsewhere --partitions 2", "");
+    let event = client.event(TIMEOUT).expect("connected");
+    assert_eq!(event, Some((EventKind::ChildrenChanged, "/brokers/topics".to_owned())));
+    // As kafka-topics --zookeeper does it: the configs come first.
+    let configs = r#"{"version":1,"config":{"retention.ms":"12345"}}"#;
+    create(&mut client, "/config/topics/made-here", configs, 0).expect("kept");
+    let replicas = r#"{"version":1,"partitions":{"1":[1],"0":[1],"2":[1]}}"#;
+    create(&mut client, "/brokers/topics/made-here", replicas, 0).expect("created");
+    assert_eq!(create(&mut client, "/brokers/topics/made-here", replicas, 0), Err(ErrorCode::NODE_EXISTS));
+    assert_eq!(children(&mut client, "/brokers/topics", false), ["made-elsewhere", "made-here"]);
+    let described = crate::harness::brokerctl::json(&broker, "topic describe made-here --json");
+    assert_eq!(described.to_string().matches("12345").count(), 1, "{described}");
+    let state = get(&mut client, "/brokers/topics/made-here/partitions/2/state", false).expect("there");
+    assert!(state.contains(r#""leader":1"#), "{state}");
+    create(&mut client, "/admin/delete_topics/made-here", "", 0).expect("deleted");
+    assert_eq!(children(&mut client, "/brokers/topics", false), ["made-elsewhere"]);
+}
+
+#[test]
+fn a_session_outlives_the_leader_of_the_tree() {
+    let mut cluster =
+        RunningCluster::start(3, &["zookeeper_listen=127.0.0.1:0", "broker_session_timeout_ms=2000"]);
+    cluster.wait_everywhere(|broker| broker.metric("broker_znode_trees_missing") == 0.0);
+    let mut clients: Vec<Zookeeper> = (1..=3).map(|id| connect(cluster.node(id))).collect();
+    create(&mut clients[0], "/lock", "mine", 1).expect("created");
+    for client in &mut clients {
+        assert_eq!(get(client, "/lock", false), Ok("mine".to_owned()), "all of them see one tree");
+    }
+    assert_eq!(create(&mut clients[2], "/lock", "", 1), Err(ErrorCode::NODE_EXISTS));
+    let modes: Vec<bool> =
+        (1..=3).map(|id| word(cluster.node(id), "srvr").contains("Mode: leader")).collect();
+    let leader = modes.iter().position(|leads| *leads).expect("one leads") + 1;
+    assert_eq!(modes.iter().filter(|leads| **leads).count(), 1);
+    cluster.kill(leader);
+    let other = cluster.running()[0];
+    let mut owner = None;
+    wait_until(|| {
+        owner = clients[0].reconnect(&address(cluster.node(other))).ok();
+        owner.is_some()
+    });
+    let mut owner = owner.expect("waited for");
+    assert_eq!(get(&mut owner, "/lock", false), Ok("mine".to_owned()));
+    create(&mut owner, "/after", "", 0).expect("a majority is there");
+}
