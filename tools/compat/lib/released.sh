@@ -16,5 +16,5 @@ build_released() {
   git -C "$REPO" archive "$RELEASED" | tar -x -C "$source"
   echo "building the released broker ..." >&2
   # It carries clients for a few minutes: without the long way of a release to the last percent.
-  (cd "$source" && CARGO_TARGET_DIR=$target CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin broker) >&2
+  (cd "$source" && CARGO_TARGET_DIR=$target CARGO_BUILD_BUILD_DIR=$target CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin broker) >&2
 }

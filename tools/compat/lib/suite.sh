@@ -3,16 +3,21 @@
 #
 # BOOTSTRAP=host:port   talk to that broker; when it is not set, `broker_up` starts one of ours (lib/broker.sh)
 # CI                    when set, a missing toolchain is a failure and not a skip
+# COMPAT_WORK           where clients are installed; default tools/compat/.work
+# COMPAT_DOWNLOAD_NETNS the network namespace for downloads, if the suite runs in one that has only loopback
 set -euo pipefail
 
 COMPAT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 REPO=$(cd "$COMPAT/../.." && pwd)
 # Everything that is built, installed or written by the suites; ignored by git.
-WORK=$COMPAT/.work
+WORK=${COMPAT_WORK:-$COMPAT/.work}
 mkdir -p "$WORK"
 
 . "$COMPAT/lib/broker.sh"
 . "$COMPAT/lib/security.sh"
+
+# online COMMAND...: runs a command that downloads packages.
+online() { if [ -n "${COMPAT_DOWNLOAD_NETNS:-}" ]; then nsenter "--net=$COMPAT_DOWNLOAD_NETNS" "$@"; else "$@"; fi; }
 
 # missing WHAT: says what a suite cannot do without, and ends.
 missing() {
@@ -47,7 +52,7 @@ need_python() {
     stamped venv "$requirements" && [ -x "$PYTHON" ] && exit 0
     rm -rf "$WORK/venv"
     python3 -m venv "$WORK/venv"
-    "$PYTHON" -m pip install --quiet --disable-pip-version-check -r "$requirements"
+    online "$PYTHON" -m pip install --quiet --disable-pip-version-check -r "$requirements"
     stamp venv "$requirements"
   ) 9>"$WORK/venv.lock"
 }
@@ -62,7 +67,7 @@ need_java() {
     flock 9
     stamped "$name" "$dir/pom.xml" && [ -d "$CLASSPATH_DIR" ] && exit 0
     rm -rf "$CLASSPATH_DIR"
-    mvn -q -B -f "$dir/pom.xml" -DoutputDirectory="$CLASSPATH_DIR" dependency:copy-dependencies >"$WORK/$name-mvn.log" 2>&1 ||
+    online mvn -q -B -f "$dir/pom.xml" -DoutputDirectory="$CLASSPATH_DIR" dependency:copy-dependencies >"$WORK/$name-mvn.log" 2>&1 ||
       { cat "$WORK/$name-mvn.log"; exit 1; }
     stamp "$name" "$dir/pom.xml"
   ) 9>"$WORK/$name.lock"
@@ -90,7 +95,7 @@ compile_go() {
   (
     flock 9
     stamped "$name" "${sources[@]}" && [ -x "$WORK/$name" ] && exit 0
-    (cd "$COMPAT/$name" && go vet . compat/connection && go build -o "$WORK/$name" .)
+    (cd "$COMPAT/$name" && online go vet . compat/connection && go build -o "$WORK/$name" .)
     stamp "$name" "${sources[@]}"
   ) 9>"$WORK/$name.lock"
 }

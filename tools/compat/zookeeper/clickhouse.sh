@@ -12,7 +12,7 @@ need_clickhouse() {
       [ ! -d "$root" ] || exit 0
       mkdir "$scratch/packages"
       cd "$scratch/packages"
-      xargs apt-get download -qq <<<"$packages" 2>log || { cat log; exit 1; }
+      online xargs apt-get download -qq <<<"$packages" 2>log || { cat log; exit 1; }
       for package in *.deb; do dpkg-deb --extract "$package" root; done
       mv root "$root"
     ) 9>"$root.lock"

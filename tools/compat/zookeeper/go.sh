@@ -8,7 +8,7 @@ GO_WITHOUT=TestIntegration_DNSHostProviderReconnect
 go_zookeeper() {
   need go
   local status=0 log=$WORK/go-zookeeper.log
-  (cd "$here/go" && go test -c -o "$WORK/go-zookeeper" github.com/go-zookeeper/zk)
+  (cd "$here/go" && online go test -c -o "$WORK/go-zookeeper" github.com/go-zookeeper/zk)
   (umask 077; head -c 32 /dev/urandom | base64 >"$scratch/secret")
   ZOOKEEPER_BIN_PATH=$here/bin BROKER_BIN=$(broker_binary) CLUSTER_SECRET=$scratch/secret TMPDIR=$scratch \
     timeout 600 "$WORK/go-zookeeper" -test.v -test.timeout 9m -test.run "${1:-.}" -test.skip "$GO_WITHOUT" >"$log" 2>&1 || status=$?

@@ -16,7 +16,7 @@ kazoo() {
     flock 9
     stamped kazoo "$here/requirements.txt" && exit 0
     rm -rf "$packages"
-    "$PYTHON" -m pip install --quiet --disable-pip-version-check --target "$packages" -r "$here/requirements.txt"
+    online "$PYTHON" -m pip install --quiet --disable-pip-version-check --target "$packages" -r "$here/requirements.txt"
     stamp kazoo "$here/requirements.txt"
   ) 9>"$WORK/kazoo.lock"
   [ "$NODES" != 1 ] || without+=" or $KAZOO_WITH_ONE"
