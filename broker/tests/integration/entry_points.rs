@@ -1,0 +1,1 @@
+//! Every entry point applies the same authentication and authorization.

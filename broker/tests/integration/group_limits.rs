@@ -1,0 +1,1 @@
+//! Group coordinators bound their state and accept the commits that Kafka accepts.

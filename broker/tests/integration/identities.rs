@@ -1,0 +1,1 @@
+//! Certificates, tokens and SCRAM credentials identify the right principal.

@@ -1,0 +1,1 @@
+//! No setting silently weakens a listener's security.

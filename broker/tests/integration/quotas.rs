@@ -1,0 +1,1 @@
+//! Quotas are enforced and reported as in Kafka.

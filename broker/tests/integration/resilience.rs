@@ -1,0 +1,1 @@
+//! No client can crash or stall a shard.

@@ -1,0 +1,1 @@
+//! Every transaction ends, also at the limits of epochs and sequences.

@@ -1,0 +1,1 @@
+//! The ZooKeeper port enforces ACLs and protects the cluster's own data.
