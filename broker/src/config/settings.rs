@@ -150,6 +150,7 @@ settings! {
     leader_imbalance_check_interval_seconds as "leader.imbalance.check.interval.seconds": u32 = 300;
 
     /// What an acknowledgement promises: "sync" (data survives loss of power) or "write" (synced a little later).
+    /// Internal topics and transaction markers are always synced.
     durability: Durability = Durability::Sync;
     /// Size of one journal file. Each shard keeps at least two, filled with zeros ahead of use.
     journal_file_bytes: ByteSize = ByteSize(64 << 20);
@@ -207,6 +208,7 @@ settings! {
     super_users as "super.users": Principals = Principals::default();
     /// Whether access control lists are in force: "auto": as soon as clients say who they are at any listener; "": never, everybody may do everything;
     /// "org.apache.kafka.metadata.authorizer.StandardAuthorizer": always (Kafka: `authorizer.class.name`).
+    /// In a cluster, all nodes enforce ACLs as soon as one broker does.
     authorizer_class_name as "authorizer.class.name": Authorizer = Authorizer::Auto;
     /// Whether everybody may use what no access control list is about (Kafka: `allow.everyone.if.no.acl.found`).
     allow_everyone_if_no_acl_found as "allow.everyone.if.no.acl.found": bool = false;
@@ -292,6 +294,8 @@ settings! {
     max_incremental_fetch_session_cache_slots as "max.incremental.fetch.session.cache.slots": u32 = 1_000;
     /// An idle producer's sequence numbers are forgotten after so long (Kafka: `producer.id.expiration.ms`).
     producer_id_expiration_ms as "producer.id.expiration.ms": u64 = 86_400_000;
+    /// Idle producers are forgotten at most so long after `producer.id.expiration.ms` has passed (Kafka: `producer.id.expiration.check.interval.ms`).
+    producer_id_expiration_check_interval_ms as "producer.id.expiration.check.interval.ms": u64 = 600_000;
 
     /// The protocols that groups may use; "classic" is always one of them (Kafka: `group.coordinator.rebalance.protocols`).
     group_coordinator_rebalance_protocols as "group.coordinator.rebalance.protocols": RebalanceProtocols = RebalanceProtocols::default();
@@ -362,6 +366,8 @@ settings! {
     transaction_max_timeout_ms as "transaction.max.timeout.ms": i32 = 900_000;
     /// A transactional id that is not used is forgotten after so long (Kafka: `transactional.id.expiration.ms`).
     transactional_id_expiration_ms as "transactional.id.expiration.ms": i32 = 604_800_000;
+    /// Interval between checks for expired transactional ids (Kafka: `transaction.remove.expired.transaction.cleanup.interval.ms`).
+    transaction_remove_expired_transaction_cleanup_interval_ms as "transaction.remove.expired.transaction.cleanup.interval.ms": i32 = 3_600_000;
     /// Partitions of the topic of transactions when it is created; never change them afterwards (Kafka: `transaction.state.log.num.partitions`).
     transaction_state_log_num_partitions as "transaction.state.log.num.partitions": i32 = 50;
     /// Replicas of the topic of transactions when it is created; if there are not so many brokers, as many as there are (Kafka: `transaction.state.log.replication.factor`).
@@ -375,7 +381,8 @@ settings! {
 impl Config {
     /// Checks that need more than one setting; the error names the key, the value and what is allowed.
     pub fn check(&self) -> Result<(), String> {
-        let positive: [(&str, bool); 21] = [
+        let positive = [
+            ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms > 0),
             ("connection_in_flight_max", self.connection_in_flight_max > 0),
             ("connection_stall_timeout_ms", self.connection_stall_timeout_ms > 0),
             ("socket_request_max_bytes", self.socket_request_max_bytes >= 1024),
@@ -433,6 +440,10 @@ impl Config {
         self.check_positive(&[
             ("transaction_max_timeout_ms", self.transaction_max_timeout_ms.into()),
             ("transactional_id_expiration_ms", self.transactional_id_expiration_ms.into()),
+            (
+                "transaction_remove_expired_transaction_cleanup_interval_ms",
+                self.transaction_remove_expired_transaction_cleanup_interval_ms.into(),
+            ),
             ("transaction_state_log_num_partitions", self.transaction_state_log_num_partitions.into()),
             (
                 "transaction_state_log_replication_factor",
