@@ -182,6 +182,11 @@ impl<D: Disk> PartitionLog<D> {
         state.producers.entries().map(active).collect()
     }
 
+    /// The producer's newest epoch, if the log remembers the producer.
+    pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<i16> {
+        self.inner.state.borrow().producers.get(producer_id).map(|entry| entry.producer_epoch)
+    }
+
     /// The producer's transaction, if it has an open one here.
     pub fn open_transaction(&self, producer_id: ProducerId) -> Option<OpenTransaction> {
         let state = self.inner.state.borrow();
