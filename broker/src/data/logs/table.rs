@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use ahash::AHashMap;
-use coord::metadata::names::GROUP_METADATA_TOPIC;
+use coord::metadata::names::is_internal;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use futures::FutureExt;
 use storage::disk::Disk;
@@ -142,9 +142,13 @@ fn topic_log_config<H: MetadataHost>(
     topic: &str,
     configs: &BTreeMap<String, String>,
 ) -> Rc<LogConfig> {
-    // Without commits consumers would read again what they have read, and groups could not even give partitions to others. It is little, and compacted.
-    let uses_reserve = topic == GROUP_METADATA_TOPIC;
-    Rc::new(LogConfig { uses_reserve, ..host.log_config(configs) })
+    // Groups must rebalance and commit, transactions must end and ZooKeeper sessions must open and expire on a full disk too. These logs are small and compacted.
+    let mut config = LogConfig { uses_reserve: is_internal(topic), ..host.log_config(configs) };
+    if is_internal(topic) {
+        // Coordinators act on what they have recorded, so it must survive a power loss whatever `durability` says.
+        config.flush_messages = 1;
+    }
+    Rc::new(config)
 }
 
 /// Gives all logs the config that their topics have by now: the operator's defaults have changed.
