@@ -6,7 +6,7 @@
 //! - [`shared_buffers`]: what small requests are received into, and what answers are sealed into;
 //! - [`send`]: answers as vectored sends from where the records lie;
 //! - [`zero_copy`]: sends of which the kernel makes no copy either, and [`lingering`]: closed connections that it still reads for;
-//! - [`socket`]: system calls on sockets;
+//! - [`socket`]: system calls on sockets; [`resolver`]: host name lookups;
 //! - [`tls`]: what is between socket and frames where a listener has TLS;
 //! - [`affinity`] decides when another shard had better serve a connection, [`moving`] brings it there;
 //! - [`table`]: all connections of a shard, and the sweeper that closes idle and stalled ones.
@@ -17,6 +17,7 @@ pub mod frames;
 mod lingering;
 pub mod listener;
 pub mod moving;
+pub mod resolver;
 pub mod send;
 mod shared_buffers;
 pub mod socket;
