@@ -9,7 +9,7 @@ use futures::AsyncReadExt;
 use super::cipher::{FIRST_BYTE, Wire};
 use super::dial::HANDSHAKE_TIMEOUT;
 use super::frame::PAYLOAD_BYTES_MAX;
-use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, Verdict};
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript, Verdict};
 use super::secret::PROOF_BYTES;
 use super::{Cluster, ClusterInfo, Handler, LinkError, MovedLink, NOT_SAID, Purpose, link};
 use crate::config::ClusterTls;
@@ -104,12 +104,16 @@ impl Cluster {
         let cluster_id = self.cluster_id();
         let payload_bytes_max = PAYLOAD_BYTES_MAX as u32;
         let nonce = handshake::nonce();
-        let said = Challenge { from: info.me, payload_bytes_max, cluster_id, nonce }.encode();
+        let tls = if info.keys.is_some() { TlsSupport::Enabled } else { TlsSupport::Disabled };
+        let said = Challenge { from: info.me, tls, payload_bytes_max, cluster_id, nonce }.encode();
         stream.write_all(&said).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
         let transcript = Transcript { hello: heard, challenge: said, key: stream.key.clone() };
         transcript.check_proof(&info.secret, &proof)?;
+        if stream.sealed.is_some() {
+            info.tls_peers.insert(hello.from);
+        }
         let handler = self.handler(hello.purpose);
         let verdict = match &handler {
             _ if !handshake::same_cluster(hello.cluster_id, cluster_id) => Verdict::OtherCluster,

@@ -7,10 +7,11 @@ use std::time::Duration;
 use coord::types::BrokerId;
 
 use super::cipher::Wire;
+use super::downgrade::is_rejection_of_tls;
 use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, Verdict, WELCOME_BYTES};
 use super::{CLUSTER_LISTENER, Cluster, ClusterHost, ClusterInfo, Link, LinkError, Purpose, link};
 use crate::config::{ClusterTls, HostPort};
-use crate::net::socket;
+use crate::net::{resolver, socket};
 use crate::runtime::{self, TcpStream};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,77 +84,99 @@ impl Cluster {
     ) -> Result<Rc<Link>, LinkError> {
         let info = self.info.as_ref().ok_or(LinkError::NoCluster)?;
         let mut last = LinkError::UnknownNode(node);
-        for target in runtime::resolve(&address.host, address.port).await? {
-            let mut wire = match connect_to(info, target, false).await {
-                Ok(wire) => wire,
-                Err(error) => {
-                    last = error;
-                    continue;
+        for target in resolver::resolve(&address.host, address.port).await? {
+            match self.negotiate(info, target, node, purpose).await {
+                Ok((wire, challenge)) => {
+                    self.counters.dialed.increment();
+                    return Ok(self.open(
+                        wire.stream,
+                        wire.sealed,
+                        node,
+                        purpose,
+                        challenge.payload_bytes_max,
+                    ));
                 }
-            };
-            let mut agreed = self.agree(info, &mut wire, node, purpose).await;
-            // A node at the same address that demands encryption ends a link without it.
-            if info.tls == ClusterTls::Auto
-                && wire.sealed.is_none()
-                && matches!(agreed, Err(LinkError::Io(_)))
-                && let Ok(encrypted) = connect_to(info, target, true).await
-            {
-                wire = encrypted;
-                agreed = self.agree(info, &mut wire, node, purpose).await;
+                Err(error @ (LinkError::Io(_) | LinkError::Silent | LinkError::Closed)) => last = error,
+                Err(error) => return Err(error),
             }
-            let challenge = agreed?;
-            self.counters.dialed.increment();
-            return Ok(self.open(wire.stream, wire.sealed, node, purpose, challenge.payload_bytes_max));
         }
         Err(last)
     }
 
-    /// Both sides say who they are, and prove it.
-    async fn agree(
+    /// Connects to one address, with or without encryption as `cluster_tls` says, and authenticates both sides.
+    async fn negotiate(
         &self,
         info: &ClusterInfo,
-        wire: &mut Wire,
+        target: SocketAddr,
         node: BrokerId,
         purpose: Purpose,
-    ) -> Result<Challenge, LinkError> {
+    ) -> Result<(Wire, Challenge), LinkError> {
+        let authenticate = |wire, is_fallback| self.authenticate(info, wire, node, purpose, is_fallback);
+        let mut stream = connect_to(target).await?;
+        let Some(keys) = &info.keys else { return authenticate(Wire::plain(stream), false).await };
+        let is_auto = info.tls == ClusterTls::Auto;
+        if is_auto && socket::local_address(&stream).is_ok_and(|own| own.ip() == target.ip()) {
+            match authenticate(Wire::plain(stream), false).await {
+                // A node on this host that requires encryption closes a link without it.
+                Err(LinkError::Io(_)) => stream = connect_to(target).await?,
+                outcome => return outcome,
+            }
+        }
+        let encrypted = runtime::timeout(HANDSHAKE_TIMEOUT, Wire::dialing(stream, keys)).await;
+        match encrypted.unwrap_or(Err(LinkError::Silent)) {
+            Ok(wire) => authenticate(wire, false).await,
+            Err(error) if is_auto && is_rejection_of_tls(&error) => {
+                let plain = authenticate(Wire::plain(connect_to(target).await?), true).await?;
+                tracing::warn!(node = node.0, %target, "link is not encrypted: the node does not support TLS");
+                Ok(plain)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Both sides say who they are, and prove it. `is_fallback`: the wire is in clear text because the TLS handshake failed.
+    async fn authenticate(
+        &self,
+        info: &ClusterInfo,
+        mut wire: Wire,
+        node: BrokerId,
+        purpose: Purpose,
+        is_fallback: bool,
+    ) -> Result<(Wire, Challenge), LinkError> {
         let (cluster_id, nonce) = (self.cluster_id(), handshake::nonce());
         let shard = (self.home.0 % 256) as u8;
         let hello = Hello { purpose, from: info.me, to: node, shard, cluster_id, nonce };
-        let proved = runtime::timeout(HANDSHAKE_TIMEOUT, prove(info, wire, &hello)).await;
-        proved.unwrap_or(Err(LinkError::Silent))
+        let proved = runtime::timeout(HANDSHAKE_TIMEOUT, prove(info, &mut wire, &hello, is_fallback)).await;
+        let challenge = proved.unwrap_or(Err(LinkError::Silent))?;
+        if wire.sealed.is_some() {
+            info.tls_peers.insert(node);
+        }
+        Ok((wire, challenge))
     }
 }
 
-/// Connects, with encryption if the settings or `encrypts` want it.
-async fn connect_to(info: &ClusterInfo, target: SocketAddr, encrypts: bool) -> Result<Wire, LinkError> {
-    let connect = || async {
-        let stream = TcpStream::connect(target, CONNECT_TIMEOUT).await?;
-        link::set_up(&stream)?;
-        Ok::<_, LinkError>(stream)
-    };
-    let stream = connect().await?;
-    let stays_here = || socket::local_address(&stream).is_ok_and(|own| own.ip() == target.ip());
-    let keys = match &info.keys {
-        Some(keys) if encrypts || info.tls == ClusterTls::Required || !stays_here() => keys,
-        _ => return Ok(Wire::plain(stream)),
-    };
-    let agreed = runtime::timeout(HANDSHAKE_TIMEOUT, Wire::dialing(stream, keys)).await;
-    match agreed.unwrap_or(Err(LinkError::Silent)) {
-        Err(error) if info.tls == ClusterTls::Auto => {
-            tracing::debug!(%target, %error, "a node of an earlier version takes links without encryption only");
-            Ok(Wire::plain(connect().await?))
-        }
-        outcome => outcome,
-    }
+async fn connect_to(target: SocketAddr) -> Result<TcpStream, LinkError> {
+    let stream = TcpStream::connect(target, CONNECT_TIMEOUT).await?;
+    link::set_up(&stream)?;
+    Ok(stream)
 }
 
 /// Answers what the acceptor has said about itself.
-async fn prove(info: &ClusterInfo, stream: &mut Wire, hello: &Hello) -> Result<Challenge, LinkError> {
+async fn prove(
+    info: &ClusterInfo,
+    stream: &mut Wire,
+    hello: &Hello,
+    is_fallback: bool,
+) -> Result<Challenge, LinkError> {
     let said = hello.encode();
     stream.write_all(&said).await?;
     let mut heard = [0; OPENING_BYTES];
     stream.read_exact(&mut heard).await?;
     let challenge = Challenge::decode(&heard)?;
+    // A forged statement passes here, and fails at the proofs.
+    if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
+        return Err(LinkError::Downgrade(hello.to));
+    }
     let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };
     stream.write_all(&transcript.proof(&info.secret)).await?;
     let mut welcome = [0; WELCOME_BYTES];

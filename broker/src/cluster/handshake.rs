@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! hello      dialer → acceptor   64 bytes: magic "KLNK" | version u16 (= 1) | purpose u8 | shard u8 | from i32 | to i32 | cluster id 16 | nonce 32
-//! challenge  acceptor → dialer   64 bytes: magic "KLNK" | version u16 (= 1) | 0 0 | from i32 | longest payload u32 | cluster id 16 | nonce 32
+//! challenge  acceptor → dialer   64 bytes: magic "KLNK" | version u16 (= 1) | TLS support u8 | 0 | from i32 | longest payload u32 | cluster id 16 | nonce 32
 //! proof      dialer → acceptor   32 bytes: HMAC-SHA256(secret, "link dialer" | hello | challenge)
 //! welcome    acceptor → dialer   33 bytes: verdict u8 | HMAC-SHA256(secret, "link acceptor" | hello | challenge | verdict)
 //! ```
 //! On an encrypted link both proofs also cover the acceptor's key, after hello and challenge ([`super::cipher`]). Integers are big-endian; a cluster id that is not known yet is nil; the longest payload is what the acceptor takes in one frame, 0 from one that does not tell. The dialer proves itself first: a stranger who dials in learns a node's number
 //! and cluster and nothing that depends on the secret. Both proofs cover both nonces, so neither can be used again, and name their role, so
-//! neither can be sent back to its author.
+//! neither can be sent back to its author. They also cover [`TlsSupport`], by which a dialer detects a forced downgrade.
 
 use std::fmt;
 
@@ -99,11 +99,35 @@ impl Hello {
     }
 }
 
+/// Whether the acceptor takes encrypted links.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsSupport {
+    /// It is of a release that does not say.
+    Unstated = 0,
+    /// It does.
+    Enabled = 1,
+    /// It has `cluster_tls = "off"`.
+    Disabled = 2,
+}
+
+impl TlsSupport {
+    /// An unknown value permits no downgrade.
+    fn from_wire(number: u8) -> TlsSupport {
+        match number {
+            0 => TlsSupport::Unstated,
+            2 => TlsSupport::Disabled,
+            _ => TlsSupport::Enabled,
+        }
+    }
+}
+
 /// The acceptor's first words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Challenge {
     /// Who accepts.
     pub from: BrokerId,
+    /// Whether it takes encrypted links.
+    pub tls: TlsSupport,
     /// The longest payload that the acceptor takes in one frame. Bytes; 0 if it does not tell.
     pub payload_bytes_max: u32,
     /// The acceptor's cluster; nil if it does not know it yet.
@@ -115,13 +139,20 @@ pub struct Challenge {
 impl Challenge {
     /// The message's bytes.
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
-        opening([0; 2], self.from, self.payload_bytes_max.cast_signed(), self.cluster_id, &self.nonce)
+        opening(
+            [self.tls as u8, 0],
+            self.from,
+            self.payload_bytes_max.cast_signed(),
+            self.cluster_id,
+            &self.nonce,
+        )
     }
 
     /// The message of these bytes.
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Challenge, LinkError> {
-        let (_, from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
-        Ok(Challenge { from, payload_bytes_max: payload_bytes_max.cast_unsigned(), cluster_id, nonce })
+        let ([tls, _], from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
+        let tls = TlsSupport::from_wire(tls);
+        Ok(Challenge { from, tls, payload_bytes_max: payload_bytes_max.cast_unsigned(), cluster_id, nonce })
     }
 }
 
@@ -232,6 +263,7 @@ mod tests {
         assert_eq!(Hello::decode(&bytes).unwrap(), hello);
         let challenge = Challenge {
             from: BrokerId(4),
+            tls: TlsSupport::Disabled,
             payload_bytes_max: u32::MAX - 1,
             cluster_id: Uuid::nil(),
             nonce: nonce(),

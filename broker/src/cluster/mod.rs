@@ -5,7 +5,7 @@
 //! - [`handshake`]: the messages with which a link begins, byte by byte;
 //! - [`frame`]: what goes over it afterwards, and its limits;
 //! - [`link`]: an open link: frames out, frames in;
-//! - [`dial`]: opens links, and opens them again;
+//! - [`dial`]: opens links, and opens them again; [`downgrade`]: when a link may fall back to clear text;
 //! - [`asking`]: requests over links, with their answers;
 //! - [`accept`]: takes links in, and hands them to whoever serves their [`Purpose`].
 //!
@@ -20,6 +20,7 @@ pub mod accept;
 pub mod asking;
 pub mod cipher;
 pub mod dial;
+pub mod downgrade;
 pub mod frame;
 pub mod handshake;
 pub mod host;
@@ -47,6 +48,7 @@ pub use link::Link;
 pub use secret::Secret;
 
 use cipher::{LinkKeys, Sealed};
+use downgrade::TlsPeers;
 
 use crate::config::{ClusterTls, Config, HostPort};
 use crate::metrics::Counter;
@@ -127,6 +129,9 @@ pub enum LinkError {
         "the other side does not encrypt: it has cluster_tls = \"off\", or is of an earlier version, and this one has cluster_tls = \"required\""
     )]
     NotEncrypted,
+    /// The TLS handshake failed with a node that supports it.
+    #[error("the TLS handshake failed although node {0} supports encryption: not falling back to clear text")]
+    Downgrade(BrokerId),
     /// The other side said something that it should not.
     #[error("the other side breaks the rules: {0}")]
     Garbage(String),
@@ -160,6 +165,8 @@ pub struct ClusterInfo {
     pub tls: ClusterTls,
     /// By what; none if no link is.
     pub keys: Option<LinkKeys>,
+    /// The nodes that are known to support encryption.
+    pub tls_peers: TlsPeers,
     /// Where the internal listener is, with the actual port.
     pub address: SocketAddr,
     /// Where others reach it.
@@ -193,6 +200,7 @@ pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String>
         secret: Secret::read("cluster_secret_file", file)?,
         tls,
         keys,
+        tls_peers: TlsPeers::default(),
         address,
         advertised,
     })

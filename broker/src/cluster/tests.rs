@@ -15,13 +15,15 @@ use uuid::Uuid;
 
 use super::cipher::LinkKeys;
 use super::frame::{PAYLOAD_BYTES_MAX, header};
-use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, Verdict};
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript, Verdict};
 use super::{Cluster, ClusterInfo, Link, LinkError, Purpose, Secret, listen};
 use crate::config::{ClusterTls, HostPort};
 use crate::net::bind;
 use crate::runtime::{self, Guard, Pulse, spawn_executor};
 use crate::shard::budget::Budget;
 use crate::shard::placement::ShardId;
+
+mod downgrade;
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const SECRET: &[u8] = b"the secret of this cluster";
@@ -50,7 +52,15 @@ impl Node {
         let here = HostPort { host: "127.0.0.1".into(), port: address.port() };
         let secret = Secret::new(secret).expect("long enough");
         let keys = (tls != ClusterTls::Off).then(|| LinkKeys::new().expect("a key"));
-        let info = ClusterInfo { me: BrokerId(id), secret, tls, keys, address, advertised: here.clone() };
+        let info = ClusterInfo {
+            me: BrokerId(id),
+            secret,
+            tls,
+            keys,
+            tls_peers: Default::default(),
+            address,
+            advertised: here.clone(),
+        };
         let budget = Budget::new(64 << 20);
         let cluster = Cluster::new(Some(info), ShardId(shard), REQUEST_BYTES_MAX, budget, pulse.clone());
         listen(&cluster, listeners.into_parts().0.remove(0)).expect("listening");
@@ -182,6 +192,7 @@ fn silent_acceptor(listener: TcpListener) -> Vec<u8> {
     stream.read_exact(&mut hello).expect("a hello");
     let challenge = Challenge {
         from: BrokerId(2),
+        tls: TlsSupport::Unstated,
         payload_bytes_max: 0,
         cluster_id: Uuid::nil(),
         nonce: handshake::nonce(),

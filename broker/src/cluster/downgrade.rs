@@ -1,0 +1,41 @@
+//! When `cluster_tls = "auto"` may fall back to clear text: only for a node that closes the TLS handshake and is not known to support encryption.
+//!
+//! Anybody on the path can break a TLS handshake, so its failure proves nothing. The acceptor's [`TlsSupport`] is covered by the proofs of the cluster
+//! secret. Nodes of earlier releases do not state it; they are known to support encryption once they have had an encrypted link with this process.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use coord::types::BrokerId;
+
+use super::LinkError;
+use super::handshake::TlsSupport;
+
+/// The nodes that have authenticated on an encrypted link, in either direction. Clones share the set.
+#[derive(Debug, Clone, Default)]
+pub struct TlsPeers(Arc<Mutex<BTreeSet<BrokerId>>>);
+
+impl TlsPeers {
+    pub(super) fn insert(&self, node: BrokerId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+    }
+
+    /// Whether a link to the node may fall back to clear text, given what the node states in its challenge.
+    pub(super) fn allows_clear_text(&self, node: BrokerId, stated: TlsSupport) -> bool {
+        match stated {
+            TlsSupport::Enabled => false,
+            TlsSupport::Disabled => true,
+            TlsSupport::Unstated => !self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&node),
+        }
+    }
+}
+
+/// Whether a TLS handshake ended as it does with a node without TLS, which closes the connection at once. A timeout is no such sign.
+pub(super) fn is_rejection_of_tls(error: &LinkError) -> bool {
+    match error {
+        LinkError::Closed => true,
+        LinkError::Io(error) => matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
+        _ => false,
+    }
+}

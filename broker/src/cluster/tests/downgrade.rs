@@ -1,0 +1,105 @@
+//! `cluster_tls = "auto"` between hosts, where the TLS handshake fails.
+
+use std::net::Shutdown;
+use std::thread;
+
+use super::*;
+use crate::cluster::cipher::FIRST_BYTE;
+
+/// Connections to it come from 127.0.0.1, so it counts as another host.
+const OTHER_HOST: &str = "127.0.0.2";
+
+fn listener_on_other_host() -> (TcpListener, HostPort) {
+    let listener = TcpListener::bind((OTHER_HOST, 0)).expect("a free port");
+    let port = listener.local_addr().expect("bound").port();
+    (listener, HostPort { host: OTHER_HOST.into(), port })
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    None,
+    StallsTls,
+    ClosesTls,
+}
+
+/// A proxy in front of a node.
+fn proxy(node: &Node, fault: Fault) -> HostPort {
+    let (listener, address) = listener_on_other_host();
+    let target = node.socket_address();
+    thread::spawn(move || {
+        let mut stalled = Vec::new();
+        for client in listener.incoming().flatten() {
+            let mut first = [0];
+            let is_tls = client.peek(&mut first).is_ok() && first == [FIRST_BYTE];
+            match fault {
+                Fault::StallsTls if is_tls => stalled.push(client),
+                Fault::ClosesTls if is_tls => drop(client),
+                _ => {
+                    let server = StdStream::connect(target).expect("connected");
+                    forward(&client, &server);
+                    forward(&server, &client);
+                }
+            }
+        }
+    });
+    address
+}
+
+fn forward(from: &StdStream, to: &StdStream) {
+    let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().expect("a descriptor"));
+    thread::spawn(move || {
+        let _ = std::io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Write);
+    });
+}
+
+/// A node of an earlier release that closes a TLS handshake, and then takes one link in clear text.
+fn earlier_release() -> HostPort {
+    let (listener, address) = listener_on_other_host();
+    thread::spawn(move || {
+        let (mut tls, _) = listener.accept().expect("somebody dials");
+        tls.read_exact(&mut [0; OPENING_BYTES]).expect("a ClientHello");
+        drop(tls);
+        silent_acceptor(listener)
+    });
+    address
+}
+
+async fn dial(from: &Node, address: &HostPort) -> Result<(), LinkError> {
+    from.cluster.dial(BrokerId(2), address, Purpose::Replication).await.map(drop)
+}
+
+#[test]
+fn a_broken_tls_handshake_never_downgrades_a_link_to_a_node_that_supports_encryption() {
+    on_executor(|pulse| async move {
+        let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
+        let stalled = dial(&one, &proxy(&two, Fault::StallsTls)).await;
+        assert!(matches!(stalled, Err(LinkError::Silent)), "{stalled:?}");
+        let closed = dial(&one, &proxy(&two, Fault::ClosesTls)).await;
+        assert!(matches!(closed, Err(LinkError::Downgrade(_))), "{closed:?}");
+        assert_eq!(two.cluster.counters.accepted.get(), 0);
+        dial(&one, &proxy(&two, Fault::None)).await.expect("an encrypted link");
+    });
+}
+
+#[test]
+fn a_node_that_has_switched_tls_off_is_still_reached() {
+    on_executor(|pulse| async move {
+        let (one, before) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
+        dial(&one, &proxy(&before, Fault::None)).await.expect("an encrypted link");
+        let after = Node::with(2, 0, SECRET, ClusterTls::Off, &pulse);
+        dial(&one, &proxy(&after, Fault::None)).await.expect("a link in clear text");
+    });
+}
+
+#[test]
+fn a_node_of_an_earlier_release_gets_clear_text_unless_it_has_encrypted_before() {
+    on_executor(|pulse| async move {
+        let one = Node::new(1, SECRET, &pulse);
+        dial(&one, &earlier_release()).await.expect("a link in clear text");
+        let two = Node::with(2, 0, SECRET, ClusterTls::Required, &pulse);
+        two.dial(&one, 1, Purpose::Replication).await.expect("an encrypted link");
+        let refused = dial(&one, &earlier_release()).await;
+        assert!(matches!(refused, Err(LinkError::Downgrade(_))), "{refused:?}");
+    });
+}
