@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use broker::config::{Flags, example, read};
+use broker::process::ports::PortTable;
 use broker::process::{logging, neighbours, server, signals};
 use broker::runtime::allocator::Allocator;
 use broker::{Error, runtime};
@@ -41,10 +42,15 @@ fn run(flags: &Flags) -> Result<(), Error> {
     }
     let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(neighbours::port_of);
     let elsewhere = loaded.from_kafka.zookeeper_connect().filter(|_| zookeeper.is_none()).map(str::to_owned);
-    let (mut config, notes) = (loaded.merged.config, loaded.from_kafka.notes());
+    let (mut config, mut notes) = (loaded.merged.config, loaded.from_kafka.notes());
+    notes.extend(config.security_warnings());
     if flags.check {
+        if let Some(port) = zookeeper {
+            neighbours::preview(&mut config, port);
+        }
         server::check(&config)?;
         notes.iter().for_each(|note| println!("{note}"));
+        print!("{}", PortTable::planned(&config));
         println!("The configuration is valid.");
         return Ok(());
     }

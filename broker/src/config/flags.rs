@@ -24,7 +24,7 @@ pub struct Flags {
     /// Where data lives [default: ./data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where Kafka clients connect; port 0 lets the kernel choose [default: 127.0.0.1:9092]
+    /// Where Kafka clients connect; port 0 lets the kernel choose. A configured listener keeps its security protocol [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// The address that clients are told to use [default: that of --listen]

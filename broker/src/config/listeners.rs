@@ -7,7 +7,7 @@ use std::fmt;
 
 use coord::config::ConfigType;
 
-use super::merged::find;
+use super::merged::{canonical, find};
 use super::settings::Config;
 use super::values::{HostPort, Value};
 
@@ -68,19 +68,27 @@ impl SecurityProtocol {
 }
 
 /// Settings that a listener may have for itself.
-const OF_LISTENERS: [&str; 7] = [
+const OF_LISTENERS: [&str; 8] = [
     "ssl_keystore_location",
     "ssl_key_location",
     "ssl_truststore_location",
     "ssl_crl_location",
     "ssl_client_auth",
     "ssl_enabled_protocols",
+    "ssl_cipher_suites",
     "sasl_enabled_mechanisms",
 ];
 
-/// How the settings of a listener begin.
-fn prefix_of(listener: &str) -> String {
-    format!("{}_", listener.to_ascii_lowercase().replace(['.', '-'], "_"))
+/// The key of a listener's setting in [`Config::of_listeners`].
+pub(super) fn listener_key(listener: &str, setting: &str) -> String {
+    format!("{}_{setting}", canonical(listener))
+}
+
+/// The listener and the setting of such a key. It is split at the setting, because the name of one listener may begin with that of another.
+pub(super) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
+    OF_LISTENERS
+        .into_iter()
+        .find_map(|setting| Some((key.strip_suffix(setting)?.strip_suffix('_')?, setting)))
 }
 
 /// The name of the listener that `listen` sets up.
@@ -152,7 +160,7 @@ impl Default for ProtocolMap {
 }
 
 impl ProtocolMap {
-    fn of(&self, listener: &str) -> Option<SecurityProtocol> {
+    pub(super) fn of(&self, listener: &str) -> Option<SecurityProtocol> {
         let mapped = self.0.iter().find(|(name, _)| name == listener).map(|(_, protocol)| *protocol);
         mapped.or_else(|| SecurityProtocol::from_name(listener))
     }
@@ -206,7 +214,10 @@ impl Config {
             }
             return Ok(vec![Listener {
                 name: MAIN_LISTENER.to_owned(),
-                protocol: SecurityProtocol::Plaintext,
+                protocol: self
+                    .listener_security_protocol_map
+                    .of(MAIN_LISTENER)
+                    .expect("the name of a protocol"),
                 listen: self.listen.clone(),
                 advertise: self.advertise.as_ref().or(self.advertised_listeners.of(MAIN_LISTENER)).cloned(),
             }]);
@@ -250,31 +261,49 @@ impl Config {
     /// A setting of the listener that it cannot have.
     pub fn for_listener(&self, name: &str) -> Result<Config, String> {
         let mut own = self.clone();
-        let prefix = prefix_of(name);
-        let settings =
-            self.of_listeners.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
-        for (setting, value) in settings {
-            let known = find(setting).filter(|known| OF_LISTENERS.contains(&known.name));
-            let known = known.ok_or_else(|| {
-                format!("listener_name_{prefix}{setting}: a listener has no setting {setting} of its own; it may have {}", OF_LISTENERS.join(", "))
-            })?;
-            (known.set)(&mut own, value).map_err(|allowed| {
-                format!("listener_name_{prefix}{setting} = {value:?} is not allowed; allowed: {allowed}")
+        for setting in OF_LISTENERS {
+            let key = listener_key(name, setting);
+            let Some(value) = self.of_listeners.get(&key) else { continue };
+            (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
+                format!("listener_name_{key} = {value:?} is not allowed; allowed: {allowed}")
             })?;
         }
         Ok(own)
     }
 
+    /// Each setting of a single listener has to belong to exactly one.
+    fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
+        let of_none =
+            || format!("listener_name_{key} is a setting of a listener that listeners does not have");
+        let Some((owner, _)) = split_listener_key(key) else {
+            let settings =
+                listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
+            let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(of_none)?;
+            return Err(format!(
+                "listener_name_{key}: a listener has no setting {setting} of its own; it may have {}",
+                OF_LISTENERS.join(", ")
+            ));
+        };
+        let owners: Vec<_> = listeners.iter().filter(|listener| canonical(&listener.name) == owner).collect();
+        match owners.as_slice() {
+            [] => Err(of_none()),
+            [_] => Ok(()),
+            [one, other, ..] => Err(format!(
+                "listener_name_{key} could be a setting of {} or of {}: rename one of these listeners",
+                one.name, other.name
+            )),
+        }
+    }
+
     pub(super) fn check_listeners(&self) -> Result<(), String> {
         let listeners = self.client_listeners()?;
-        let is_of_none =
-            |key: &&String| !listeners.iter().any(|listener| key.starts_with(&prefix_of(&listener.name)));
-        if let Some(key) = self.of_listeners.keys().find(is_of_none) {
-            return Err(format!(
-                "listener_name_{key} is a setting of a listener that listeners does not have"
-            ));
+        self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
+        for listener in &listeners {
+            let own = self.for_listener(&listener.name)?;
+            if listener.protocol.has_tls() {
+                own.crypto_provider().map_err(|error| format!("listener {}: {error}", listener.name))?;
+            }
         }
-        listeners.iter().try_for_each(|listener| self.for_listener(&listener.name).map(drop))?;
         for (index, listener) in listeners.iter().enumerate() {
             let (name, listen) = (&listener.name, &listener.listen);
             let is_same = |other: &&Listener| listen.port != 0 && other.listen == *listen;
@@ -406,7 +435,7 @@ mod tests {
     #[test]
     fn the_last_word_on_where_to_listen_counts() {
         let both = [("listeners", "SSL://h:1"), ("listen", "127.0.0.1:5")];
-        assert_eq!(config(&both).client_listeners().unwrap()[0].listen.port, 5);
+        assert_eq!(config(&both).listeners.to_string(), "SSL://127.0.0.1:5");
         let both = [("listen", "127.0.0.1:5"), ("listeners", "SSL://h:1")];
         assert_eq!(config(&both).client_listeners().unwrap()[0].protocol, SecurityProtocol::Ssl);
     }

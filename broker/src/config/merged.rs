@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coord::config::broker::topic_default_names;
 
-use super::listeners::NamedAddresses;
+use super::listeners::{NamedAddresses, SecurityProtocol};
 use super::settings::{Config, SETTINGS, Setting};
 use super::sources::ConfigError;
 
@@ -33,12 +33,8 @@ impl Merged {
         if let Some(setting) = find(&name) {
             (setting.set)(config, value).map_err(bad_value)?;
             self.origins.insert(setting.name.to_owned(), told(setting.name));
-            // The short form says the same as Kafka's settings: what is given last counts.
+            // The short form says the same as Kafka's settings: what is given last counts. For `listen` after `listeners`, see `settle_listen`.
             let replaced = match setting.name {
-                "listen" => {
-                    config.listeners = NamedAddresses::default();
-                    "listeners"
-                }
                 "listeners" if !config.listeners.0.is_empty() => {
                     config.listen = Config::default().listen;
                     "listen"
@@ -61,6 +57,7 @@ impl Merged {
             self.origins.insert(known.to_owned(), told(known));
             return Ok(());
         }
+        let name = canonical(&name);
         if let Some(of_listener) = name.strip_prefix("listener_name_") {
             // Whose it is can be told when all listeners are known.
             config.of_listeners.insert(of_listener.to_owned(), value.to_owned());
@@ -70,11 +67,41 @@ impl Merged {
         let hint = nearest(&name).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
         Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: key.to_owned(), hint })
     }
+
+    /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address, never a security protocol.
+    pub(super) fn settle_listen(&mut self) -> Result<(), ConfigError> {
+        let Merged { config, origins } = self;
+        let Some(origin) = origins.get("listen").cloned() else { return Ok(()) };
+        let is_plaintext = |(name, _): &(String, _)| {
+            config.listener_security_protocol_map.of(name) == Some(SecurityProtocol::Plaintext)
+        };
+        if config.listeners.0.iter().all(is_plaintext) {
+            config.listeners = NamedAddresses::default();
+            origins.remove("listeners");
+            return Ok(());
+        }
+        let [(_, address)] = config.listeners.0.as_mut_slice() else {
+            let reason = format!(
+                "it is one address, and there are several listeners, not all PLAINTEXT ({}): set listeners instead",
+                config.listeners
+            );
+            return Err(ConfigError::Refused { origin, key: "listen".to_owned(), reason });
+        };
+        *address = std::mem::replace(&mut config.listen, Config::default().listen);
+        origins.remove("listen");
+        origins.entry("listeners".to_owned()).or_default().push_str(&format!("; address: {origin}"));
+        Ok(())
+    }
 }
 
 /// `Num.Partitions`, `num-partitions` and `NUM_PARTITIONS` are the same name.
 pub(super) fn normalised(key: &str) -> String {
     key.to_ascii_lowercase().replace(['.', '-'], "_")
+}
+
+/// [`normalised`], with single underscores: in variables, two and three stand for an underscore and a hyphen.
+pub(super) fn canonical(key: &str) -> String {
+    normalised(key).split('_').filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_")
 }
 
 /// Names that Kafka or the command line use for a setting of ours.

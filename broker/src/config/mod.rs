@@ -8,6 +8,7 @@
 //! - [`merged`]: the values in force so far, and where each comes from;
 //! - [`from_kafka`]: `server.properties`, and the variables of Kafka's container images;
 //! - `environment`: variables that begin like ours and are others';
+//! - `warnings`: valid settings that give less security than they appear to;
 //! - [`flags`]: the command line;
 //! - [`kafka_names`]: the settings that Kafka has too, under its names;
 //! - [`example`]: the commented file that `--print-config` writes.
@@ -23,6 +24,7 @@ pub mod settings;
 pub mod sources;
 pub mod values;
 pub mod voters;
+mod warnings;
 
 pub use crate::security::config::ClusterTls;
 pub use flags::Flags;

@@ -81,7 +81,8 @@ settings! {
     node_id as "node.id": i32 = 1;
     /// Where data lives: journals, topics, metadata. One broker at a time may use it.
     data_dir: PathBuf = PathBuf::from("data");
-    /// Where Kafka clients connect. 0.0.0.0 or [::] listens on every interface; port 0 lets the kernel choose.
+    /// Where Kafka clients connect. 0.0.0.0 or [::] listens on every interface; port 0 lets the kernel choose. Given after `listeners`
+    /// (as `--listen`), it changes the address of the listener and keeps its security protocol.
     listen: HostPort = HostPort { host: "127.0.0.1".into(), port: 9092 };
     /// The address that clients are told to use. Empty: the one of `listen`, or this machine's name when that is a wildcard.
     advertise: Option<HostPort> = None;
@@ -133,7 +134,7 @@ settings! {
     /// A file with at least 16 bytes that all nodes of the cluster have and nobody else: by it they know each other. It is needed with
     /// controller_quorum_voters.
     cluster_secret_file: Option<PathBuf> = None;
-    /// Which links between the nodes are encrypted: "auto": those to other machines, unless the node there is of an earlier version; "required": all, and no
+    /// Which links between the nodes are encrypted: "auto": those to other machines, unless the node there is of version 0.1.0 or has "off"; "required": all, and no
     /// others are taken in; "off": none.
     cluster_tls: ClusterTls = ClusterTls::Auto;
     /// How long a controller waits without a word from the active one before it stands for election; up to twice as long
@@ -236,6 +237,10 @@ settings! {
     sasl_oauthbearer_expected_issuer as "sasl.oauthbearer.expected.issuer": Option<String> = None;
     /// Whom a token must be made for: one of these, separated by commas. Empty: anybody (Kafka: `sasl.oauthbearer.expected.audience`).
     sasl_oauthbearer_expected_audience as "sasl.oauthbearer.expected.audience": Option<String> = None;
+    /// Silences the warning that no audience is expected (Kafka: `sasl.oauthbearer.allow.unverified.audience`).
+    sasl_oauthbearer_allow_unverified_audience as "sasl.oauthbearer.allow.unverified.audience": bool = false;
+    /// Silences the warning that no issuer is expected (Kafka: `sasl.oauthbearer.allow.unverified.issuer`).
+    sasl_oauthbearer_allow_unverified_issuer as "sasl.oauthbearer.allow.unverified.issuer": bool = false;
     /// Which part of a token is the user's name (Kafka: `sasl.oauthbearer.sub.claim.name`).
     sasl_oauthbearer_sub_claim_name as "sasl.oauthbearer.sub.claim.name": String = "sub".into();
     /// How far the clock of who signs tokens may be off (Kafka: `sasl.oauthbearer.clock.skew.seconds`).
@@ -254,7 +259,7 @@ settings! {
     /// Users that a new cluster begins with, one line each, made by `brokerctl user hash`. Empty: none.
     bootstrap_users_file: Option<PathBuf> = None;
 
-    /// For listeners with TLS: a PEM file with this broker's certificate, those between it and its authority, and the key, if that has no file of its own. The last six
+    /// For listeners with TLS: a PEM file with this broker's certificate, those between it and its authority, and the key, if that has no file of its own. These seven
     /// settings of TLS can be different for a listener: `listener.name.external.ssl.keystore.location` (Kafka: `ssl.keystore.location`).
     ssl_keystore_location as "ssl.keystore.location": Option<PathBuf> = None;
     /// A PEM file with the key alone. It must not be encrypted, nor readable for everybody. Empty: it is in ssl_keystore_location.
@@ -267,6 +272,8 @@ settings! {
     ssl_client_auth as "ssl.client.auth": ClientAuth = ClientAuth::None;
     /// Versions of TLS that clients may have (Kafka: `ssl.enabled.protocols`).
     ssl_enabled_protocols as "ssl.enabled.protocols": TlsVersions = TlsVersions::default();
+    /// Cipher suites that are offered, by their standard names, separated by commas. Empty: all that are supported (Kafka: `ssl.cipher.suites`).
+    ssl_cipher_suites as "ssl.cipher.suites": Option<String> = None;
     /// How the name in a client's certificate becomes that of a user, such as "RULE:^CN=(.*?),.*$/$1/L,DEFAULT" (Kafka: `ssl.principal.mapping.rules`).
     ssl_principal_mapping_rules as "ssl.principal.mapping.rules": String = "DEFAULT".into();
 

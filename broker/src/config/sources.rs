@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use protocol::properties;
 
 use super::environment::is_of_others;
-use super::from_kafka::variables::{self, Variables};
-use super::from_kafka::{FromKafka, Given};
+use super::from_kafka::variables::{self, Scope, Variables};
+use super::from_kafka::{FromKafka, Given, security};
 use super::merged::Merged;
 use super::settings::Config;
 use crate::controller::identity;
@@ -121,20 +121,25 @@ pub fn read(
     };
     apply_defaults(&mut merged, &environment)?;
     let mut from_kafka = FromKafka::default();
-    // Who has a file of this broker means no variables that somebody else has set for Kafka.
-    let variables = if own.is_none() { variables::read(environment.iter()) } else { Variables::default() };
-    if of_kafka.is_some() || !variables.settings.is_empty() {
-        if !variables.settings.is_empty()
+    let Variables { settings, default_listeners, unknown, scope } = variables::read(environment.iter());
+    let mut beside_own_file = Vec::new();
+    if let Some((origin, entries)) = &own {
+        // Who has a file of this broker means no variables that somebody else has set for Kafka.
+        entries.iter().try_for_each(|(key, value)| merged.apply(origin, key, value))?;
+        beside_own_file = settings;
+    } else {
+        if scope >= Scope::Tools
             && let Some(folder) = variables::volume(is_mounted)
         {
             merged.apply("the volume of Kafka's image", "data_dir", &folder.to_string_lossy())?;
         }
-        let given = of_kafka.into_iter().flatten().chain(variables.settings);
-        from_kafka = FromKafka::apply(given, &mut merged)?;
-        from_kafka.add_unknown(variables.unknown);
-    }
-    if let Some((origin, entries)) = own {
-        entries.iter().try_for_each(|(key, value)| merged.apply(&origin, key, value))?;
+        if of_kafka.is_some() || scope >= Scope::Settings {
+            security::check_conflicts(&settings)?;
+            let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
+            let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
+            from_kafka = FromKafka::apply(given, is_whole_broker, &mut merged)?;
+            from_kafka.add_unknown(unknown);
+        }
     }
     for (name, value) in &environment {
         if let Some(key) = name.strip_prefix("BROKER_").filter(|_| name != DEFAULTS) {
@@ -143,6 +148,12 @@ pub fn read(
     }
     for (name, value) in overrides {
         merged.apply("command line", name, value)?;
+    }
+    merged.settle_listen()?;
+    security::check_beside_own_file(&beside_own_file, &merged)?;
+    if own.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
+        // Version 0.2.0 chose an id because of such variables, and the data directory has it.
+        merged.config.node_id = stored_node_id(&merged.config).unwrap_or(merged.config.node_id);
     }
     choose_node_id(&mut merged.config);
     from_kafka.settle(&mut merged)?;
@@ -174,10 +185,13 @@ fn is_mounted(folder: &Path) -> bool {
 fn choose_node_id(config: &mut Config) {
     const FIRST_CHOSEN: i32 = 1001;
     if config.node_id == -1 {
-        // What is wrong with the directory is told when it is opened.
-        let known = identity::read(&config.data_dir).ok().flatten();
-        config.node_id = known.map_or(FIRST_CHOSEN, |known| known.node_id);
+        config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN);
     }
+}
+
+fn stored_node_id(config: &Config) -> Option<i32> {
+    // What is wrong with the directory is told when it is opened.
+    identity::read(&config.data_dir).ok().flatten().map(|known| known.node_id)
 }
 
 /// A variable that somebody else is known to make counts only where its name and its value are those of a setting.

@@ -80,14 +80,10 @@ pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
 /// # Errors
 /// The folder cannot be used: in words.
 pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String> {
-    let copy = config.data_dir.join(COPY);
-    let was_alone = identity::read(&config.data_dir).ok().flatten().is_some() && !copy.exists();
-    if was_alone
-        || !config.controller_quorum_voters.is_empty()
-        || config.process_roles != ProcessRoles::default()
-    {
+    if !can_join(config) {
         return Ok(None);
     }
+    let copy = config.data_dir.join(COPY);
     // SAFETY: the call has no arguments and always succeeds.
     let user = unsafe { libc::getuid() };
     let folder = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
@@ -114,11 +110,35 @@ pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String
     }
     config.cluster_listen = Some(own.address.clone());
     config.cluster_secret_file = Some(neighbours.folder.join(SECRET));
-    if config.zookeeper_listen == ZookeeperListen::Auto {
-        let host = Ipv4Addr::LOCALHOST.to_string();
-        config.zookeeper_listen = ZookeeperListen::IfFree(HostPort { host, port });
-    }
+    serve_zookeeper_at(config, port);
     Ok(Some(neighbours))
+}
+
+/// Gives `config` the ports that [`join`] would, without touching anything. That of the internal listener is chosen at startup.
+pub fn preview(config: &mut Config, port: u16) {
+    if can_join(config) {
+        let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: 0 };
+        config.controller_quorum_voters = QuorumVoters(vec![QuorumVoter { id: config.node_id, address }]);
+        serve_zookeeper_at(config, port);
+    }
+}
+
+fn can_join(config: &Config) -> bool {
+    let was_alone =
+        identity::read(&config.data_dir).ok().flatten().is_some() && !config.data_dir.join(COPY).exists();
+    !was_alone
+        && config.controller_quorum_voters.is_empty()
+        && config.process_roles == ProcessRoles::default()
+}
+
+/// `zookeeper.connect` does not ask for an unauthenticated port, so a secured broker keeps it closed.
+fn serve_zookeeper_at(config: &mut Config, port: u16) {
+    if config.zookeeper_listen == ZookeeperListen::Auto {
+        config.zookeeper_listen = match config.allows_anonymous_access() {
+            true => ZookeeperListen::IfFree(HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port }),
+            false => ZookeeperListen::Off,
+        };
+    }
 }
 
 /// A folder that nobody else can have prepared.

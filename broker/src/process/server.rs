@@ -32,6 +32,7 @@ use crate::net::{Limits, Listeners, Net, Services};
 use crate::process::logging;
 use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
+use crate::process::ports::PortTable;
 use crate::process::systemd::Notifier;
 use crate::process::{ready_file, signals};
 use crate::runtime::clock::DeletionClock;
@@ -633,8 +634,10 @@ fn summary(info: &BrokerInfo) -> String {
          \x20 cores       {cores}\n\
          \x20 memory      {memory} MiB\n\
          \x20 durability  {durability}\n\
+         \n{ports}\n\
          Ctrl-C stops it.\n",
         version = env!("CARGO_PKG_VERSION"),
+        ports = PortTable::bound(info),
         cluster = cluster,
         zookeeper = zookeeper,
         node = config.node_id,

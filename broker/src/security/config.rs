@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use coord::config::ConfigType;
 use coord::security::{Principal, Rules};
+use protocol::sasl::{bearer, plain, scram};
+use rustls::SupportedCipherSuite;
+use rustls::crypto::CryptoProvider;
 
+use super::ciphers;
 use crate::config::values::Value;
 use crate::config::{Config, Listener, SecurityProtocol};
 
@@ -95,22 +99,69 @@ crate::config::values::word_value! {
 impl Config {
     /// The authorizer's rules; none if everybody may do everything.
     pub fn authorizer_rules(&self) -> Option<Rules> {
-        let says_who = |listener: &Listener| {
+        let is_on = match self.authorizer_class_name {
+            Authorizer::On => true,
+            Authorizer::Off => false,
+            Authorizer::Auto => self.authenticates_clients(),
+        };
+        is_on.then(|| Rules {
+            super_users: self.super_users.0.clone(),
+            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
+        })
+    }
+
+    /// Whether any listener has SASL or asks for client certificates.
+    pub fn authenticates_clients(&self) -> bool {
+        let authenticates = |listener: &Listener| {
             listener.protocol.has_sasl()
                 || (listener.protocol == SecurityProtocol::Ssl
                     && self
                         .for_listener(&listener.name)
                         .is_ok_and(|own| own.ssl_client_auth != ClientAuth::None))
         };
-        let is_on = match self.authorizer_class_name {
-            Authorizer::On => true,
-            Authorizer::Off => false,
-            Authorizer::Auto => self.client_listeners().is_ok_and(|all| all.iter().any(says_who)),
+        self.client_listeners().is_ok_and(|all| all.iter().any(authenticates))
+    }
+
+    /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.
+    pub fn allows_anonymous_access(&self) -> bool {
+        let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;
+        self.authorizer_rules().is_none()
+            && !self.authenticates_clients()
+            && self.client_listeners().is_ok_and(|all| all.first().is_some_and(is_plaintext))
+    }
+
+    /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable credentials, so they need TLS.
+    pub fn offered_mechanisms(&self, protocol: SecurityProtocol) -> Vec<&'static str> {
+        let mut offered = scram::Mechanism::ALL.map(scram::Mechanism::name).to_vec();
+        if protocol.has_tls() || self.sasl_plain_without_tls {
+            offered.push(plain::NAME);
+            offered.extend(self.sasl_oauthbearer_jwks_endpoint_url.as_ref().map(|_| bearer::NAME));
+        }
+        offered.retain(|name| self.sasl_enabled_mechanisms.0.iter().any(|enabled| enabled == name));
+        offered
+    }
+
+    /// The TLS provider of a listener with these settings: those suites of `ssl.cipher.suites` that are supported.
+    ///
+    /// # Errors
+    /// None of them is.
+    pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
+        let mut provider = ciphers::provider();
+        let Some(enabled) = &self.ssl_cipher_suites else { return Ok(provider) };
+        let standard_name = |suite: &SupportedCipherSuite| {
+            suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
         };
-        is_on.then(|| Rules {
-            super_users: self.super_users.0.clone(),
-            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
-        })
+        let supported: Vec<String> = provider.cipher_suites.iter().map(standard_name).collect();
+        provider
+            .cipher_suites
+            .retain(|suite| enabled.split(',').any(|name| name.trim() == standard_name(suite)));
+        if provider.cipher_suites.is_empty() {
+            return Err(format!(
+                "ssl_cipher_suites has no supported suite; supported: {}",
+                supported.join(", ")
+            ));
+        }
+        Ok(provider)
     }
 }
 

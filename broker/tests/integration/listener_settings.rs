@@ -1,1 +1,320 @@
 //! No setting silently weakens a listener's security.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+use protocol::frame::encode_request;
+use protocol::messages::metadata::MetadataRequest;
+
+use crate::client::Client;
+use crate::harness::cluster::free_ports;
+use crate::harness::{RunningBroker, broker_command};
+
+const PROPERTIES: &str = "server.properties";
+const TOML: &str = "broker.toml";
+const SCRAM: &str = "SASL (SCRAM-SHA-256, SCRAM-SHA-512)";
+const SASL_OVER_TLS: &str = "SASL (SCRAM-SHA-256, SCRAM-SHA-512, PLAIN)";
+
+/// The sources of a configuration.
+#[derive(Debug, Default, Clone, Copy)]
+struct Sources<'a> {
+    /// Name and content.
+    file: Option<(&'a str, &'a str)>,
+    /// `NAME=VALUE`, separated by spaces.
+    variables: &'a str,
+    flags: &'a str,
+}
+
+fn file<'a>(name: &'a str, text: &'a str) -> Sources<'a> {
+    Sources { file: Some((name, text)), ..Sources::default() }
+}
+
+fn variables(variables: &str) -> Sources<'_> {
+    Sources { variables, ..Sources::default() }
+}
+
+fn folder() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+}
+
+impl Sources<'_> {
+    fn add_to(self, command: &mut Command, dir: &Path) {
+        if let Some((name, text)) = self.file {
+            std::fs::write(dir.join(name), text).expect("written");
+            command.args(["--config", name]);
+        }
+        command.envs(self.variables.split_whitespace().map(|one| one.split_once('=').expect("NAME=VALUE")));
+        command.args(self.flags.split_whitespace()).current_dir(dir);
+    }
+
+    /// Standard output, or standard error if the broker exits with 1.
+    fn run(self, dir: &Path, flag: &str) -> Result<String, String> {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
+        self.add_to(command.env_clear().arg(flag), dir);
+        let output = command.output().expect("it runs");
+        match output.status.code() {
+            Some(0) => Ok(String::from_utf8(output.stdout).expect("text")),
+            Some(1) => Err(String::from_utf8(output.stderr).expect("text")),
+            _ => panic!("{self:?}: {output:?}"),
+        }
+    }
+
+    fn check(self) -> String {
+        let printed =
+            self.run(folder().path(), "--check").unwrap_or_else(|error| panic!("{self:?}: {error}"));
+        assert!(printed.ends_with("\nThe configuration is valid.\n"), "{printed}");
+        printed
+    }
+
+    fn assert_refused(self, cause: &str) {
+        let error = self.run(folder().path(), "--check").expect_err(cause);
+        assert!(error.contains(cause), "{self:?}: {error}");
+    }
+
+    /// The broker, its standard output and its log.
+    fn start(self, dir: &Path) -> (RunningBroker, String, String) {
+        let create = |name| std::fs::File::create(dir.join(name)).expect("created");
+        let mut command = broker_command(dir);
+        self.add_to(command.env("TMPDIR", dir).stdout(create("out")).stderr(create("log")), dir);
+        let mut broker = RunningBroker::launch(&mut command, dir);
+        broker.wait_until_ready();
+        let read = |name| std::fs::read_to_string(dir.join(name)).expect("readable");
+        (broker, read("out"), read("log"))
+    }
+}
+
+/// Address, encryption, authentication and ACLs of a port in the table; empty if it is not there.
+fn row(printed: &str, port: &str) -> Vec<String> {
+    let line = printed.lines().find_map(|line| line.strip_prefix(&format!("  {port}  ")));
+    line.unwrap_or_default()
+        .split("  ")
+        .map(str::trim)
+        .filter(|cell| !cell.is_empty())
+        .map(Into::into)
+        .collect()
+}
+
+#[test]
+fn the_listen_flag_moves_a_sasl_listener_and_clients_still_have_to_authenticate() {
+    for sources in [
+        file(TOML, "listeners = \"SASL_PLAINTEXT://127.0.0.1:1\""),
+        file(PROPERTIES, "listeners=EXT://:1\nlistener.security.protocol.map=EXT:SASL_PLAINTEXT"),
+        file(PROPERTIES, "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT"),
+        variables("KAFKA_LISTENERS=SASL_PLAINTEXT://:1"),
+    ] {
+        let dir = folder();
+        // The harness adds --listen 127.0.0.1:0.
+        let (broker, printed, _) = sources.start(dir.path());
+        let request = encode_request(1, None, &MetadataRequest::default(), 9).expect("encodable").concat();
+        assert_eq!(Client::new(&broker).call_raw(&request), None, "{sources:?}");
+        assert!(printed.contains(&format!("{}  none        {SCRAM}  yes", broker.kafka)), "{printed}");
+        assert_eq!(row(&printed, "admin HTTP")[0], broker.admin.to_string());
+    }
+}
+
+#[test]
+fn no_other_source_replaces_a_secured_listener_by_accident() {
+    let sasl = file(PROPERTIES, "listeners=SASL_PLAINTEXT://127.0.0.1:1");
+    for (variables, address) in [
+        ("BROKER_LISTEN=127.0.0.1:2", "127.0.0.1:2"),
+        ("KAFKA_LISTENERS=", "127.0.0.1:1"),
+        ("KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:3", "127.0.0.1:1"),
+    ] {
+        let printed = Sources { variables, ..sasl }.check();
+        assert_eq!(row(&printed, "Kafka SASL_PLAINTEXT"), [address, "none", SCRAM, "yes"], "{variables}");
+    }
+    Sources { variables: "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:3", ..sasl }
+        .assert_refused("advertised_listeners has PLAINTEXT");
+    let flags = "--listen 0.0.0.0:3";
+    Sources { flags, ..file(PROPERTIES, "listeners=PLAINTEXT://127.0.0.1:1,SASL_SSL://:2") }
+        .assert_refused("listen is refused: it is one address, and there are several listeners");
+    let plain =
+        file(PROPERTIES, "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT");
+    assert_eq!(row(&Sources { flags, ..plain }.check(), "Kafka PLAINTEXT")[0], "0.0.0.0:3");
+}
+
+#[test]
+fn only_variables_that_describe_a_node_open_all_addresses() {
+    for (given, address) in [
+        ("KAFKA_HEAP_OPTS=-Xmx1G", "127.0.0.1:9092"),
+        ("KAFKA_JMX_PORT=1 KAFKA_PORT=2 KAFKA_SASL_USERNAME=a", "127.0.0.1:9092"),
+        ("KAFKA_CLUSTER_ID=abc", "127.0.0.1:9092"),
+        ("KAFKA_METADATA_MAX_AGE_MS=1", "127.0.0.1:9092"),
+        ("KAFKA_ZOOKEEPER_CONNECT=zk:2181", "127.0.0.1:9092"),
+        ("KAFKA_LOG_DIR=logs KAFKA_PORT=2", "127.0.0.1:2"),
+        ("KAFKA_CFG_NODE_ID=1", "0.0.0.0:9092"),
+        ("KAFKA_BROKER_ID=1", "0.0.0.0:9092"),
+    ] {
+        assert_eq!(row(&variables(given).check(), "Kafka PLAINTEXT")[0], address, "{given}");
+    }
+}
+
+#[test]
+fn a_variable_of_kafkas_tools_changes_nothing_but_keeps_the_id_that_it_once_caused() {
+    let (dir, tool) = (folder(), variables("KAFKA_HEAP_OPTS=-Xmx1G"));
+    assert_eq!(tool.run(dir.path(), "--print-config"), Sources::default().run(dir.path(), "--print-config"));
+    drop(Sources { flags: "--node-id 1001", ..Sources::default() }.start(dir.path()));
+    let (_broker, printed, _) = tool.start(dir.path());
+    assert!(printed.contains("(node 1001)"), "{printed}");
+}
+
+#[test]
+fn security_settings_in_kafkas_files_and_variables_are_applied() {
+    let tls = file(PROPERTIES, "listeners=SSL://:1");
+    for given in [
+        "KAFKA_CFG_TLS_CLIENT_AUTH=required",
+        "KAFKA_TLS_CLIENT_AUTH=required",
+        "KAFKA_TLS_SSL_CLIENT_AUTH=required",
+        "KAFKA_SSL_CLIENT_AUTH=required",
+    ] {
+        let printed = Sources { variables: given, ..tls }.check();
+        assert_eq!(row(&printed, "Kafka SSL"), ["0.0.0.0:1", "TLS", "client certificate", "yes"], "{given}");
+    }
+    assert_eq!(row(&file(PROPERTIES, "node.id=1").check(), "ZooKeeper")[0], "0.0.0.0:2181 (when free)");
+    for sources in [
+        file(PROPERTIES, "zookeeper.listen=off"),
+        file(PROPERTIES, "zookeeper.listen=off\nzookeeper.connect=localhost:2181"),
+        variables("KAFKA_ZOOKEEPER_LISTEN=off"),
+    ] {
+        assert!(row(&sources.check(), "ZooKeeper").is_empty(), "{sources:?}");
+    }
+    let node = "node.id=1\ncontroller.quorum.voters=1@a:1,2@b:1\ncluster.secret.file=secret\n";
+    for (more, encryption) in [
+        ("", "TLS between hosts, if the peer supports it"),
+        ("security.inter.broker.protocol=SASL_SSL", "TLS"),
+        ("inter.broker.listener.name=IN\nlistener.security.protocol.map=IN:SSL", "TLS"),
+        ("controller.listener.names=C\nlistener.security.protocol.map=C:SSL", "TLS"),
+        ("security.inter.broker.protocol=SSL\ncluster.tls=off", "none"),
+    ] {
+        let printed = file(PROPERTIES, &format!("{node}{more}")).check();
+        assert_eq!(row(&printed, "cluster"), ["a:1", encryption, "cluster secret", "no"], "{more}");
+    }
+    let printed = variables("KAFKA_ADMIN_TOKEN_FILE=token").check();
+    assert_eq!(row(&printed, "admin HTTP"), ["127.0.0.1:9644", "none", "bearer token", "no"]);
+}
+
+#[test]
+fn security_settings_that_cannot_be_applied_are_refused() {
+    for (line, cause) in [
+        ("ssl.client.auht=required", "did you mean ssl.client.auth?"),
+        ("ssl.client.authentication=REQUIRED", "it looks like a security setting"),
+        ("listeners.name.sasl_ssl.ssl.client.auth=required", "it looks like a security setting"),
+        ("autorizer.class.name=x", "did you mean authorizer.class.name?"),
+        ("zookeeper.listne=off", "did you mean zookeeper_listen?"),
+        ("listener=SSL://:2", "did you mean listeners?"),
+        ("sasl.oauthbearer.audience=kafka", "it looks like a security setting"),
+        ("ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "supported: TLS_AES_256_GCM_SHA384"),
+    ] {
+        file(PROPERTIES, &format!("listeners=SASL_SSL://:1\n{line}")).assert_refused(cause);
+    }
+    variables("KAFKA_TLS_CLIENT_AUTH=required KAFKA_CFG_SSL_CLIENT_AUTH=none")
+        .assert_refused("has another value");
+    let own = file(TOML, "listeners = \"SSL://:1\"");
+    Sources { variables: "KAFKA_CFG_TLS_CLIENT_AUTH=required", ..own }
+        .assert_refused("not used beside a broker.toml");
+    // Harmless: the same value, a client's settings, and a protocol that no listener has.
+    Sources { variables: "KAFKA_SSL_CLIENT_AUTH=none", ..own }.check();
+    variables("KAFKA_LISTENERS=SASL_SSL://:1 KAFKA_SASL_USERNAME=a KAFKA_SSL_CA_LOCATION=b").check();
+    file(PROPERTIES, "listeners=SASL_SSL://:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN").check();
+    file(PROPERTIES, "ssl.client.auht=required").check();
+}
+
+#[test]
+fn an_unprefixed_client_auth_of_kafka_does_not_apply_to_sasl_ssl() {
+    let text = "listeners=SSL://:1,SASL_SSL://:2\nssl.client.auth=required\n";
+    let with_certificate = format!("client certificate and {SASL_OVER_TLS}");
+    let printed = file(PROPERTIES, text).check();
+    assert_eq!(row(&printed, "Kafka SSL")[2], "client certificate");
+    assert_eq!(row(&printed, "Kafka SASL_SSL")[2], SASL_OVER_TLS);
+    assert!(printed.contains("set listener.name.sasl_ssl.ssl.client.auth=required"), "{printed}");
+    let converted = file(PROPERTIES, text).run(folder().path(), "--print-config").expect("valid");
+    assert_eq!(row(&file(TOML, &converted).check(), "Kafka SASL_SSL")[2], SASL_OVER_TLS);
+    for sources in [
+        file(PROPERTIES, &format!("{text}listener.name.sasl_ssl.ssl.client.auth=required")),
+        Sources { flags: "--set ssl_client_auth=required", ..file(PROPERTIES, text) },
+        file(TOML, "listeners = \"SASL_SSL://:2\"\nssl_client_auth = \"required\""),
+    ] {
+        assert_eq!(row(&sources.check(), "Kafka SASL_SSL")[2], with_certificate, "{sources:?}");
+    }
+}
+
+#[test]
+fn a_listener_gets_its_own_settings_whatever_it_and_the_others_are_called() {
+    for (first, second) in [("EXT", "EXT_B"), ("EXT", "EXT_SSL"), ("A", "A_METRICS"), ("A", "CONTROLLER_B")] {
+        let listeners = format!(
+            "listeners={first}://:1,{second}://:2\nlistener.security.protocol.map={first}:SSL,{second}:SSL\ncontroller.listener.names=CONTROLLER\n"
+        );
+        let text = format!("{listeners}listener.name.{}.ssl.client.auth=required", second.to_lowercase());
+        let variable = format!("KAFKA_LISTENER_NAME_{}_SSL_CLIENT_AUTH=required", second.replace('_', "__"));
+        for sources in
+            [file(PROPERTIES, &text), Sources { variables: &variable, ..file(PROPERTIES, &listeners) }]
+        {
+            let printed = sources.check();
+            let authentication =
+                [first, second].map(|name| row(&printed, &format!("Kafka {name}")).remove(2));
+            assert_eq!(authentication, ["none", "client certificate"], "{sources:?}");
+        }
+    }
+    let alike = "listeners=A-B://:1,A_B://:2\nlistener.security.protocol.map=A-B:SSL,A_B:SSL\nlistener.name.a-b.ssl.client.auth=none";
+    file(PROPERTIES, alike).assert_refused("could be a setting of A-B or of A_B");
+}
+
+#[test]
+fn zookeeper_connect_opens_no_port_on_a_secured_broker() {
+    let port = free_ports(1)[0];
+    for (more, is_open) in [
+        ("", true),
+        ("listeners=SASL_PLAINTEXT://:1", false),
+        ("listeners=SASL_PLAINTEXT://:1\nauthorizer.class.name=", false),
+        ("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", false),
+    ] {
+        let (dir, text) = (folder(), format!("zookeeper.connect=localhost:{port}\n{more}"));
+        let sources = file(PROPERTIES, &text);
+        let (broker, printed, _) = sources.start(dir.path());
+        assert_eq!(TcpStream::connect(("127.0.0.1", port)).is_ok(), is_open, "{more}");
+        for table in [printed, sources.check()] {
+            assert_eq!(!row(&table, "ZooKeeper").is_empty(), is_open, "{table}");
+        }
+        assert_eq!(broker.terminate(), Some(0));
+    }
+}
+
+#[test]
+fn oauth_without_an_expected_audience_or_issuer_is_warned_of() {
+    let [audience, issuer] =
+        ["audience", "issuer"].map(|claim| format!("sasl.oauthbearer.expected.{claim} is not set"));
+    let oauth = "listeners=SASL_PLAINTEXT://:1\nsasl.plain.without.tls=true\nsasl.oauthbearer.jwks.endpoint.url=keys.json\n";
+    for (more, warned) in [
+        ("", [true, true]),
+        ("sasl.oauthbearer.expected.audience=kafka", [false, true]),
+        ("sasl.oauthbearer.expected.issuer=a\nsasl.oauthbearer.expected.audience=,", [true, false]),
+        (
+            "sasl.oauthbearer.allow.unverified.audience=true\nsasl.oauthbearer.allow.unverified.issuer=true",
+            [false; 2],
+        ),
+    ] {
+        let printed = file(PROPERTIES, &format!("{oauth}{more}")).check();
+        assert_eq!([printed.contains(&audience), printed.contains(&issuer)], warned, "{more}");
+    }
+    let dir = folder();
+    // The generator of P-256, as a public key.
+    let keys = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"a","alg":"ES256",
+        "x":"axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY","y":"T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU"}]}"#;
+    std::fs::write(dir.path().join("keys.json"), keys).expect("written");
+    let (_broker, _, log) = file(PROPERTIES, oauth).start(dir.path());
+    assert!(log.lines().any(|line| line.contains("WARN") && line.contains(&audience)), "{log}");
+}
+
+#[test]
+fn security_settings_without_effect_are_warned_of() {
+    for (text, warning) in [
+        ("ssl.client.auth=required", "ssl.client.auth has no effect"),
+        ("listener.name.plaintext.ssl.client.auth=required", "ssl.client.auth has no effect with PLAINTEXT"),
+        ("listeners=SSL://:1\nssl.crl.location=crl.pem", "ssl.crl.location has no effect"),
+        ("listeners=SASL_PLAINTEXT://:1\nsasl.enabled.mechanisms=PLAIN", "no SASL mechanism is available"),
+    ] {
+        let printed = file(PROPERTIES, text).check();
+        assert!(printed.contains(warning), "{printed}");
+    }
+}

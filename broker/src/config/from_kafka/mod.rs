@@ -1,21 +1,24 @@
 //! The settings of a broker of Apache Kafka, in its `server.properties` or in the variables of its container images, as settings of this one.
 //!
 //! What works is used; what has no meaning here is named and passed over; what would be dangerous to ignore is refused. As in Kafka a name that nobody knows is
-//! ignored, but named with the one that was meant.
+//! ignored, but named with the one that was meant, unless it looks like a security setting.
 //!
 //! - [`names`]: what is not used, and why;
 //! - [`variables`]: those of container images, which begin with `KAFKA_`;
+//! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
 pub mod names;
 mod quorum;
+pub(super) mod security;
 pub mod variables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
-use super::merged::{Merged, find, nearest, normalised, topic_default};
+use super::listeners::split_listener_key;
+use super::merged::{Merged, canonical, find, nearest, normalised, topic_default};
 use super::sources::ConfigError;
 use crate::process::neighbours::port_of;
 
@@ -47,6 +50,23 @@ impl Given {
     pub(super) fn is_kafkas(&self) -> bool {
         self.written.contains('.') && is_setting_of_kafka(&self.name)
     }
+
+    /// Whether it is a variable without `CFG_`, as clients and tools have them too.
+    fn is_plain_variable(&self) -> bool {
+        self.origin.strip_prefix("environment variable KAFKA_").is_some_and(|rest| !rest.starts_with("CFG_"))
+    }
+
+    /// Whether it is a setting of one of these listeners.
+    fn is_of_listener(&self, listeners: &[String]) -> bool {
+        let name = canonical(&self.name);
+        let Some(key) = name.strip_prefix("listener_name_") else { return false };
+        listeners.iter().map(|listener| canonical(listener)).any(|listener| match split_listener_key(key) {
+            Some((owner, _)) => owner == listener,
+            None => {
+                key.strip_prefix(&listener).and_then(|rest| rest.strip_prefix('_')).and_then(find).is_some()
+            }
+        })
+    }
 }
 
 /// A setting that is not used.
@@ -65,6 +85,9 @@ pub struct Unused {
 pub struct FromKafka {
     settings: BTreeMap<String, Given>,
     refused_if: Vec<(Given, &'static Refusal)>,
+    /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
+    client_auth_origin: Option<String>,
+    warnings: Vec<String>,
     /// Everything that is not used.
     pub unused: Vec<Unused>,
 }
@@ -89,14 +112,20 @@ const TRANSLATED: [&str; 8] = [
 
 /// Whether Kafka's images take a variable of this name.
 fn is_setting_of_kafka(name: &str) -> bool {
-    let is_in = |groups: &[Group]| groups.iter().any(|group| matches(group.names, name));
     TRANSLATED.contains(&name)
         || name.starts_with("listener_name_")
         || find(name).is_some_and(|setting| setting.kafka_name.is_some() || name.starts_with("log_dir"))
         || topic_default(name).is_some()
         || REFUSED.iter().any(|refusal| matches(refusal.names, name))
-        || is_in(WITHOUT_MEANING)
-        || is_in(OF_IMAGES)
+        || without_meaning(name).is_some()
+}
+
+/// The group that says why a name is not used. A pattern such as `zookeeper.*` hides no setting of this broker, nor a misspelled security setting.
+fn without_meaning(name: &str) -> Option<&'static Group> {
+    let is_ours =
+        find(name).is_some_and(|setting| setting.name == name) || security::is_listener_setting(name);
+    let group = WITHOUT_MEANING.iter().chain(OF_IMAGES).find(|group| matches(group.names, name));
+    group.filter(|_| !is_ours && security::misspelled(name).is_none())
 }
 
 /// Whether one of the names is this one; of a listener's own settings the end counts.
@@ -114,18 +143,24 @@ fn matches(names: &[&str], name: &str) -> bool {
 }
 
 impl FromKafka {
-    /// Takes settings in the order in which they count: of a name that is there more than once the last one.
+    /// Takes settings in the order in which they count: of a name that is there more than once the last one. `is_whole_broker`: they describe a broker of Kafka,
+    /// which by default listens on all addresses.
     ///
     /// # Errors
     /// A setting that would be dangerous to ignore, or a value that is not allowed.
     pub(super) fn apply(
         given: impl IntoIterator<Item = Given>,
+        is_whole_broker: bool,
         merged: &mut Merged,
     ) -> Result<FromKafka, ConfigError> {
-        let settings = given.into_iter().map(|given| (given.name.clone(), given)).collect();
+        // An empty `listeners` must not replace secured ones with the default.
+        let given = given.into_iter().filter(|given| given.name != "listeners" || !given.value.is_empty());
+        let settings = given.map(|given| (given.name.clone(), given)).collect();
         let mut from_kafka = FromKafka { settings, ..FromKafka::default() };
-        let host = if from_kafka.is_for_controllers_only() { "127.0.0.1" } else { "0.0.0.0" };
-        merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}"))?;
+        if is_whole_broker && merged.config.listeners.0.is_empty() {
+            let host = if from_kafka.is_for_controllers_only() { "127.0.0.1" } else { "0.0.0.0" };
+            merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}"))?;
+        }
         merged.apply(KAFKAS_DEFAULT, "node_id", "-1")?;
         merged.apply(KAFKAS_DEFAULT, "offsets_topic_replication_factor", "-1")?;
         from_kafka.translate(merged)?;
@@ -137,31 +172,30 @@ impl FromKafka {
                 continue;
             }
             let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, &given.name));
-            let without_meaning =
-                |groups: &'static [Group]| groups.iter().find(|group| matches(group.names, &given.name));
             if let Some(refusal) = refusal.filter(|refusal| !(refusal.is_harmless)(&given.value)) {
                 from_kafka.refused_if.push((given.clone(), refusal));
                 continue;
             }
-            if let Some(group) = without_meaning(WITHOUT_MEANING).or_else(|| without_meaning(OF_IMAGES)) {
+            if let Some(group) = without_meaning(&given.name) {
                 from_kafka.unused.push(unused(given, group.reason));
                 continue;
             }
             if refusal.is_some() {
                 continue;
             }
-            if controllers
-                .iter()
-                .any(|name| given.name.starts_with(&format!("listener_name_{}_", normalised(name))))
-            {
+            if given.is_of_listener(&controllers) {
                 from_kafka.unused.push(unused(given, "controllers have the internal listener"));
                 continue;
             }
             let value = from_kafka.value_here(given, &controllers)?;
-            match merged.apply(&given.origin, &given.written, &value) {
+            let key = if normalised(&given.written) == given.name { &given.written } else { &given.name };
+            match merged.apply(&given.origin, key, &value) {
                 Err(ConfigError::UnknownKey { .. }) => from_kafka.unused.push(unknown(given.clone())),
                 outcome => outcome?,
             }
+        }
+        if from_kafka.settings.contains_key("ssl_client_auth") {
+            from_kafka.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
         }
         Ok(from_kafka)
     }
@@ -184,7 +218,9 @@ impl FromKafka {
     fn translate(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let port = self.value("port").map_or(PORT, |given| &given.value).to_owned();
         if let Some(given) = self.value("host_name").or(self.value("port")) {
-            let host = self.value("host_name").map_or("0.0.0.0", |given| &given.value);
+            let default = merged.config.listen.to_string();
+            let default = default.rsplit_once(':').map_or("", |(host, _)| host);
+            let host = self.value("host_name").map_or(default, |given| &given.value);
             merged.apply(&given.origin, "listen", &format!("{host}:{port}"))?;
         }
         self.translate_advertised(&port, merged)?;
@@ -274,16 +310,25 @@ impl FromKafka {
     /// A setting that would be dangerous to ignore.
     pub(super) fn settle(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         self.settle_quorum(merged)?;
+        self.settle_client_auth(merged)?;
+        self.settle_cluster_tls(merged)?;
         let listeners = merged.config.client_listeners().map_err(ConfigError::Contradiction)?;
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
+        let why_harmless = |matters| match matters {
+            Matters::WithTls if !has_tls => Some("no listener has TLS"),
+            Matters::WithSasl if !has_sasl => Some("no listener has SASL"),
+            _ => None,
+        };
         for (given, refusal) in std::mem::take(&mut self.refused_if) {
-            let instead = match refusal.matters {
-                Matters::WithTls if !has_tls => "no listener has TLS",
-                Matters::WithSasl if !has_sasl => "no listener has SASL",
-                _ => return Err(refused(&given, refusal.reason)),
-            };
+            let instead = why_harmless(refusal.matters).ok_or_else(|| refused(&given, refusal.reason))?;
             self.unused.push(unused(&given, instead));
+        }
+        for Unused { given, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
+            if security::danger_of_unknown(given).is_some_and(|matters| why_harmless(matters).is_none()) {
+                let reason = format!("it looks like a security setting, so it is not ignored, but {reason}");
+                return Err(refused(given, &reason));
+            }
         }
         self.unused.sort_by(|a, b| a.given.name.cmp(&b.given.name));
         Ok(())
@@ -302,7 +347,7 @@ impl FromKafka {
         let told = unknown.iter().map(|unused| {
             format!("{}: {} is ignored: {}", unused.given.origin, unused.given.written, unused.reason)
         });
-        ignored.into_iter().chain(told).collect()
+        ignored.into_iter().chain(told).chain(self.warnings.iter().cloned()).collect()
     }
 }
 

@@ -1,0 +1,110 @@
+//! The table that startup and `--check` print: each open port, its encryption, its authentication, and whether ACLs apply.
+
+use std::fmt;
+
+use crate::admin::config::Console;
+use crate::cluster;
+use crate::config::{ClusterTls, Config, Listener};
+use crate::security::config::ClientAuth;
+use crate::shard::BrokerInfo;
+
+const HEADER: [&str; 5] = ["PORT", "ADDRESS", "ENCRYPTION", "AUTHENTICATION", "ACLS"];
+
+type Row = [String; HEADER.len()];
+
+/// The ports of a node.
+#[derive(Debug)]
+pub struct PortTable(Vec<Row>);
+
+impl PortTable {
+    /// With the configured addresses.
+    pub fn planned(config: &Config) -> PortTable {
+        Self::new(config, None)
+    }
+
+    /// With the addresses that are bound.
+    pub fn bound(info: &BrokerInfo) -> PortTable {
+        Self::new(&info.config, Some(info))
+    }
+
+    fn new(config: &Config, info: Option<&BrokerInfo>) -> PortTable {
+        let mut rows = Vec::new();
+        for (index, listener) in config.client_listeners().unwrap_or_default().iter().enumerate() {
+            let bound = info.map(|info| info.listeners[index].address.to_string());
+            rows.push(listener_row(config, listener, bound.unwrap_or_else(|| listener.listen.to_string())));
+        }
+        if let Some(address) = cluster::listen_address(config) {
+            let bound =
+                info.and_then(|info| info.cluster.as_ref()).map(|cluster| cluster.address.to_string());
+            let encryption = match config.cluster_tls {
+                ClusterTls::Auto => "TLS between hosts, if the peer supports it",
+                ClusterTls::Off => "none",
+                ClusterTls::Required => "TLS",
+            };
+            let address = bound.unwrap_or_else(|| address.to_string());
+            rows.push(["cluster", &address, encryption, "cluster secret", "no"].map(str::to_owned));
+        }
+        let admin = info.map_or_else(|| config.admin.to_string(), |info| info.admin_address.to_string());
+        rows.push(["admin HTTP", &admin, "none", admin_authentication(config), "no"].map(str::to_owned));
+        if let Some((address, is_required)) = config.zookeeper_address() {
+            let address = match info.and_then(|info| info.zookeeper_address.get()) {
+                Some(bound) => bound.to_string(),
+                None if is_required => address.to_string(),
+                None => format!("{address} (when free)"),
+            };
+            rows.push(
+                ["ZooKeeper", &address, "none", "none (digest optional)", "znode ACLs only"]
+                    .map(str::to_owned),
+            );
+        }
+        PortTable(rows)
+    }
+}
+
+fn listener_row(config: &Config, listener: &Listener, address: String) -> Row {
+    let protocol = listener.protocol;
+    let own = config.for_listener(&listener.name).expect("checked with the configuration");
+    let certificate = match own.ssl_client_auth {
+        ClientAuth::Required if protocol.has_tls() => Some("client certificate"),
+        ClientAuth::Requested if protocol.has_tls() => Some("optional client certificate"),
+        _ => None,
+    };
+    let sasl = protocol.has_sasl().then(|| match own.offered_mechanisms(protocol).as_slice() {
+        [] => "SASL (no mechanism)".to_owned(),
+        mechanisms => format!("SASL ({})", mechanisms.join(", ")),
+    });
+    let authentication = match (certificate, sasl) {
+        (Some(certificate), Some(sasl)) => format!("{certificate} and {sasl}"),
+        (None, Some(sasl)) => sasl,
+        (certificate, None) => certificate.unwrap_or("none").to_owned(),
+    };
+    let acls = match config.authorizer_rules() {
+        Some(rules) if rules.allow_everyone_if_no_acl_found => "yes (allow if no ACL is found)",
+        Some(_) => "yes",
+        None if config.controller_quorum_voters.is_empty() => "no",
+        None => "if any broker enforces them",
+    };
+    let encryption = if protocol.has_tls() { "TLS" } else { "none" };
+    [format!("Kafka {}", listener.name), address, encryption.to_owned(), authentication, acls.to_owned()]
+}
+
+fn admin_authentication(config: &Config) -> &'static str {
+    match config.admin_token_file {
+        Some(_) => "bearer token",
+        None if config.console == Console::Off || config.authorizer_rules().is_some() => "none (no console)",
+        None => "none (console for this host only)",
+    }
+}
+
+impl fmt::Display for PortTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let header = HEADER.map(str::to_owned);
+        let rows = || std::iter::once(&header).chain(&self.0);
+        let width = |column: usize| rows().map(|row| row[column].chars().count()).max().unwrap_or(0);
+        for row in rows() {
+            let cells = row.iter().enumerate().map(|(column, cell)| format!("  {cell:<0$}", width(column)));
+            writeln!(f, "{}", cells.collect::<String>().trim_end())?;
+        }
+        Ok(())
+    }
+}
