@@ -1,11 +1,23 @@
 //! The real disk, in a glommio executor, in the temporary directory.
 
-use glommio::LocalExecutorBuilder;
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use glommio::{LocalExecutorBuilder, io::DmaFile};
 use protocol::records::CRC_START;
-use std::{cell::Cell, future::Future, path::PathBuf, rc::Rc};
+use std::{
+    cell::Cell,
+    future::Future,
+    io,
+    path::PathBuf,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use storage::{
     LeaderEpoch, Offset, PartitionId, TopicIdPartition,
-    disk::{BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, NameStep, OpenMode, zero_fill},
+    disk::{BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, NameStep, OpenMode, WriteRing, zero_fill},
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, JournalConfig, JournalEvent},
     record_log::RecordLog,
 };
@@ -314,4 +326,85 @@ fn what_was_read_may_be_dropped_on_any_thread_and_outlives_the_disk() {
     assert_eq!(elsewhere.join().expect("no panic"), 50_000);
     let read = &kept.borrow()[0];
     assert!(read.iter().enumerate().all(|(i, byte)| *byte == ((i + 4900) / 1000) as u8));
+}
+
+#[test]
+fn a_file_that_is_renamed_while_it_is_being_opened_is_either_opened_or_not_found() {
+    on_disk(|disk, dir| async move {
+        let (path, other) = (dir.join("segment"), dir.join("segment.deleted"));
+        std::fs::write(&path, b"content").expect("written");
+        let is_done = Arc::new(AtomicBool::new(false));
+        let (from, is_over) = (path.clone(), is_done.clone());
+        let renaming = std::thread::spawn(move || {
+            while !is_over.load(Ordering::Relaxed) {
+                std::fs::rename(&from, &other)
+                    .and_then(|()| std::fs::rename(&other, &from))
+                    .expect("renamed");
+            }
+        });
+        let (mut opened, mut missed) = (0, 0);
+        while opened < 200 || missed < 200 {
+            match disk.open(&path, OpenMode::READ).await {
+                Ok(file) => {
+                    assert_eq!(file.read_at(0, BLOCK).await.expect("read"), &b"content"[..]);
+                    opened += 1;
+                }
+                Err(error) => {
+                    assert!(error.is_not_found(), "{error}");
+                    missed += 1;
+                }
+            }
+        }
+        is_done.store(true, Ordering::Relaxed);
+        renaming.join().expect("it ends");
+    });
+}
+
+#[test]
+fn an_abandoned_open_leaks_no_descriptor() {
+    on_disk(|disk, dir| async move {
+        let counter = Rc::new(Counter::default());
+        let (disk, path) = (disk.observed_by(counter.clone()), dir.join("segment"));
+        std::fs::write(&path, b"content").expect("written");
+        for _ in 0..20 {
+            let mut opening = Box::pin(disk.open(&path, OpenMode::READ));
+            assert!(futures::poll!(&mut opening).is_pending());
+            // Submits the open.
+            disk.list(&dir).await.expect("listed");
+        }
+        let path = path.canonicalize().expect("it exists");
+        let is_open = || {
+            let descriptors = std::fs::read_dir("/proc/self/fd").expect("listed").flatten();
+            descriptors.filter_map(|entry| std::fs::read_link(entry.path()).ok()).any(|target| target == path)
+        };
+        let mut attempts = 0..10_000;
+        while counter.in_progress.get() > 0 || is_open() {
+            assert!(attempts.next().is_some(), "the file stays open");
+            disk.list(&dir).await.expect("listed");
+        }
+    });
+}
+
+/// A file system with room for one block.
+#[derive(Debug)]
+struct AlmostFull;
+
+impl WriteRing for AlmostFull {
+    fn write(&self, _: Rc<DmaFile>, _: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>> {
+        Box::pin(async move { Ok(bytes.len().min(BLOCK)) })
+    }
+
+    fn sync_data(&self, _: Rc<DmaFile>) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[test]
+fn a_short_write_means_that_the_disk_is_full() {
+    on_disk(|disk, dir| async move {
+        let disk = disk.writing_through(Rc::new(AlmostFull));
+        let file = disk.open(&dir.join("segment"), OpenMode::CREATE_NEW).await.expect("created");
+        let error = file.write_at(0, &disk.alloc(2 * BLOCK).freeze(), 2 * BLOCK).await.expect_err("short");
+        assert!(error.is_out_of_space(), "{error}");
+    });
 }

@@ -4,6 +4,7 @@
 //! - it decides once per process and device whether the device can be polled by trying a read, and takes disks for pollable that are not;
 //!   then it spins during I/O. A *write-only* file cannot be read, so if one is opened first the answer is "no": [`DirectDisk::new`] does that;
 //! - `DmaFile::read_at` may return bytes that are not the file's near its end: only `read_at_aligned` is used;
+//! - it panics if a file loses its name while it is being opened (`open.rs`), and on a read of zero bytes when its registered buffers are used up;
 //! - it has no directory listing or synchronisation off the executor's thread: those run through `spawn_blocking`.
 //!
 //! Files that go are given back by a thread of their own (`giving_back.rs`).
@@ -11,9 +12,10 @@
 use super::{
     BLOCK, BufferPool, DirEntry, Disk, DiskFile, DiskResult, FrozenBuf, IoBuf, NameStep, OpenMode, Surveyed,
     SurveyedFile,
-    descriptors::{self, open_patiently},
+    descriptors::open_patiently,
     giving_back::{self, GivingBack},
     lent::Lender,
+    open::{FILE_MODE, Opener, io_error},
     sys,
 };
 use crate::error::{DiskError, DiskOperation};
@@ -33,8 +35,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// Files are for their owner to write.
-const FILE_MODE: u32 = 0o644;
 /// Threads of one [`Disk::survey`].
 const SURVEY_THREADS: usize = 4;
 
@@ -88,6 +88,7 @@ pub struct DirectDisk {
     lender: Rc<Lender>,
     observed: Observed,
     ring: Option<Rc<dyn WriteRing>>,
+    opener: Rc<Opener>,
     giving_back: Rc<OnceCell<GivingBack>>,
 }
 
@@ -103,6 +104,7 @@ impl DirectDisk {
             lender: Rc::default(),
             observed: Observed::default(),
             ring: None,
+            opener: Opener::new(),
             giving_back: Rc::default(),
         })
     }
@@ -139,11 +141,7 @@ pub async fn settle_poll_probe(dir: &Path) -> DiskResult<()> {
 }
 
 fn disk_error(op: impl Into<DiskOperation>, path: &Path, error: GlommioError<()>) -> DiskError {
-    let source = match error {
-        GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. } => source,
-        other => io::Error::from(other),
-    };
-    DiskError::new(op, path, source)
+    DiskError::new(op, path, io_error(error))
 }
 
 /// Runs `work` on the executor's helper thread.
@@ -245,21 +243,8 @@ impl Disk for DirectDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> DiskResult<DirectFile> {
-        let _operation = self.observed.begin();
-        let mut options = OpenOptions::new();
-        options.read(true).write(mode.write).create(mode.create && !mode.exclusive);
-        options.create_new(mode.create && mode.exclusive).mode(FILE_MODE);
-        if mode.dsync {
-            options.custom_flags(libc::O_DSYNC);
-        }
-        let file = loop {
-            match options.dma_open(path).await.map_err(|error| disk_error("open", path, error)) {
-                Err(error) if descriptors::are_used_up(&error.source) => {
-                    glommio::timer::sleep(descriptors::PAUSE).await;
-                }
-                outcome => break outcome?,
-            }
-        };
+        let opened = self.opener.open(path, mode, self.observed.begin()).await;
+        let file = opened.map_err(|source| DiskError::new("open", path, source))?;
         let Self { pool, lender, observed, ring, .. } = self.clone();
         Ok(DirectFile { file: Rc::new(file), path: path.into(), pool, lender, observed, ring })
     }
@@ -418,15 +403,22 @@ impl DiskFile for DirectFile {
         };
         let written = written.map_err(self.fail("write"))?;
         if written != len {
-            // The kernel writes less than asked when space or a limit runs out; the next attempt would tell, but a journal
-            // must not try again, and a flusher starts over from its own state.
-            let what = format!("{written} of {len} bytes were written");
-            return Err(DiskError::new("write", &self.path, io::Error::new(io::ErrorKind::WriteZero, what)));
+            // The kernel writes less than asked when space runs out, and reports ENOSPC only for the next write. That is not
+            // attempted: a journal must not try again, and a flusher starts over from its own state.
+            let what = format!("no space left: {written} of {len} bytes were written");
+            return Err(DiskError::new(
+                "write",
+                &self.path,
+                io::Error::new(io::ErrorKind::StorageFull, what),
+            ));
         }
         Ok(())
     }
 
     async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes> {
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
         let _operation = self.observed.begin();
         let start = pos - pos % BLOCK as u64;
         let skip = (pos - start) as usize;

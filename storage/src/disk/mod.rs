@@ -16,6 +16,7 @@ mod direct;
 #[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
 mod giving_back;
 mod lent;
+mod open;
 mod pool;
 pub mod sim;
 mod sys;
