@@ -176,7 +176,7 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    fn has_segment(&self, segment: &SegmentMeta) -> bool {
+    pub(super) fn has_segment(&self, segment: &SegmentMeta) -> bool {
         let state = self.state.borrow();
         state.segments.iter().any(|s| (s.base_offset, s.revision) == (segment.base_offset, segment.revision))
     }

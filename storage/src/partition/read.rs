@@ -1,8 +1,8 @@
 //! The read path: from memory if the batches are there, else from segment files (`read_cold`).
 //!
 //! A read that has to wait for the disk holds no lock: roll, retention, eviction, deletion and compaction go on meanwhile. What it planned is
-//! checked again when a file turns out to be gone; an open file stays readable after it was unlinked, and bytes below a segment's size never
-//! change. Only compaction puts another file under a name that was in use: a read that this happens to is done again.
+//! checked again afterwards. A read is repeated if a file of the log was swapped by compaction, truncated or recycled meanwhile, because it may have
+//! returned other bytes. A failed read is also repeated if its segment was deleted meanwhile: that file may be gone, or already shortened.
 
 use crate::{
     disk::Disk,
@@ -139,7 +139,6 @@ impl<D: Disk> PartitionLog<D> {
 
     async fn read_wanted(&self, mut wanted: Wanted) -> Result<ReadOutcome, ReadError> {
         let from = wanted.from;
-        let mut vanished = None;
         loop {
             let (segment, end, is_active) = match self.inner.plan_read(wanted)? {
                 Step::Done(outcome) => {
@@ -161,12 +160,8 @@ impl<D: Disk> PartitionLog<D> {
                 Ok(Some(outcome)) => return Ok(outcome),
                 // The rest of the segment holds nothing at or after `from`: go on behind it.
                 Ok(None) => wanted.from = end.max(wanted.from.next()),
-                // Retention was faster. The next plan will see it; if not, the file is really missing.
-                Err(ReadError::Storage(StorageError::Disk(error)))
-                    if error.is_not_found() && vanished != Some(segment.base_offset) =>
-                {
-                    vanished = Some(segment.base_offset);
-                }
+                // Retention or the partition's deletion was faster, which the next plan reports.
+                Err(_) if !self.inner.has_segment(&segment) || !self.inner.state.borrow().is_online() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -272,16 +267,20 @@ impl<D: Disk> LogInner<D> {
         state.is_swapping || state.swaps != swaps
     }
 
-    /// Looks something up in segment files, again if compaction exchanges them meanwhile.
+    /// Looks something up in segment files; again if they are swapped or recycled meanwhile, or if it fails while retention deletes some.
     pub(crate) async fn undisturbed<R>(
         &self,
         mut look_up: impl AsyncFnMut() -> Result<R, ReadError>,
     ) -> Result<R, ReadError> {
         loop {
             self.swap_over().await;
-            let swaps = self.state.borrow().swaps;
+            let first_segment = || self.state.borrow().segments.first().map(|segment| segment.base_offset);
+            let (swaps, first) = (self.state.borrow().swaps, first_segment());
             let found = look_up().await;
-            if !self.was_disturbed(swaps) {
+            if found.is_err() {
+                self.state.borrow().check_available()?;
+            }
+            if !self.was_disturbed(swaps) && (found.is_ok() || first == first_segment()) {
                 return found;
             }
         }

@@ -11,7 +11,7 @@ use std::{
 use storage::clock::{MonotonicMs, ProvenWallClockMs};
 use storage::{
     LogConfig, Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig,
-    disk::{BLOCK, Disk, SimDisk, sim::Survival},
+    disk::{BLOCK, Disk, DiskFile, OpenMode, SimDisk, sim::Survival},
 };
 
 const BATCHES_IN_SEGMENT: i64 = 16;
@@ -169,5 +169,58 @@ fn a_slow_reader_of_a_deleted_segment_does_not_get_what_is_written_there_next() 
         assert_eq!(shard.recycled(), 1);
         let outcome = shard.run.pool.run_until(read).map(|outcome| outcome.next_offset);
         assert!(matches!(outcome, Err(ReadError::OffsetOutOfRange { .. })), "{polls}: {outcome:?}");
+    }
+}
+
+/// Runs `read` on a cold log, overtaken by `overtake` after one step, then after two, and so on; returns all outcomes.
+fn overtaken_at_every_step<R>(
+    read: impl AsyncFn(PartitionLog<SimDisk>) -> R,
+    overtake: impl Fn(&mut Shard),
+) -> Vec<R> {
+    let mut outcomes = Vec::new();
+    for polls in 1.. {
+        let mut shard = Shard::open(SimDisk::new(1), config());
+        shard.append(2 * BATCHES_IN_SEGMENT);
+        shard.run.shutdown();
+        let mut shard = Shard::open(shard.disk, StoreConfig { read_ahead_bytes: 0, ..config() });
+        shard.append(BATCHES_IN_SEGMENT);
+        shard.disk.set_pace(|_| yield_now().boxed_local());
+        let mut read = Box::pin(read(shard.log.clone()));
+        if (0..polls).any(|_| shard.run.pool.run_until(async { poll!(read.as_mut()) }).is_ready()) {
+            break;
+        }
+        overtake(&mut shard);
+        outcomes.push(shard.run.pool.run_until(read));
+    }
+    assert!(outcomes.len() > 1, "it was overtaken at several points");
+    outcomes
+}
+
+#[test]
+fn a_lookup_by_timestamp_that_retention_or_recycling_overtakes_finds_a_record_that_existed() {
+    for appended in [0, BATCHES_IN_SEGMENT] {
+        let overtake = |shard: &mut Shard| {
+            shard.delete_segments(1);
+            shard.append(appended);
+        };
+        for outcome in overtaken_at_every_step(async |log| log.offset_for_timestamp(NOW).await, overtake) {
+            let offset = outcome.unwrap().unwrap().offset;
+            assert!(offset == Offset(BATCHES_IN_SEGMENT) || (appended, offset) == (0, Offset(0)), "{offset}");
+        }
+    }
+}
+
+#[test]
+fn a_deleted_segment_that_is_shortened_under_a_reader_is_not_reported_as_damaged() {
+    let overtake = |shard: &mut Shard| {
+        shard.delete_segments(1);
+        let spare = shard.spares().remove(0);
+        let shorten = async { shard.disk.open(&spare, OpenMode::WRITE).await?.truncate(0).await };
+        shard.run.pool.run_until(shorten).unwrap();
+    };
+    let read = async |log: PartitionLog<SimDisk>| log.read(Offset(0), Offset(i64::MAX), BLOCK, true).await;
+    for outcome in overtaken_at_every_step(read, overtake) {
+        let outcome = outcome.map(|outcome| outcome.next_offset);
+        assert!(matches!(outcome, Ok(Offset(1)) | Err(ReadError::OffsetOutOfRange { .. })), "{outcome:?}");
     }
 }
