@@ -85,7 +85,10 @@ impl Outgoing {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let sent = match (sent, self.segments.front()) {
-            (Some(sent), _) => sent,
+            (Some(sent), _) => {
+                stream.note_sent();
+                sent
+            }
             // The stream's own write waits for the socket without spinning. It may also succeed at once.
             (None, Some(first)) => {
                 let piece = &first[..first.len().min(WAITING_WRITE_BYTES)];

@@ -15,17 +15,28 @@ use futures::{AsyncRead, AsyncWrite, FutureExt};
 use socket2::{Domain, Socket, Type};
 
 use super::ring::Operation;
-use super::turns;
+use super::{Timer, turns};
+
+/// Bounds of the backoff between attempts to write to a full socket whose peer has half-closed it.
+const HALF_CLOSED_BACKOFF_MIN: Duration = Duration::from_millis(1);
+const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// One direction of a socket, which is not tried while the ring waits for it.
 struct Readiness {
     events: libc::c_short,
     awaited: Option<Operation>,
+    /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always reports POLLRDHUP, so every poll would complete at once.
+    backoff: Option<Box<Backoff>>,
+}
+
+struct Backoff {
+    timer: Option<Timer>,
+    next: Duration,
 }
 
 impl Readiness {
     fn new(events: libc::c_short) -> Self {
-        Readiness { events, awaited: None }
+        Readiness { events, awaited: None, backoff: None }
     }
 
     /// Tries something that does not block, whenever the socket is ready for it.
@@ -38,19 +49,40 @@ impl Readiness {
         loop {
             if let Some(awaited) = &mut self.awaited {
                 // If something is wrong, the attempt says what.
-                let _ = ready!(awaited.poll_unpin(cx));
+                let events = ready!(awaited.poll_unpin(cx)).unwrap_or(0) as libc::c_short;
                 self.awaited = None;
+                if self.events == libc::POLLOUT && events & libc::POLLRDHUP != 0 {
+                    self.backoff = Some(Box::new(Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN }));
+                }
+            }
+            if let Some(timer) = self.backoff.as_mut().and_then(|backoff| backoff.timer.as_mut()) {
+                ready!(timer.poll_unpin(cx));
             }
             match attempt(socket) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.wait(socket),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                outcome => return Poll::Ready(outcome),
+                outcome => {
+                    self.reset_backoff();
+                    return Poll::Ready(outcome);
+                }
             }
         }
     }
 
     fn wait(&mut self, socket: &Socket) {
-        self.awaited = Some(turns::current().ring.ready(socket.as_raw_fd(), self.events));
+        match &mut self.backoff {
+            None => self.awaited = Some(turns::current().ring.ready(socket.as_raw_fd(), self.events)),
+            Some(backoff) => {
+                backoff.timer = Some(Timer::after(backoff.next));
+                backoff.next = (backoff.next * 2).min(HALF_CLOSED_BACKOFF_MAX);
+            }
+        }
+    }
+
+    fn reset_backoff(&mut self) {
+        if let Some(backoff) = &mut self.backoff {
+            **backoff = Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN };
+        }
     }
 }
 
@@ -85,6 +117,11 @@ impl TcpStream {
     /// Whether it is known that there is nothing to receive. Then the task is woken when there is.
     pub fn is_silent(&mut self, cx: &mut Context<'_>) -> bool {
         self.readable.awaited.as_mut().is_some_and(|awaited| awaited.poll_unpin(cx).is_pending())
+    }
+
+    /// Notes that a send on the raw descriptor has made progress.
+    pub fn note_sent(&mut self) {
+        self.writable.reset_backoff();
     }
 
     /// Waits until `receive`, which has room for so many bytes, gets some, or finds the end.
