@@ -16,6 +16,8 @@ use crate::net::connection::ClientSoftware;
 
 /// The highest version of ApiVersions itself.
 const MAX_VERSION: i16 = 4;
+/// A connection keeps so much of its client's software name and version.
+const SOFTWARE_CHARS_MAX: usize = 128;
 
 /// Answers with the table.
 pub async fn handle(call: Call) -> Answer {
@@ -33,7 +35,8 @@ pub async fn handle(call: Call) -> Answer {
         }
         // A second ApiVersions on one connection changes nothing.
         if let Some(connection) = &call.connection {
-            let software = ClientSoftware { name: name.to_string(), version: version.to_string() };
+            let kept = |text: &str| text.chars().take(SOFTWARE_CHARS_MAX).collect();
+            let software = ClientSoftware { name: kept(name), version: kept(version) };
             let _ = connection.software.set(software);
         }
     }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ahash::AHashMap;
+use coord::metadata::names::MAX_NAME_LENGTH;
 use protocol::error::ErrorCode;
 use protocol::wire::Few;
 use storage::MonotonicMs;
@@ -44,6 +45,13 @@ pub struct FetchPartition {
     pub last_fetched_epoch: i32,
     /// Most bytes for this partition.
     pub max_bytes: i32,
+}
+
+impl FetchPartition {
+    /// Whether a session may keep it. Sessions are limited by their number of partitions, which bounds their memory only if names are short.
+    fn is_cacheable(&self) -> bool {
+        !matches!(&self.topic, TopicRef::Name(name) if name.len() > MAX_NAME_LENGTH)
+    }
 }
 
 /// What the session needs to know of one partition's result.
@@ -247,7 +255,8 @@ impl FetchSessions {
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let before = session.order.len();
+        let (before, is_cacheable) =
+            (session.order.len(), request.partitions.iter().all(FetchPartition::is_cacheable));
         for partition in request.partitions {
             session.upsert(partition);
         }
@@ -259,7 +268,7 @@ impl FetchSessions {
         let after = session.order.len();
         let partitions: Few<_> = session.order.values().map(|cached| cached.request.clone()).collect();
         self.cached_partitions = self.cached_partitions + after - before;
-        if after == 0 || self.cached_partitions > self.limits.partitions {
+        if after == 0 || !is_cacheable || self.cached_partitions > self.limits.partitions {
             // Nothing left to follow, or grown beyond what we remember for others: answer in full, end the session.
             self.remove(request.session_id);
             return Ok(FetchPlan { partitions, kind: PlanKind::Sessionless });
@@ -307,7 +316,10 @@ impl FetchSessions {
         now_ms: MonotonicMs,
     ) -> SessionId {
         let wanted = plan.partitions.len();
-        if wanted == 0 || !self.make_room(wanted, now_ms) {
+        if wanted == 0
+            || !plan.partitions.iter().all(FetchPartition::is_cacheable)
+            || !self.make_room(wanted, now_ms)
+        {
             return 0;
         }
         let id = self.take_id();

@@ -6,6 +6,7 @@
 //! - `groups`, `transactions` and `znodes`: the shard as the host of each kind of coordinators;
 //! - `metadata`: the shard as it follows the metadata;
 //! - [`budget`]: memory of requests in flight;
+//! - [`recent`]: a bounded map for keys that clients choose;
 //! - [`replication`]: the shard as the host of its replicas;
 //! - [`live`]: settings that change while the broker runs.
 
@@ -18,6 +19,7 @@ pub mod mesh;
 mod metadata;
 mod metrics;
 pub mod placement;
+pub mod recent;
 pub mod replication;
 pub mod state;
 mod transactions;

@@ -7,6 +7,11 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::record::MetadataRecord;
 use crate::security::{DelegationToken, Principal};
 
+/// Memory of the delegation tokens that one principal has requested: about 6,000 tokens. Bytes.
+const MAX_TOKEN_BYTES_PER_REQUESTER: usize = 2 << 20;
+/// Memory of all delegation tokens. Bytes.
+const MAX_TOKEN_BYTES: usize = 16 << 20;
+
 /// What is to become of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenChange {
@@ -19,13 +24,48 @@ pub enum TokenChange {
     Remove,
 }
 
-/// Adds a token.
+/// Adds a token. At a limit, expired tokens are removed first.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+/// UNSUPPORTED_VERSION as long as some nodes could not read it; POLICY_VIOLATION if there are too many tokens.
 pub fn create_token(image: &MetadataImage, token: DelegationToken) -> Result<Decision<()>, CoordError> {
-    let records = vec![MetadataRecord::DelegationToken { token, is_removed: false }];
+    let (tokens, mut records) = (&image.security().tokens, Vec::new());
+    if check_token_count(tokens.iter(), &token).is_err() {
+        check_token_count(tokens.iter().filter(|old| !old.has_expired(token.issued_ms)), &token)?;
+        records = remove_expired_tokens(image, token.issued_ms).records;
+    }
+    records.push(MetadataRecord::DelegationToken { token, is_removed: false });
     Ok(Decision { records: opened(image, records)?, reply: () })
+}
+
+/// Checks that there is room for `new` beside `existing`: any authenticated client can request tokens, and every node keeps all in memory.
+fn check_token_count<'a>(
+    existing: impl Iterator<Item = &'a DelegationToken>,
+    new: &DelegationToken,
+) -> Result<(), CoordError> {
+    let (mut total, mut of_requester) = (token_bytes(new), token_bytes(new));
+    for token in existing {
+        let bytes = token_bytes(token);
+        total += bytes;
+        if token.requester == new.requester {
+            of_requester += bytes;
+        }
+    }
+    let (scope, limit) = match (of_requester > MAX_TOKEN_BYTES_PER_REQUESTER, total > MAX_TOKEN_BYTES) {
+        (true, _) => (new.requester.as_str(), MAX_TOKEN_BYTES_PER_REQUESTER),
+        (false, true) => ("the cluster", MAX_TOKEN_BYTES),
+        (false, false) => return Ok(()),
+    };
+    let text =
+        format!("The delegation tokens of {scope} would exceed {} MiB; expire unused ones.", limit >> 20);
+    Err(CoordError::PolicyViolation(text))
+}
+
+fn token_bytes(token: &DelegationToken) -> usize {
+    const TOKEN_BYTES: usize = 256;
+    const PRINCIPAL_BYTES: usize = 32;
+    let principals = [&token.owner, &token.requester].into_iter().chain(&token.renewers);
+    TOKEN_BYTES + principals.map(|principal| PRINCIPAL_BYTES + principal.as_str().len()).sum::<usize>()
 }
 
 /// Changes a token for somebody who may; until when it is good now.
@@ -68,6 +108,34 @@ pub fn remove_expired_tokens(image: &MetadataImage, now_ms: i64) -> Decision<usi
 mod tests {
     use super::*;
     use crate::metadata::decide::testing::replay;
+
+    #[test]
+    fn tokens_are_limited_for_each_requester_and_in_total_and_expired_ones_make_room() {
+        let mut image = MetadataImage::new();
+        let mut create = |id: usize, requester: usize, issued_ms: i64| {
+            let requester = Principal::user(&format!("user-{requester}"));
+            let token = DelegationToken {
+                id: id.to_string(),
+                owner: requester.clone(),
+                requester,
+                // Two such tokens fit in a requester's limit.
+                renewers: vec![Principal::user(&"x".repeat(10_000)); 100],
+                issued_ms,
+                expires_ms: issued_ms + 100,
+                ends_ms: issued_ms + 100,
+            };
+            let created = create_token(&image, token).map_err(|error| error.code())?;
+            image.replay_all(&created.records).unwrap();
+            Ok(image.security().tokens.iter().count())
+        };
+        let refused = Err(protocol::ErrorCode::POLICY_VIOLATION);
+        assert_eq!([create(0, 0, 0), create(1, 0, 0), create(2, 0, 0)], [Ok(1), Ok(2), refused]);
+        for id in 2..16 {
+            assert_eq!(create(id, id, 0), Ok(id + 1));
+        }
+        assert_eq!(create(16, 16, 100), refused);
+        assert_eq!(create(16, 16, 101), Ok(1));
+    }
 
     #[test]
     fn a_token_is_renewed_by_its_people_until_its_end() {
