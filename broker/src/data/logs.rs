@@ -52,10 +52,12 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     Ok(store)
 }
 
-/// Tells the store the time, and looks after retention; ends when the store is shut down.
+/// Tells the store the time, and looks after retention and idle producers; ends when the store is shut down.
 pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let interval_ms = i64::try_from(shard.config().log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let mut next_retention_ms = monotonic_ms() + interval_ms;
+    let producer_check_interval_ms =
+        i64::try_from(shard.config().producer_id_expiration_check_interval_ms).unwrap_or(i64::MAX);
     let mut was_full = false;
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
@@ -63,6 +65,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
             tracing::warn!(shard = shard.shard_id().0, %error, "the store's state cannot be looked at");
         }
+        shard.store().check_producers(producer_check_interval_ms);
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.note_disk(is_full).await;
@@ -103,6 +106,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.recycle_ms = i64::try_from(config.log_segment_recycle_ms).unwrap_or(i64::MAX);
     store.opened = wall_clock_ms();
     store.producer_expiration_ms = producer_expiration_ms(&shard.live().config);
+    store.max_producers = shard.info().shard_max_producers();
     store.topic_status = table::topic_statuses(shard);
     store
 }

@@ -15,6 +15,12 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         ("cache_pinned_bytes", "Those that segments do not have yet.", stats.pinned_bytes as f64),
         ("read_ahead_bytes", "Old data in memory or on its way there.", stats.read_ahead_bytes as f64),
         ("log_heap_bytes", "Memory of the partitions without the cache.", stats.partition_heap_bytes as f64),
+        ("log_producers", "Producer entries: one per producer and partition.", stats.producers as f64),
+        (
+            "log_producers_max",
+            "Producer entries from which on new producers are refused.",
+            stats.max_producers as f64,
+        ),
         ("log_open_files", "Open segment files.", stats.open_files as f64),
         (
             "journal_used_ratio",
@@ -57,6 +63,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
     let counters = [
         ("appended_batches", "Batches appended.", stats.appended_batches),
         ("appended_bytes", "Bytes appended.", stats.appended_bytes),
+        (
+            "refused_producer_batches",
+            "Batches of new producers that were refused because of the limit on producer entries.",
+            stats.refused_producer_batches,
+        ),
         ("flush_rounds", "Rounds of the flusher.", stats.flush_rounds),
         ("flushed_bytes", "Bytes written to segments.", stats.flushed_bytes),
         (

@@ -105,7 +105,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     if !batches.is_empty() {
         host.store().wait_for_room().await;
     }
-    if let Err(error) = hosted.log.writable() {
+    if let Err(error) = hosted.log.writable(&batches) {
         // Nothing is stored that could not be: the leader says it again with the next link.
         tracing::debug!(partition = %hosted.id, %error, "a leader's message is not stored");
         return host.break_link(*route);

@@ -130,6 +130,18 @@ impl BrokerInfo {
         (self.shard_spare_bytes() / 5) as usize
     }
 
+    /// Most producer entries of a shard: what fits in an eighth of its memory. The cache shrinks by what they take.
+    pub fn shard_max_producers(&self) -> usize {
+        usize::try_from(self.shard_memory_bytes / 8).unwrap_or(usize::MAX)
+            / storage::store::PRODUCER_STATE_BYTES
+    }
+
+    /// Most partitions that the fetch sessions of a shard remember: what fits in an eighth of its memory, at most 200,000.
+    pub fn shard_max_session_partitions(&self) -> usize {
+        const SESSION_PARTITION_BYTES: u64 = 256;
+        (self.shard_memory_bytes / 8 / SESSION_PARTITION_BYTES).min(200_000) as usize
+    }
+
     /// Where data lives.
     pub fn data_dir(&self) -> &PathBuf {
         &self.config.data_dir

@@ -82,8 +82,12 @@ impl<D: Disk> PartitionLog<D> {
         }
         // Who has been refused for want of space does not hear of a gap, which the refused batch has left: librdkafka would take another producer id then, and send
         // also those batches again that are appended and wait for their answer.
-        shared.check_writable(state.config.uses_reserve)?;
+        // A marker may use the reserve in any log: without it, the transaction would stay open.
+        shared.check_writable(state.config.uses_reserve || validated.is_control)?;
         sequence?;
+        if kind.is_some() && context.origin == Origin::Client {
+            shared.admit_producer(self.inner.index, &state.producers, validated)?;
+        }
 
         let base_offset = state.log_end;
         let last_offset = base_offset + i64::from(validated.last_offset_delta);
@@ -115,11 +119,14 @@ impl<D: Disk> PartitionLog<D> {
         let commit = self.inner.place(&mut state, &entry, content, context.now_ms, |copy: &mut [u8]| {
             validated.assign(copy, base_offset.0, context.leader_epoch.0, append_time);
         })?;
+        let log_start_offset = state.log_start;
+        drop(state);
+        shared.evict_excess_producers();
         Ok(AppendOutcome {
             base_offset,
             last_offset,
             log_append_time_ms: append_time.unwrap_or(-1),
-            log_start_offset: state.log_start,
+            log_start_offset,
             duplicate: false,
             commit,
         })
@@ -322,7 +329,9 @@ impl<D: Disk> LogInner<D> {
             size: added.location.len,
             appended_s: whole_seconds(now_ms),
         };
+        let producers_before = state.producers.len();
         state.appended(&PlacedBatch { tail, leader_epoch: entry.leader_epoch, producer });
+        shared.producers.note_added(state.producers.len() - producers_before);
         shared.note_sync_due(state.unsynced.due_ms(&state.config));
         shared.note_changed(self.index, state, added.commit);
         match large {

@@ -80,6 +80,16 @@ pub enum AppendError {
         /// The producer.
         producer_id: ProducerId,
     },
+    /// The producer is new to the partition, and the shard has no room for its state. Retriable.
+    #[error(
+        "too many active producers: producer {producer_id} is refused until others have been idle for five minutes; the limit of {limit} per core follows from the `memory` setting"
+    )]
+    TooManyProducers {
+        /// The producer.
+        producer_id: ProducerId,
+        /// Producer entries that the shard keeps, over all of its partitions.
+        limit: usize,
+    },
     /// The topic is being copied from another cluster.
     #[error(
         "the topic is a copy that still follows its original in another cluster, and takes no records of producers: 'brokerctl migrate finish' ends that"
@@ -121,6 +131,8 @@ impl AppendError {
             Self::InvalidTransactionState { .. } => ErrorCode::INVALID_TXN_STATE,
             Self::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
             Self::Mirror => ErrorCode::POLICY_VIOLATION,
+            // Not THROTTLING_QUOTA_EXCEEDED, which not every producer retries.
+            Self::TooManyProducers { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
             Self::Offline(_) | Self::NotWritable(_) | Self::Unfit(_) | Self::SegmentNotReady { .. } => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }

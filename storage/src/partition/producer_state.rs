@@ -10,7 +10,7 @@ use crate::clock::MonotonicMs;
 use crate::types::{Offset, ProducerId};
 use ahash::AHashMap;
 use protocol::records::{BatchView, EndTxnMarker};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
 /// How many batches per producer are remembered; idempotent producers keep at most this many requests in flight.
 pub const BATCHES_REMEMBERED: usize = 5;
@@ -206,10 +206,10 @@ pub enum SequenceCheck {
     },
 }
 
-/// The producers of one partition. Few per partition as a rule, so a sorted vector: no memory at all while there are none.
+/// The producers of one partition. Clients choose their ids, so inserting one must be cheap in any order. Boxed, because most partitions have only a few.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
-    known: Vec<Known>,
+    known: BTreeMap<ProducerId, Box<Known>>,
 }
 
 #[derive(Debug, Clone)]
@@ -240,7 +240,7 @@ impl ProducerStates {
 
     /// All entries, by producer id.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = &ProducerEntry> + '_ {
-        self.known.iter().map(|known| &known.entry)
+        self.known.values().map(|known| &known.entry)
     }
 
     /// Whether no producer is known.
@@ -255,23 +255,17 @@ impl ProducerStates {
 
     /// What is known about a producer.
     pub fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        self.find(id).ok().map(|i| &self.known[i].entry)
+        self.known.get(&id).map(|known| &known.entry)
     }
 
     /// Stores an entry in place of what was known about its producer.
     pub fn put(&mut self, entry: ProducerEntry) {
-        let (found, known) = (self.find(entry.producer_id), Known { entry, seen_ms: None });
-        match found {
-            Ok(i) => self.known[i] = known,
-            Err(i) => self.known.insert(i, known),
-        }
+        self.known.insert(entry.producer_id, Box::new(Known { entry, seen_ms: None }));
     }
 
     /// Forgets a producer.
     pub fn remove(&mut self, id: ProducerId) {
-        if let Ok(i) = self.find(id) {
-            self.known.remove(i);
-        }
+        self.known.remove(&id);
     }
 
     /// Decides about a batch of `record_count` records from a client. Changes nothing.
@@ -302,24 +296,27 @@ impl ProducerStates {
     /// Notes a batch that the log has. Everything that is known of producers comes by this way.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         debug_assert!(batch.producer_id.0 >= 0);
-        match self.find(batch.producer_id) {
-            Ok(i) => {
-                let known = &mut self.known[i];
+        match self.known.entry(batch.producer_id) {
+            Entry::Occupied(known) => {
+                let known = known.into_mut();
                 known.seen_ms = None;
                 known.entry.apply(batch);
             }
-            Err(i) => self.known.insert(i, Known { entry: ProducerEntry::new(batch), seen_ms: None }),
+            Entry::Vacant(place) => {
+                place.insert(Box::new(Known { entry: ProducerEntry::new(batch), seen_ms: None }));
+            }
         }
     }
 
-    /// Forgets the batches from `end` on. Answers which producers are no longer known by that, although they may have had batches before `end`
+    /// Forgets the batches from `end` on. Answers which producers, in order of id, are no longer known by that, although they may have had batches before `end`
     /// that are not remembered.
     ///
     /// A producer of which something remains may be remembered with less than before, which does no harm: what it may send once more are its last batches
     /// that were not acknowledged, at most [`BATCHES_REMEMBERED`], and the forgotten ones are the last of these.
     pub fn truncate(&mut self, end: Offset) -> Vec<ProducerId> {
         let mut unknown = Vec::new();
-        self.known.retain_mut(|Known { entry, .. }| {
+        self.known.retain(|_, known| {
+            let entry = &mut known.entry;
             if entry.last_offset < end {
                 return true;
             }
@@ -339,7 +336,8 @@ impl ProducerStates {
     /// to come. Answers how many.
     pub fn expire(&mut self, now_ms: MonotonicMs, expiration_ms: i64) -> usize {
         let before = self.known.len();
-        self.known.retain_mut(|Known { entry, seen_ms }| {
+        self.known.retain(|_, known| {
+            let Known { entry, seen_ms } = &mut **known;
             let since_ms = *seen_ms.get_or_insert(now_ms);
             now_ms - since_ms < expiration_ms || entry.transaction_start.is_some()
         });
@@ -349,15 +347,24 @@ impl ProducerStates {
         before - self.known.len()
     }
 
-    /// Bytes of memory held.
+    /// Forgets the `count` producers whose last batches are the oldest, except those with an open transaction. Returns how many were forgotten.
+    pub fn evict_oldest(&mut self, count: usize) -> usize {
+        let evictable = self.entries().filter(|entry| entry.transaction_start.is_none());
+        let mut oldest: Vec<_> = evictable.map(|entry| (entry.last_offset, entry.producer_id)).collect();
+        if count < oldest.len() {
+            oldest.select_nth_unstable(count);
+            oldest.truncate(count);
+        }
+        oldest.iter().for_each(|(_, id)| self.remove(*id));
+        oldest.len()
+    }
+
+    /// Bytes of memory held, approximately.
     pub fn heap_bytes(&self) -> usize {
         let batches: usize =
             self.entries().map(|e| e.batches.capacity() * size_of::<RememberedBatch>()).sum();
-        self.known.capacity() * size_of::<Known>() + batches
-    }
-
-    fn find(&self, id: ProducerId) -> Result<usize, usize> {
-        self.known.binary_search_by_key(&id.0, |known| known.entry.producer_id.0)
+        // The tree's nodes are at least half full.
+        self.len() * (size_of::<Known>() + 2 * size_of::<(ProducerId, Box<Known>)>()) + batches
     }
 }
 

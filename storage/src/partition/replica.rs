@@ -50,7 +50,7 @@ impl<D: Disk> PartitionLog<D> {
         if leader_epoch.0 < 0 || state.leader_epochs.latest().is_some_and(|latest| leader_epoch < latest) {
             return Err(AppendError::Unfit("its leader epoch is older than the log's"));
         }
-        shared.check_writable(state.config.uses_reserve)?;
+        shared.check_writable(state.config.uses_reserve || batch.is_control())?;
 
         let kind = match base_offset == state.log_end {
             true => EntryKind::Batch,
@@ -64,15 +64,18 @@ impl<D: Disk> PartitionLog<D> {
             producer: ProducerBatch::of(batch),
         };
         let commit = self.inner.place(&mut state, &entry, content, now_ms, |_| {})?;
+        drop(state);
+        shared.evict_excess_producers();
         Ok(ReplicaAppend { base_offset, end_offset: last_offset.next(), commit })
     }
 
-    /// Whether the log takes appends at present.
+    /// Whether the log takes these batches of a leader at present. Markers may use the reserve.
     ///
     /// # Errors
     /// Why not: the store's state.
-    pub fn writable(&self) -> Result<(), StorageError> {
-        self.inner.shared.check_writable(self.inner.state.borrow().config.uses_reserve)
+    pub fn writable(&self, batches: &[CheckedBatch<'_>]) -> Result<(), StorageError> {
+        let uses_reserve = self.inner.state.borrow().config.uses_reserve;
+        self.inner.shared.check_writable(uses_reserve || batches.iter().all(|batch| batch.is_control()))
     }
 
     /// Up to where the log can be read at present: its end, but for what gathers in a commit that has yet to begin.

@@ -404,6 +404,13 @@ impl LogState {
         self.log.check();
     }
 
+    /// Up to `count` of the least recently active producers are forgotten; returns how many.
+    pub fn producers_evicted(&mut self, count: usize) -> usize {
+        let evicted = self.log.producers.evict_oldest(count);
+        self.log.check();
+        evicted
+    }
+
     /// The topic's configuration has changed.
     pub fn configured(&mut self, config: Rc<LogConfig>) {
         self.log.config = config;

@@ -275,7 +275,8 @@ impl<D: Disk> LogInner<D> {
         } else {
             let unknown = producers.truncate(to);
             if !unknown.is_empty() {
-                self.replay_producers(&mut producers, |id| unknown.contains(&id), segments).await?;
+                self.replay_producers(&mut producers, |id| unknown.binary_search(&id).is_ok(), segments)
+                    .await?;
             }
         }
         Ok((producers, transactions.into_undo()))

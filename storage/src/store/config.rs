@@ -76,6 +76,8 @@ pub struct StoreConfig {
     pub idle_flush_ms: i64,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
+    /// Producer entries, one per producer and partition, from which on new producers are refused.
+    pub max_producers: usize,
     /// When the store is opened: what a crash has left in the journal counts as appended then, for segments whose records have no timestamps. Unless it is
     /// given they are kept.
     pub opened: WallClockMs,
@@ -103,6 +105,7 @@ impl StoreConfig {
             read_ahead_bytes: 16 << 20,
             idle_flush_ms: 30_000,
             producer_expiration_ms: 24 * 3_600_000,
+            max_producers: 1 << 20,
             opened: WallClockMs(i64::MAX),
             topic_status: Rc::new(|_| TopicStatus::Unknown),
         }
@@ -179,6 +182,12 @@ pub struct StoreStats {
     pub pinned_bytes: usize,
     /// Memory of the partitions themselves, without the cache. Bytes.
     pub partition_heap_bytes: usize,
+    /// Producer entries: one per producer and partition.
+    pub producers: usize,
+    /// The limit on them.
+    pub max_producers: usize,
+    /// Batches refused because of that limit.
+    pub refused_producer_batches: u64,
     /// Open segment files.
     pub open_files: usize,
     /// Batches appended.

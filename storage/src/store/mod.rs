@@ -17,6 +17,7 @@
 //! | `compaction` | which log is compacted next |
 //! | `unstable` | logs with transactions that have not ended |
 //! | `disk_gates` | how much may be under way to the disk beside commits |
+//! | `producers` | expiry of producer state, and the limit on it |
 //! | `pacing` | how fast appends go on when there is little room |
 //! | `layout` | generations of shards |
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted ones |
@@ -33,6 +34,7 @@ pub(crate) mod large_batches;
 mod layout;
 mod moved;
 mod pacing;
+mod producers;
 pub(crate) mod read_ahead;
 mod recovery;
 mod retention;
@@ -47,6 +49,7 @@ mod unstable;
 pub use config::{
     CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
+pub use producers::PRODUCER_STATE_BYTES;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;
 pub use strays::{StrayReport, remove_gone_partitions};

@@ -11,7 +11,7 @@ use crate::{
         retention::{RetentionDecision, RetentionReason},
         segment::SegmentMeta,
     },
-    store::{ShardStore, flusher::checkpoint_logs, shard_store::expire_producers},
+    store::{ShardStore, flusher::checkpoint_logs},
     wake::yield_now,
 };
 use std::rc::Rc;
@@ -38,7 +38,7 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ProvenWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
-        expire_producers(&self.shared);
+        self.shared.expire_producers();
         let count = self.shared.logs.borrow().len();
         for index in 0..count as u32 {
             let Some(log) = self.shared.log(index) else { continue };

@@ -116,7 +116,7 @@ impl<D: Disk> ShardStore<D> {
         }
         replay.apply(&mut scan).await?;
         let flushed = replay.finish().await?.map_or(last, |flushed| flushed.max(scan.released()));
-        expire_producers(&shared);
+        shared.expire_producers();
 
         checkpoint_log.rewrite(&shared, false).await?;
         release(&shared, last, flushed);
@@ -360,7 +360,7 @@ impl<D: Disk> ShardStore<D> {
         if is_reserve_needed && !shared.switches.is_reserve_needed.get() {
             tracing::warn!(
                 free_bytes = free,
-                "free space: groups cannot keep anything either until there is more"
+                "free space: the reserve is used up; groups, transactions and znodes cannot write either until there is more"
             );
         }
         shared.switches.low_space.set(is_low.then_some(free));
@@ -445,6 +445,8 @@ impl<D: Disk> ShardStore<D> {
         let mut stats = StoreStats {
             cache_bytes: shared.cache.borrow().retained_bytes(),
             pinned_bytes: shared.cache.borrow().pinned_bytes(),
+            max_producers: shared.config.max_producers,
+            refused_producer_batches: counters.refused_producer_batches.get(),
             open_files: shared.files.open_files(),
             appended_batches: counters.appended_batches.get(),
             appended_bytes: counters.appended_bytes.get(),
@@ -474,6 +476,7 @@ impl<D: Disk> ShardStore<D> {
             let state = log.state.borrow();
             stats.partitions += 1;
             stats.offline_partitions += usize::from(matches!(state.availability, Availability::Offline(_)));
+            stats.producers += state.producers.len();
             stats.log_bytes += state.size_bytes();
             stats.uncleanable_partitions += usize::from(state.uncleanable.is_some());
             if let Some(ratio) = state.dirty_ratio(shared.proven_ms.get().0) {
@@ -525,14 +528,5 @@ async fn remove_stale<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<(), St
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error.into()),
         Ok(_) => super::layout::remove_tree(disk, dir).await,
-    }
-}
-
-/// Forgets producers that have been silent for too long, in all logs.
-pub(crate) fn expire_producers<D: Disk>(shared: &Shared<D>) {
-    let now_ms = shared.now_ms.get();
-    let expiration_ms = shared.producer_expiration_ms.get();
-    for log in shared.logs.borrow().iter().flatten() {
-        log.state.borrow_mut().producers_expired(now_ms, expiration_ms);
     }
 }

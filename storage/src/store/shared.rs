@@ -12,6 +12,7 @@ use crate::{
         disk_gates::DiskGates,
         large_batches::LargeBatchQueue,
         pacing::{PRESSED_FROM, Throttle},
+        producers::ProducerLimit,
         read_ahead::{PieceRead, ReadAhead},
         segment_files::FileCache,
         spares::Spares,
@@ -50,6 +51,7 @@ pub(crate) struct Counters {
     pub cleaner_runs: Cell<u64>,
     pub cleaner_read_bytes: Cell<u64>,
     pub cleaner_written_bytes: Cell<u64>,
+    pub refused_producer_batches: Cell<u64>,
 }
 
 pub(crate) fn add(counter: &Cell<u64>, n: u64) {
@@ -108,6 +110,7 @@ pub(crate) struct Shared<D: Disk> {
     pub proven_ms: Cell<ProvenWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
+    pub producers: ProducerLimit,
     /// When what was only written has to be synced, at the latest.
     pub sync_due_ms: Cell<Option<MonotonicMs>>,
     /// When compaction last looked for work.
@@ -148,6 +151,7 @@ impl<D: Disk> Shared<D> {
             piece_wanted: Notify::default(),
             gates: DiskGates::default(),
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
+            producers: ProducerLimit::new(now_ms),
             disk,
             config,
             journal,
@@ -319,10 +323,11 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Drops released commits beyond the cache's bound, of which what waits to be written takes its part.
+    /// Drops released commits beyond the cache's bound, of which what waits to be written and producer state take their parts.
     pub fn evict(&self) {
         let waiting = self.journal.pressure().waiting_bytes as usize;
-        let evicted = self.cache.borrow_mut().evict(self.config.cache_bytes.saturating_sub(waiting));
+        let taken = waiting + self.producers.bytes().min(self.config.cache_bytes / 2);
+        let evicted = self.cache.borrow_mut().evict(self.config.cache_bytes.saturating_sub(taken));
         for e in evicted {
             if let Some(log) = self.log(e.log) {
                 log.state.borrow_mut().evicted(e.up_to);

@@ -19,6 +19,7 @@ mod keyed;
 mod large;
 mod linked_backup;
 mod moved;
+mod producer_limit;
 mod recycled;
 mod replica;
 mod shards;
