@@ -558,15 +558,13 @@ impl ShardTask {
     }
 }
 
-/// Partitions that the fetch sessions of one shard may remember: some tens of MB at most.
-const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// Kafka's `min.incremental.fetch.session.eviction.ms`.
 const SESSION_EVICTION_MS: i64 = 120_000;
 
 fn session_limits(info: &BrokerInfo) -> SessionLimits {
     SessionLimits {
         slots: (info.config.max_incremental_fetch_session_cache_slots as usize).div_ceil(info.shards()),
-        partitions: SESSION_PARTITIONS_MAX,
+        partitions: info.shard_max_session_partitions(),
         evict_idle_ms: SESSION_EVICTION_MS,
     }
 }
