@@ -2,6 +2,9 @@
 //!
 //! Source: `ClientQuotaControlManager.alterClientQuotas`.
 
+use std::collections::BTreeSet;
+
+use coord::CoordError;
 use coord::metadata::decide::AlterQuotas;
 use coord::security::Operation;
 use coord::security::quotas::QuotaEntity;
@@ -38,8 +41,13 @@ pub async fn handle(call: Call) -> Answer {
 
 fn command(entry: &EntryData<'_>) -> AlterQuotas {
     let parts = entry.entity.iter().map(|part| (part.entity_type.as_ref(), part.entity_name.as_deref()));
+    let mut keys = BTreeSet::new();
+    let entity = match entry.ops.iter().find(|op| !keys.insert(op.key.as_ref())) {
+        Some(op) => Err(CoordError::InvalidRequest(format!("Duplicate quota key {}", op.key))),
+        None => QuotaEntity::from_parts(parts),
+    };
     AlterQuotas {
-        entity: QuotaEntity::from_parts(parts),
+        entity,
         changes: entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value))).collect(),
     }
 }

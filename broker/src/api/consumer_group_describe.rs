@@ -31,7 +31,10 @@ pub async fn handle(call: Call) -> Answer {
     } else {
         request.group_ids.iter().map(|_| Err(ErrorCode::UNSUPPORTED_VERSION)).collect()
     };
-    let allowed = |name: &str| call.check(Operation::Describe, ResourceType::Group, name);
+    let allowed = |name: &str| {
+        call.check(Operation::Describe, ResourceType::Group, name)?;
+        if name.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
+    };
     let described = request.group_ids.iter().zip(found).map(|(name, found)| match allowed(name).and(found) {
         Ok(group) if !shows_topics(&call, &group) => DescribedGroup {
             group_id: name.to_string().into(),

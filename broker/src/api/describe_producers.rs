@@ -15,7 +15,7 @@ use protocol::messages::describe_producers::{
 
 use super::{Answer, Call};
 use crate::data::logs::ShardLog;
-use crate::data::partitions::{self, LedPartition, TopicName};
+use crate::data::partitions::{self, HeldPartition, TopicName};
 
 /// Why a partition's producers cannot be told.
 type Refused = (ErrorCode, String);
@@ -23,18 +23,18 @@ type Refused = (ErrorCode, String);
 /// No marker has come yet, or no transaction is open.
 const NONE: i32 = -1;
 
-/// Asks every partition's owner.
+/// Asks every partition's owner. Followers respond too, so that an operator can compare replicas.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeProducersRequest<'_> = call.decode()?;
     let mut answers = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partition_indexes {
-            let led = find(&call, &topic.name, *partition);
+            let held = find(&call, &topic.name, *partition);
             let shard = &call.shard;
             answers.push(async move {
-                let led = led?;
-                let ask = shard.mesh.call(led.owner, move |shard| {
-                    std::future::ready(shard.log(&led.id).as_ref().map(producers))
+                let held = held?;
+                let ask = shard.mesh.call(held.owner, move |shard| {
+                    std::future::ready(shard.log(&held.id).as_ref().map(producers))
                 });
                 ask.await.ok_or_else(|| unexplained(ErrorCode::NOT_LEADER_OR_FOLLOWER))
             });
@@ -53,12 +53,12 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&DescribeProducersResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn find(call: &Call, topic: &str, partition: i32) -> Result<LedPartition, Refused> {
+fn find(call: &Call, topic: &str, partition: i32) -> Result<HeldPartition, Refused> {
     call.check(Operation::Read, ResourceType::Topic, topic).map_err(unexplained)?;
     names::validate(topic).map_err(|error| (error.code(), error.to_string()))?;
     let image = call.shard.image();
     let topic = partitions::find_topic(&image, TopicName::Name(topic)).map_err(unexplained)?;
-    partitions::find_led(&call.shard, topic, partition).map_err(unexplained)
+    partitions::find_held(&call.shard, topic, partition).map_err(unexplained)
 }
 
 fn unexplained(error: ErrorCode) -> Refused {

@@ -128,7 +128,10 @@ impl<'a> Page<'a> {
             error_code: error.code(),
             name: Some(Cow::Borrowed(name)),
             is_internal: names::is_internal(name),
-            topic_authorized_operations: self.call.operations(ResourceType::Topic, name),
+            topic_authorized_operations: match error {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => OPERATIONS_NOT_ASKED,
+                _ => self.call.operations(ResourceType::Topic, name),
+            },
             ..Default::default()
         });
         true

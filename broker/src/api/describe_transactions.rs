@@ -4,6 +4,7 @@
 
 use coord::security::{Operation, ResourceType};
 use coord::transaction::TransactionCoordinator;
+use protocol::ErrorCode;
 use protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
@@ -23,6 +24,7 @@ pub async fn handle(call: Call) -> Answer {
     let rows = coordinate::read_keys::<TransactionCoordinator, _, _>(&call, ids, look).await;
     let rows = ids.iter().zip(rows).map(|(id, row)| {
         let allowed = call.check(Operation::Describe, ResourceType::TransactionalId, id);
+        let row = if id.is_empty() { Err(ErrorCode::INVALID_REQUEST) } else { row };
         let mut state = allowed.and(row).unwrap_or_else(|error| TransactionState {
             error_code: error.code(),
             transactional_id: id.to_string().into(),

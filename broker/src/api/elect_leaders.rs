@@ -9,6 +9,7 @@ use coord::metadata::MetadataImage;
 use coord::metadata::decide::ElectionType;
 use coord::security::Operation;
 use coord::types::PartitionId;
+use protocol::ErrorCode;
 use protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
@@ -16,23 +17,28 @@ use protocol::messages::elect_leaders::{
 use super::{Answer, Call};
 use crate::controller;
 
+/// Before this version there was no error for the whole request.
+const FIRST_VERSION_WITH_ERROR: i16 = 1;
+
 /// Has the controller decide on all of them at once.
 pub async fn handle(call: Call) -> Answer {
     let request: ElectLeadersRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
-        return call.respond(&ElectLeadersResponse { error_code: refused.code(), ..Default::default() });
+    let refuse = |error: ErrorCode, message: &str| {
+        let response = refused(&request, error, message);
+        let error_code = if call.version < FIRST_VERSION_WITH_ERROR { 0 } else { response.error_code };
+        call.respond(&ElectLeadersResponse { error_code, ..response })
+    };
+    if let Err(error) = call.check_cluster(Operation::Alter) {
+        return refuse(error, error.message());
     }
     let Some(election) = ElectionType::from_wire(request.election_type) else {
         let error = CoordError::InvalidRequest(format!("Unknown election type {}", request.election_type));
-        return call.respond(&refused(&request, &error));
+        return refuse(error.code(), &error.to_string());
     };
     let partitions = asked(&call.shard.image(), &request);
     let outcomes = match controller::elect_leaders(&call.shard, partitions.clone(), election).await {
         Ok(outcomes) => outcomes,
-        Err(error) => {
-            let error_code = error.code().code();
-            return call.respond(&ElectLeadersResponse { error_code, ..Default::default() });
-        }
+        Err(error) => return refuse(error.code(), &error.to_string()),
     };
     // Where all partitions are meant, those that need no election are not told of.
     let tells_all = request.topic_partitions.is_some();
@@ -70,17 +76,23 @@ fn asked(image: &MetadataImage, request: &ElectLeadersRequest<'_>) -> Vec<(Strin
 }
 
 /// All partitions that the request names are refused for the same reason.
-fn refused<'a>(request: &'a ElectLeadersRequest<'_>, error: &CoordError) -> ElectLeadersResponse<'a> {
+fn refused<'a>(
+    request: &'a ElectLeadersRequest<'_>,
+    error: ErrorCode,
+    message: &str,
+) -> ElectLeadersResponse<'a> {
+    let error_code = error.code();
+    let row = |&partition_id: &i32| PartitionResult {
+        partition_id,
+        error_code,
+        error_message: Some(message.to_owned().into()),
+        ..Default::default()
+    };
     let results = request.topic_partitions.iter().flatten().map(|topic| ReplicaElectionResult {
         topic: topic.topic.as_ref().into(),
-        partition_result: topic
-            .partitions
-            .iter()
-            .map(|partition| row(*partition, Err(error.clone())))
-            .collect(),
+        partition_result: topic.partitions.iter().map(row).collect(),
         ..Default::default()
     });
-    let error_code = error.code().code();
     ElectLeadersResponse { error_code, replica_election_results: results.collect(), ..Default::default() }
 }
 

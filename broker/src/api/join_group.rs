@@ -20,7 +20,6 @@ pub async fn handle(call: Call) -> Answer {
     let failed = |error: ErrorCode| JoinGroupResponse {
         error_code: error.code(),
         protocol_name: (call.version < FIRST_VERSION_WITH_NULL_PROTOCOL).then(|| "".into()),
-        member_id: request.member_id.clone(),
         ..Default::default()
     };
     if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {

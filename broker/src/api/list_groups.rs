@@ -16,7 +16,8 @@ pub async fn handle(call: Call) -> Answer {
     let request = CoordinatorRequest::of(&call);
     let look = move |coordinator: &GroupCoordinator| {
         let request: ListGroupsRequest<'_> = request.decode();
-        coordinator.list_groups(&request.states_filter, &request.types_filter)
+        let states: Vec<_> = request.states_filter.iter().map(|state| state.trim().into()).collect();
+        coordinator.list_groups(&states, &request.types_filter)
     };
     let response = match coordinate::read_everywhere::<GroupCoordinator, _, _>(&call.shard, look).await {
         Ok(found) => {

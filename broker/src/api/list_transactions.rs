@@ -11,10 +11,15 @@ use super::coordinate::{self, CoordinatorRequest};
 use super::{Answer, Call};
 use crate::coordinators::host::CoordinatorHost;
 
+/// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
+const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
 /// Asks all coordinators; one that is loading is the error of the whole answer.
 pub async fn handle(call: Call) -> Answer {
     let request: ListTransactionsRequest<'_> = call.decode()?;
-    let is_known = |name: &str| TransactionState::ALL.iter().any(|state| state.name() == name);
+    let is_known = |name: &str| {
+        TransactionState::ALL.iter().any(|state| state.name() == name) || KAFKA_ONLY_STATES.contains(&name)
+    };
     let unknown = request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
     let submitted = CoordinatorRequest::of(&call);
     let now = CoordinatorHost::<TransactionCoordinator>::now(&*call.shard);

@@ -14,6 +14,8 @@ use storage::LeaderEpoch;
 use super::{Answer, Call};
 use crate::data::partitions::{self, LedPartition, TopicName, check_leader_epoch};
 
+const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+
 /// Asks every partition's owner.
 pub async fn handle(call: Call) -> Answer {
     let request: OffsetForLeaderEpochRequest<'_> = call.decode()?;
@@ -25,6 +27,9 @@ pub async fn handle(call: Call) -> Answer {
             let shard = &call.shard;
             answers.push(async move {
                 let led = led?;
+                if epoch == UNDEFINED_EPOCH {
+                    return Ok(None);
+                }
                 let ask = shard.mesh.call(led.owner, move |shard| {
                     let led_in = Some(led.leader_epoch);
                     let end = shard.log(&led.id).map(|log| log.end_offset_for_epoch(epoch, led_in));
@@ -41,7 +46,7 @@ pub async fn handle(call: Call) -> Answer {
             .partitions
             .iter()
             .map(|partition| match answers.next().expect("one answer per question") {
-                // An epoch that has yet to begin.
+                // No epoch, or one that has yet to begin.
                 Ok(None) => EpochEndOffset { partition: partition.partition, ..Default::default() },
                 Ok(Some((epoch, end_offset))) => EpochEndOffset {
                     partition: partition.partition,
@@ -68,7 +73,8 @@ fn find(
 ) -> Result<LedPartition, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_topic(&image, Operation::Describe, TopicName::Name(topic))?;
-    let led = partitions::find_led(&call.shard, topic, partition.partition)?;
-    check_leader_epoch(partition.current_leader_epoch, led.leader_epoch)?;
-    Ok(led)
+    // A follower checks the epoch too: the error tells the client whose metadata is stale.
+    let held = partitions::find_held(&call.shard, topic, partition.partition)?;
+    check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
+    partitions::find_led(&call.shard, topic, partition.partition)
 }
