@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use coord::metadata::MetadataImage;
+use coord::metadata::names::ZNODES_TOPIC;
 use coord::security::Operation;
 use coord::security::quotas::QuotaKey;
 use coord::types::BrokerId;
@@ -260,6 +261,10 @@ fn find_readable(
     partition: &FetchPartition,
 ) -> Result<HeldPartition, ErrorCode> {
     let topic = call.find_topic(image, Operation::Read, topic_name(&partition.topic))?;
+    // Its records hold every znode, whatever the znode's ACL, and the secret behind session passwords.
+    if &*topic.name == ZNODES_TOPIC {
+        return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    }
     let held = partitions::find_held(&call.shard, topic, partition.partition)?;
     partitions::check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
     let may_follow = call.version >= FIRST_VERSION_WITH_RACKS;

@@ -117,6 +117,7 @@ fn alter_one(
             let topic = existing_topic(image, name)?;
             let configs = edited(kind, &topic.configs, &resource.edit)?;
             validate_topic_configs(&configs)?;
+            super::znodes_topic::check_configs(name, &topic.configs, &configs)?;
             let id = topic.id;
             Ok(changes(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
                 topic_id: id,

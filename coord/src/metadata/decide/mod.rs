@@ -17,11 +17,14 @@ mod security;
 mod testing;
 mod tokens;
 mod topics;
+mod znodes_topic;
 
 pub use brokers::{RegisterBroker, create_cluster, register_broker, set_fencing, unregister_broker};
 pub use configs::{AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, alter_configs};
 pub use elections::{ElectionType, elect_leaders};
-pub use features::{FEATURES, FeatureUpdate, SupportedFeature, UpgradeType, update_features};
+pub use features::{
+    FEATURES, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,
+};
 pub use nodes::note_directory;
 pub use partitions::{
     CreatePartitions, CreatePartitionsReply, MAX_PARTITIONS_PER_REQUEST, create_partitions,

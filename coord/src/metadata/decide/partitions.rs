@@ -11,6 +11,8 @@ use crate::types::{BrokerId, PartitionId};
 
 /// Partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
+/// Partitions that a cluster may have for each registered broker. Every node keeps all of them in memory.
+const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
 
 /// Partitions to add to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,12 +36,15 @@ pub fn create_partitions(
     validate_only: bool,
     context: &mut DecideContext<'_>,
 ) -> Decision<CreatePartitionsReply> {
-    let mut records = Vec::new();
+    let (mut records, mut added) = (Vec::new(), 0);
     let reply = decide_each(
         commands,
         |command| &command.topic,
         |command| {
             let record = add_partitions(image, command, validate_only, context)?;
+            if let Some(MetadataRecord::Partitions { partitions, .. }) = &record {
+                count_added(image, &mut added, partitions.len())?;
+            }
             records.extend(record);
             Ok(())
         },
@@ -55,6 +60,7 @@ fn add_partitions(
     context: &mut DecideContext<'_>,
 ) -> Result<Option<MetadataRecord>, CoordError> {
     let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
+    super::znodes_topic::check_new_partitions(&topic.name)?;
     let current = topic.partitions.len() as i32;
     let wanted = command.count;
     if wanted == current {
@@ -93,6 +99,18 @@ fn add_partitions(
     }
     let first_partition = PartitionId(current);
     Ok(Some(MetadataRecord::Partitions { topic_id: topic.id, first_partition, partitions }))
+}
+
+/// Adds `more` to the partitions that a request has `added` so far, if the cluster has room for them.
+pub(super) fn count_added(image: &MetadataImage, added: &mut usize, more: usize) -> Result<(), CoordError> {
+    let current = image.partition_count() + *added;
+    if current + more > MAX_PARTITIONS_PER_BROKER * image.brokers().len().max(1) {
+        return Err(CoordError::PolicyViolation(format!(
+            "The cluster has {current} partitions and cannot add {more}: the limit is {MAX_PARTITIONS_PER_BROKER} per broker."
+        )));
+    }
+    *added += more;
+    Ok(())
 }
 
 /// Refuses a request that asks for too many partitions.

@@ -72,13 +72,16 @@ pub fn create_topics(
     context: &mut DecideContext<'_>,
 ) -> Result<Decision<CreateTopicsReply>, CoordError> {
     check_total_partitions(topics, options)?;
-    let mut records = Vec::new();
+    let (mut records, mut added) = (Vec::new(), 0);
     let mut new_collisions: HashMap<String, &str> = HashMap::new();
     let reply = decide_each(
         topics,
         |topic| &topic.name,
         |topic| {
             let plan = plan_topic(image, topic, options, &new_collisions, context)?;
+            if !names::is_internal(&topic.name) {
+                super::partitions::count_added(image, &mut added, plan.partitions.len())?;
+            }
             if let Some(key) = names::collision_key(&topic.name) {
                 new_collisions.insert(key, &topic.name);
             }
@@ -159,6 +162,7 @@ fn plan_topic(
     } else {
         assigned_partitions(image, topic)?
     };
+    super::znodes_topic::check_creation(&topic.name, partitions.len(), &configs)?;
     Ok(TopicPlan { configs, partitions })
 }
 
