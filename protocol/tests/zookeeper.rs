@@ -161,6 +161,33 @@ fn request() -> impl Strategy<Value = Request<'static>> {
         path().prop_map(|prefix| Request::GetEphemerals { prefix }),
         path().prop_map(|path| Request::CountDescendants { path }),
         Just(Request::WhoAmI),
+        path().prop_map(|path| Request::DescribeNode { path }),
+        (path(), data(), any::<[i32; 3]>(), any::<[i64; 3]>(), 0..5usize, any::<bool>()).prop_map(
+            |(
+                path,
+                data,
+                [version, acl_version, creations],
+                [created_ms, modified_ms, ttl_ms],
+                kind,
+                is_counted,
+            )| {
+                use protocol::zookeeper::NodeKind::{
+                    Container, Ephemeral, Generated, Persistent, TimeToLive,
+                };
+                Request::RestoreNode(protocol::zookeeper::NodeCopy {
+                    path,
+                    data,
+                    acl: vec![Acl::OPEN],
+                    kind: [Persistent, Ephemeral, Container, TimeToLive(ttl_ms), Generated][kind],
+                    version,
+                    acl_version,
+                    creations,
+                    created_ms,
+                    modified_ms,
+                    is_counted,
+                })
+            }
+        ),
     ]
 }
 
@@ -204,6 +231,7 @@ fn replies() -> Vec<(i32, Reply<'static>)> {
         (OpCode::ADD_WATCH, Reply::Error(ErrorCode::OK)),
         (OpCode::MULTI, Reply::Multi(parts)),
         (OpCode::MULTI, Reply::Multi(vec![])),
+        (OpCode::DESCRIBE_NODE, Reply::Description(protocol::zookeeper::NodeKind::TimeToLive(9), 4)),
     ]
 }
 

@@ -58,6 +58,7 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
     }
 
     fn inform(&self, tree: &mut ZnodeCoordinator, _now: Now) -> Output {
+        tree.set_acls_enforced(self.live().authorizer.is_some());
         home::inform(self, tree, self.metadata.controller_id(&Shard::image(self)))
     }
 

@@ -11,6 +11,9 @@ use crate::config::{Config, HostPort};
 pub const USUAL_PORT: u16 = 2181;
 /// The tree may take this part of the broker's memory, if nothing is said.
 const MEMORY_SHARE: u64 = 8;
+/// Clients' writes may take this part of `low_space_bytes`, up to [`RESERVE_BYTES_MAX`].
+const RESERVE_SHARE: u64 = 16;
+const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// Where ZooKeeper's clients connect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,8 +110,8 @@ impl Config {
             ZookeeperListen::Auto => {
                 let listeners = self.client_listeners().ok()?;
                 let main = listeners.first()?;
-                let is_open = self.authorizer_rules().is_none()
-                    && main.protocol == crate::config::SecurityProtocol::Plaintext;
+                // A controller-only node's settings do not say what the brokers require.
+                let is_open = self.allows_anonymous_access() && self.process_roles.broker();
                 let host = main.listen.host.clone();
                 (is_open && main.listen.port != 0).then_some((HostPort { host, port: USUAL_PORT }, false))
             }
@@ -116,7 +119,7 @@ impl Config {
     }
 }
 
-/// What the tree is told.
+/// The settings that are cheap to work out; the tree itself needs [`settings_within`].
 pub fn znode_settings(config: &Config) -> ZnodeSettings {
     ZnodeSettings {
         tick_ms: i32::try_from(config.zookeeper_tick_ms).unwrap_or(i32::MAX),
@@ -124,17 +127,18 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
         super_digest: config.zookeeper_super_digest.clone(),
         enforces_quotas: config.zookeeper_enforce_quota,
         shows_kafka: config.zookeeper_kafka,
-        protects_kafka: config.authorizer_rules().is_some(),
         ..ZnodeSettings::default()
     }
 }
 
-/// As [`znode_settings`], on a broker that has so much memory.
+/// What the tree is told, on a broker that has so much memory.
 pub fn settings_within(config: &Config, memory_bytes: u64) -> ZnodeSettings {
     let settings = znode_settings(config);
     let share = usize::try_from(memory_bytes / MEMORY_SHARE).unwrap_or(usize::MAX);
     let memory_bytes = if config.zookeeper_memory.is_some() { settings.memory_bytes } else { share };
-    ZnodeSettings { memory_bytes, ..settings }
+    let protects_kafka = config.authorizer_rules().is_some() || config.authenticates_clients();
+    let reserve_bytes = (config.low_space_bytes.0 / RESERVE_SHARE).min(RESERVE_BYTES_MAX) as usize;
+    ZnodeSettings { memory_bytes, reserve_bytes, protects_kafka, ..settings }
 }
 
 #[cfg(test)]
@@ -158,6 +162,8 @@ mod tests {
             address(&[("authorizer_class_name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")]),
             None
         );
+        let with_login = ("listeners", "PLAINTEXT://h:1,SASL_PLAINTEXT://h:2");
+        assert_eq!(address(&[with_login, ("authorizer_class_name", "")]), None);
     }
 
     #[test]

@@ -7,12 +7,13 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use coord::znode::ConnectionId;
 use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Reader, Word};
 
+use super::buffers::Buffers;
 use super::front::{Front, Sink};
 use super::home::{self, Incoming};
 use super::locate::{self, Place};
@@ -31,7 +32,7 @@ const UNANSWERED_MAX: usize = 1_000;
 const UNANSWERED_BYTES_MAX: usize = 8 << 20;
 /// Bytes that may wait for a client that does not take them.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
-/// Who has connected says what it wants within this time.
+/// A client sends its whole connect request, or a four-letter word, within this time.
 const FIRST_BYTES: Duration = Duration::from_secs(30);
 /// The shard or node that has the tree answers a four-letter word within this time.
 const WORD_ANSWER: Duration = Duration::from_secs(10);
@@ -76,10 +77,13 @@ impl Upstream {
 /// Serves a client until it is gone.
 pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
     let id = shard.znodes.fronts.next_id(shard.id);
-    let (stream, front) = (Rc::new(RefCell::new(stream)), Rc::new(Front::default()));
-    let _ = front.socket.set(Rc::clone(&stream));
+    let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.fronts.buffers);
+    buffers.set_limit(shard.znodes.settings.memory_bytes / shard.count());
+    let front = Front::new(id, Rc::clone(&stream), buffers);
     shard.znodes.fronts.open(id, Sink::Socket(Rc::clone(&front)));
-    runtime::spawn(send_all(Rc::clone(&stream), Rc::clone(&front)));
+    // No session outlasts a client that stalls for so long.
+    let send_timeout = Duration::from_millis(config_timeout_ms(&shard, i32::MAX));
+    runtime::spawn(send_all(Rc::clone(&stream), Rc::clone(&front), send_timeout));
     let mut upstream = None;
     let end = receive_all(&shard, &stream, &front, id, peer, &mut upstream).await;
     match end {
@@ -94,20 +98,24 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
     }
     shard.znodes.fronts.close(id);
     front.end();
+    // Until then the connection counts for its address.
+    while front.outgoing.borrow().bytes() > 0 {
+        front.room.wait().await;
+    }
 }
 
 /// Sends what the client is told, until nothing comes any more.
-async fn send_all(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>) {
+async fn send_all(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>, timeout: Duration) {
     loop {
         while front.outgoing.borrow().bytes() > 0 {
             let sent = poll_fn(|cx| {
                 let (mut outgoing, mut stream) = (front.outgoing.borrow_mut(), stream.borrow_mut());
                 outgoing.poll_send_copied(&mut stream, usize::MAX, cx)
             });
-            if sent.await.is_err() {
-                socket::end_connection(&*stream.borrow());
-                return;
+            if !matches!(runtime::timeout(timeout, sent).await, Some(Ok(_))) {
+                return front.abort();
             }
+            front.recount();
             front.room.wake();
         }
         if front.is_ended.get() {
@@ -130,6 +138,7 @@ async fn receive_all(
     upstream: &mut Option<Upstream>,
 ) -> Result<(), End> {
     let mut buffer: Vec<u8> = Vec::new();
+    let accepted = Instant::now();
     let first = runtime::timeout(FIRST_BYTES, async {
         while buffer.len() < LENGTH_BYTES {
             receive(stream, &mut buffer).await?;
@@ -150,13 +159,24 @@ async fn receive_all(
     }
     let frame_bytes_max = shard.config().zookeeper_frame_bytes_max;
     loop {
+        if front.is_ended.get() {
+            buffer = Vec::new();
+            return drain(stream, &mut buffer).await;
+        }
         let whole = whole_frames(&buffer, frame_bytes_max)?;
         if whole.bytes == 0 {
-            receive(stream, &mut buffer).await?;
+            front.partial_bytes.set(buffer.len());
+            front.recount();
+            let received = receive(stream, &mut buffer);
+            match upstream {
+                // From then on the session's timeout ends a connection that stalls.
+                Some(_) => received.await?,
+                None => {
+                    let left = FIRST_BYTES.saturating_sub(accepted.elapsed());
+                    runtime::timeout(left, received).await.ok_or(End::Silent)??;
+                }
+            }
             continue;
-        }
-        if front.is_ended.get() {
-            return drain(stream, &mut buffer).await;
         }
         if upstream.is_none() {
             *upstream = Some(connect(shard, id, peer, &buffer[LENGTH_BYTES..]).await?);
@@ -165,18 +185,21 @@ async fn receive_all(
         let frames = Bytes::from(std::mem::replace(&mut buffer, rest));
         front.unanswered.set(front.unanswered.get() + whole.count);
         front.unanswered_bytes.set(front.unanswered_bytes.get() + whole.bytes);
+        front.partial_bytes.set(buffer.len());
+        front.recount();
         if let Some(upstream) = upstream {
             upstream.tell(shard, id, Incoming::Frames(frames));
         }
-        while !front.is_ended.get() && has_enough(front) {
+        while !front.is_ended.get() && has_enough(front, &shard.znodes.fronts.buffers) {
             front.room.wait().await;
         }
     }
 }
 
 /// Whether the client has to wait before it is read again.
-fn has_enough(front: &Front) -> bool {
+fn has_enough(front: &Front, buffers: &Buffers) -> bool {
     front.unanswered.get() >= UNANSWERED_MAX
+        || (buffers.is_short() && (front.unanswered.get() > 0 || front.outgoing.borrow().bytes() > 0))
         || front.unanswered_bytes.get() > UNANSWERED_BYTES_MAX
         || front.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
 }

@@ -1,6 +1,6 @@
 //! Connections of clients on the shard that has them, and what they are told: answers come from the tree's shard, and leave here.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use coord::znode::{ConnectionId, Delivery};
 use storage::WakeSignal;
 
+use super::buffers::Buffers;
 use crate::metrics::Counter;
 use crate::net::send::Outgoing;
 use crate::net::socket;
@@ -30,8 +31,8 @@ pub enum Sink {
 }
 
 /// What is on its way to a client.
-#[derive(Default)]
 pub struct Front {
+    id: ConnectionId,
     /// What the socket is to take.
     pub outgoing: RefCell<Outgoing>,
     /// Nothing comes behind that.
@@ -40,22 +41,51 @@ pub struct Front {
     pub unanswered: Cell<usize>,
     /// Bytes of requests since there was none.
     pub unanswered_bytes: Cell<usize>,
-    /// The client's socket, for the case that it takes nothing.
-    pub socket: OnceCell<Rc<RefCell<TcpStream>>>,
+    /// Bytes of a request that has not arrived completely.
+    pub partial_bytes: Cell<usize>,
+    /// What `buffers` has counted for this connection.
+    held_bytes: Cell<usize>,
+    buffers: Rc<Buffers>,
+    socket: Rc<RefCell<TcpStream>>,
     /// There is something to send.
     pub to_send: WakeSignal,
     /// Something was answered or sent.
     pub room: WakeSignal,
 }
 
+impl Drop for Front {
+    fn drop(&mut self) {
+        self.buffers.remove(self.id, self.held_bytes.get());
+    }
+}
+
 impl Front {
+    /// A new connection, whose memory counts in `buffers`.
+    pub fn new(id: ConnectionId, socket: Rc<RefCell<TcpStream>>, buffers: &Rc<Buffers>) -> Rc<Front> {
+        let front = Rc::new(Front {
+            id,
+            outgoing: RefCell::default(),
+            is_ended: Cell::new(false),
+            unanswered: Cell::new(0),
+            unanswered_bytes: Cell::new(0),
+            partial_bytes: Cell::new(0),
+            held_bytes: Cell::new(0),
+            buffers: Rc::clone(buffers),
+            socket,
+            to_send: WakeSignal::default(),
+            room: WakeSignal::default(),
+        });
+        buffers.add(id, &front);
+        front
+    }
+
     /// Adds what the client is told.
     pub fn take(&self, delivery: Delivery) {
-        let backlog = self.outgoing.borrow().bytes();
-        if backlog <= BACKLOG_BYTES_MAX {
+        if self.outgoing.borrow().bytes() > BACKLOG_BYTES_MAX {
+            return self.abort();
+        }
+        if !self.is_ended.get() {
             self.outgoing.borrow_mut().push([Bytes::from(delivery.bytes)]);
-        } else if let Some(stream) = self.socket.get() {
-            socket::end_connection(&*stream.borrow());
         }
         self.unanswered.set(self.unanswered.get().saturating_sub(delivery.answers));
         if self.unanswered.get() == 0 {
@@ -64,6 +94,34 @@ impl Front {
         if delivery.is_end {
             self.is_ended.set(true);
         }
+        self.recount();
+        self.to_send.wake();
+        self.room.wake();
+    }
+
+    /// The memory that it holds. Bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes.get()
+    }
+
+    /// To be called when that has changed. It may close connections, this one included.
+    pub fn recount(&self) {
+        let bytes = self.outgoing.borrow().bytes() + self.unanswered_bytes.get() + self.partial_bytes.get();
+        let former_bytes = self.held_bytes.replace(bytes);
+        self.buffers.resize(former_bytes, bytes);
+        if bytes > former_bytes {
+            self.buffers.enforce();
+        }
+    }
+
+    /// Closes the connection at once, and drops what was not sent.
+    pub fn abort(&self) {
+        socket::end_connection(&*self.socket.borrow());
+        self.is_ended.set(true);
+        self.outgoing.take();
+        self.unanswered_bytes.set(0);
+        self.partial_bytes.set(0);
+        self.recount();
         self.to_send.wake();
         self.room.wake();
     }
@@ -80,6 +138,8 @@ pub struct Fronts {
     open: RefCell<BTreeMap<ConnectionId, Sink>>,
     next: Cell<u64>,
     by_address: RefCell<BTreeMap<IpAddr, u32>>,
+    /// The memory of the connections.
+    pub buffers: Rc<Buffers>,
     /// Connections that were let in.
     pub accepted: Counter,
     /// Connections that were not.

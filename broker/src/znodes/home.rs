@@ -11,6 +11,7 @@ use coord::types::LeaderEpoch;
 use coord::znode::{ConnectionId, Delivery, Output, ZnodeCoordinator};
 use futures::FutureExt;
 use protocol::zookeeper::{ErrorCode, LENGTH_BYTES, Word};
+use storage::StorageError;
 
 use super::host::ZnodeHost;
 use crate::coordinators::decide::{decide, tell};
@@ -133,6 +134,7 @@ pub fn inform<H: ZnodeHost>(host: &H, tree: &mut ZnodeCoordinator, controller: i
         let log = partition.log.log();
         tree.prepare(log.offsets().log_end_offset.0, log.is_replicated());
     }
+    tree.set_low_on_space(matches!(host.store().writable(), Err(StorageError::LowSpace { .. })));
     tree.metadata_changed(&host.image(), controller)
 }
 

@@ -1,7 +1,7 @@
 //! The sockets of `zookeeper_listen`, one for each shard, and who is let in.
 
 use std::io;
-use std::net::TcpListener as StdListener;
+use std::net::{SocketAddr, TcpListener as StdListener};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use socket2::Socket;
 
 use super::connection::serve;
 use crate::Error;
-use crate::config::Config;
+use crate::config::{Config, HostPort};
 use crate::net::listener::{Accepting, Listeners, accept, bind, bind_at_once};
-use crate::net::socket;
+use crate::net::{resolver, socket};
 use crate::runtime::{self, TcpListener, descriptors};
 use crate::shard::Shard;
 
@@ -46,7 +46,11 @@ pub async fn take_over(shard: Rc<Shard>) {
     let Some((address, false)) = shard.config().zookeeper_address() else { return };
     while shard.broker.zookeeper_address.get().is_none() && !shard.is_closing.get() {
         runtime::sleep(TAKE_OVER_PAUSE).await;
-        let Ok(listeners) = bind_at_once(&address, shard.count()) else { continue };
+        // Binding to a name would resolve it on the shard's thread.
+        let Ok(resolved) = resolver::resolve(&address.host, address.port).await else { continue };
+        let numeric = |one: &SocketAddr| HostPort { host: one.ip().to_string(), port: one.port() };
+        let bound = resolved.iter().find_map(|one| bind_at_once(&numeric(one), shard.count()).ok());
+        let Some(listeners) = bound else { continue };
         let address = listeners.address;
         let (sockets, held) = listeners.into_parts();
         shard.znodes.hold(held);

@@ -1,7 +1,7 @@
 //! ZooKeeper's clients: hosts the tree of znodes ([`coord::znode`]), and serves who connects to `zookeeper_listen`.
 //!
 //! - [`listener`]: sockets, and who is let in; [`connection`]: one client's frames, or a four-letter word;
-//! - [`front`]: what a connection is on the shard that has it: answers on their way out;
+//! - [`front`]: what a connection is on the shard that has it: answers on their way out; [`buffers`]: the memory of all of them;
 //! - [`locate`]: where the tree is: the shard that has the log of `__znodes`, on the node that leads it;
 //! - [`home`]: the same on that shard: requests in, answers and events out when they are safe;
 //! - [`inner`]: what operators ask through the console;
@@ -12,6 +12,7 @@
 //!
 //! Until the first client connects there is neither a topic nor a timer.
 
+pub mod buffers;
 pub mod commands;
 pub mod config;
 pub mod connection;

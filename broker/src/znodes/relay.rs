@@ -42,6 +42,8 @@ const WORD: u8 = 3;
 const DOWN_HEAD_BYTES: usize = 13;
 /// What one frame of the link carries at most, beside a single larger answer.
 const PIECE_BYTES: usize = 512 << 10;
+/// Responses and events that may wait for one link. Bytes.
+const QUEUED_BYTES_MAX: usize = 128 << 20;
 
 /// Links to nodes that have the tree, of one shard.
 #[derive(Default)]
@@ -53,6 +55,7 @@ pub struct Relays {
 struct Line {
     link: Rc<Link>,
     queue: RefCell<VecDeque<Vec<Bytes>>>,
+    queued_bytes: Cell<usize>,
     to_send: WakeSignal,
     /// Connections that use it.
     connections: RefCell<BTreeSet<ConnectionId>>,
@@ -64,6 +67,7 @@ impl Line {
         let line = Rc::new(Line {
             link,
             queue: RefCell::default(),
+            queued_bytes: Cell::new(0),
             to_send: WakeSignal::default(),
             connections: RefCell::default(),
             is_over: Cell::new(false),
@@ -73,6 +77,10 @@ impl Line {
     }
 
     fn push(&self, segments: Vec<Bytes>) {
+        if self.is_over.get() {
+            return;
+        }
+        self.queued_bytes.set(self.queued_bytes.get() + segments.iter().map(Bytes::len).sum::<usize>());
         self.queue.borrow_mut().push_back(segments);
         self.to_send.wake();
     }
@@ -90,6 +98,8 @@ async fn send_all(line: Rc<Line>) {
         match next {
             None => line.to_send.wait().await,
             Some(segments) => {
+                line.queued_bytes
+                    .set(line.queued_bytes.get() - segments.iter().map(Bytes::len).sum::<usize>());
                 if let Err(error) = line.link.send(segments).await {
                     tracing::debug!(node = line.link.peer().0, %error, "a link for ZooKeeper's clients ends");
                     return line.end();
@@ -249,6 +259,13 @@ fn sink(line: Weak<Line>, theirs: u64) -> Rc<dyn Fn(Delivery)> {
 
 /// Sends a client what it is told, in pieces that the link takes.
 fn tell(line: &Line, theirs: u64, delivery: Delivery) {
+    if line.queued_bytes.get() > QUEUED_BYTES_MAX && !line.is_over.get() {
+        tracing::warn!(
+            node = line.link.peer().0,
+            "closing a link that is too slow for its ZooKeeper clients"
+        );
+        return line.end();
+    }
     let mut bytes = Bytes::from(delivery.bytes);
     let mut answers = u32::try_from(delivery.answers).unwrap_or(u32::MAX);
     loop {

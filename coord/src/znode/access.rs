@@ -1,7 +1,8 @@
 //! Who may do what with a node: ZooKeeper's schemes `world`, `ip`, `digest` and `auth`.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::cell::Cell;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
@@ -89,7 +90,8 @@ impl Identities {
             || acl.iter().any(|entry| entry.permissions & permission != 0 && self.are_meant_by(entry))
     }
 
-    fn bytes(&self) -> usize {
+    /// What they take in memory, approximately.
+    pub(super) fn bytes(&self) -> usize {
         self.known.iter().map(|known| entry_bytes(&known.id)).sum()
     }
 
@@ -136,6 +138,8 @@ impl Identities {
                 _ => return Err(ErrorCode::INVALID_ACL),
             }
         }
+        // Memory is counted by the entries that are kept.
+        resolved.shrink_to_fit();
         if resolved.is_empty() { Err(ErrorCode::INVALID_ACL) } else { Ok(resolved) }
     }
 
@@ -188,33 +192,70 @@ fn is_in_range(address: &str, text: &str) -> bool {
     width == other_width && (bits == 0 || (one ^ other) >> (width - bits) == 0)
 }
 
-/// The lists that nodes share.
+/// The first bytes of an ACL count once for all nodes that share it, the rest for each of them.
+const SHARED_BYTES: usize = 512;
+/// What a distinct ACL takes besides its entries. Bytes.
+const LIST_OVERHEAD_BYTES: usize = 128;
+
+/// The distinct ACLs of the tree, each with the number of nodes that have it.
 #[derive(Debug, Default)]
 pub struct SharedLists {
-    known: HashSet<AclList>,
-    /// How many there were after those that nobody uses were last forgotten.
-    kept: usize,
+    known: HashMap<AclList, Cell<usize>>,
+    bytes: usize,
 }
 
 impl SharedLists {
-    /// The same list as others have it.
-    pub fn share(&mut self, list: AclList) -> AclList {
-        if let Some(known) = self.known.get(&list) {
+    /// A node has this ACL from now on; the copy that it shares with others.
+    pub fn share(&mut self, list: &AclList) -> AclList {
+        if let Some((known, nodes)) = self.known.get_key_value(list) {
+            nodes.set(nodes.get() + 1);
             return Rc::clone(known);
         }
-        if self.known.len() > 2 * self.kept + 100 {
-            self.known.retain(|list| Rc::strong_count(list) > 1);
-            self.kept = self.known.len();
+        self.bytes += shared_bytes(list);
+        self.known.insert(Rc::clone(list), Cell::new(1));
+        Rc::clone(list)
+    }
+
+    /// A node no longer has this ACL.
+    pub fn release(&mut self, list: &AclList) {
+        let nodes = self.known.get(list).expect("every node's ACL was shared");
+        nodes.set(nodes.get() - 1);
+        if nodes.get() == 0 {
+            self.bytes -= shared_bytes(list);
+            self.known.remove(list);
         }
-        self.known.insert(Rc::clone(&list));
-        list
+    }
+
+    /// Their memory, as far as it is not counted with the nodes. Bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Panics unless these are the ACLs and their numbers of nodes.
+    pub(super) fn check(&self, in_tree: &HashMap<AclList, usize>) {
+        let known: HashMap<AclList, usize> =
+            self.known.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
+        assert_eq!(&known, in_tree, "shared ACLs, and those in the tree");
+        assert_eq!(
+            self.bytes,
+            known.keys().map(|list| shared_bytes(list)).sum::<usize>(),
+            "bytes of shared ACLs"
+        );
     }
 }
 
-/// What a list counts for in the memory of each node that has it. Short ones are few and shared, as a rule. Bytes.
+/// What the entries of an ACL take in memory, approximately. Bytes.
+pub(super) fn list_bytes(list: &[Acl<'_>]) -> usize {
+    list.iter().map(|entry| entry_bytes(&entry.id)).sum()
+}
+
+fn shared_bytes(list: &[Acl<'_>]) -> usize {
+    LIST_OVERHEAD_BYTES + list_bytes(list).min(SHARED_BYTES)
+}
+
+/// What an ACL counts for in the memory of each node that has it. Bytes.
 pub(super) fn counted_bytes(list: &[Acl<'_>]) -> usize {
-    const FREE_BYTES: usize = 512;
-    list.iter().map(|entry| entry_bytes(&entry.id)).sum::<usize>().saturating_sub(FREE_BYTES)
+    list_bytes(list).saturating_sub(SHARED_BYTES)
 }
 
 #[cfg(test)]

@@ -10,12 +10,14 @@ use protocol::zookeeper::{Acl, ErrorCode, Event, EventKind, Reply, ReplyHeader, 
 use storage::clock::MonotonicMs;
 
 use super::access::{Identities, SharedLists};
-use super::kafka::{Asked, View};
+use super::kafka::{Asked, View, staged_bytes};
+use super::limits::Reserve;
 use super::node::{AclList, Lifetime, NodeState};
 use super::outbox::{Delivery, Outbox};
 use super::path;
 use super::quota::Quotas;
 use super::record::{SECRET_BYTES, ZnodeRecord};
+use super::restore::Restored;
 use super::settings::ZnodeSettings;
 use super::tree::Tree;
 use super::watches::{ConnectionId, Kinds, Watches};
@@ -61,6 +63,9 @@ pub(super) struct Session {
 pub(super) struct Client {
     pub(super) address: SocketAddr,
     pub(super) who: Identities,
+    /// What the identities that it has added take in memory.
+    pub(super) identity_bytes: usize,
+    pub(super) restored: Restored,
     /// Its session, from the connect request on.
     pub(super) session: Option<i64>,
     /// The latest transaction that its session has heard of, or will before the next answer.
@@ -92,8 +97,8 @@ pub struct Figures {
 
 /// What is said to a client when the records of the decision are there.
 #[derive(Debug)]
-struct Pending {
-    connection: ConnectionId,
+pub(super) struct Pending {
+    pub(super) connection: ConnectionId,
     /// What it depends on.
     zxid: i64,
     frame: Vec<u8>,
@@ -107,7 +112,14 @@ struct Pending {
 pub struct ZnodeCoordinator {
     pub(super) settings: Rc<ZnodeSettings>,
     pub(super) tree: Tree,
-    lists: SharedLists,
+    pub(super) lists: SharedLists,
+    /// What the paths of ephemeral, container and TTL nodes take in their indexes.
+    pub(super) indexed_bytes: usize,
+    /// The sum over all sessions.
+    pub(super) staged_bytes: usize,
+    /// The sum over all clients.
+    pub(super) identity_bytes: usize,
+    pub(super) reserve: Reserve,
     pub(super) quotas: Quotas,
     /// What passwords are made with; none before the first session.
     pub(super) secret: Option<[u8; SECRET_BYTES]>,
@@ -119,7 +131,7 @@ pub struct ZnodeCoordinator {
     pub(super) sent: u64,
     pub(super) watches: Watches,
     pub(super) outbox: Outbox,
-    pending: Vec<Pending>,
+    pub(super) pending: Vec<Pending>,
     /// A session that has a connection as soon as its record is there.
     pub(super) opened: Option<(i64, ConnectionId)>,
     /// Connections that wait to hear that they have their session, each with the zxid that this depends on. Until then clients send nothing.
@@ -148,9 +160,10 @@ impl ZnodeCoordinator {
     pub fn new(settings: Rc<ZnodeSettings>, secret: [u8; SECRET_BYTES]) -> Self {
         let open: AclList = Rc::new(vec![Acl::OPEN]);
         let readable: AclList = Rc::new(vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);
-        let given = |acl: &AclList, data: Option<&[u8]>| NodeState {
+        let mut lists = SharedLists::default();
+        let mut given = |acl: &AclList, data: Option<&[u8]>| NodeState {
             data: data.map(Rc::from),
-            acl: Rc::clone(acl),
+            acl: lists.share(acl),
             created: 0,
             modified: 0,
             created_ms: 0,
@@ -164,12 +177,18 @@ impl ZnodeCoordinator {
             tree.put(path, &given(&open, Some(b"")));
         }
         tree.put(path::CONFIG, &given(&readable, Some(b"")));
+        let mut view = View::new(settings.shows_kafka);
+        view.set_protected(settings.protects_kafka);
         ZnodeCoordinator {
             quotas: Quotas::new(settings.enforces_quotas),
-            view: View::new(settings.shows_kafka),
+            view,
             settings,
             tree,
-            lists: SharedLists::default(),
+            lists,
+            indexed_bytes: 0,
+            staged_bytes: 0,
+            identity_bytes: 0,
+            reserve: Reserve::default(),
             secret: None,
             spare_secret: secret,
             sessions: BTreeMap::new(),
@@ -197,6 +216,11 @@ impl ZnodeCoordinator {
     pub fn prepare(&mut self, next_offset: i64, is_replicated: bool) {
         self.next_offset = next_offset;
         self.is_replicated = is_replicated;
+    }
+
+    /// To be called before each decision: whether the cluster enforces Kafka's ACLs at present.
+    pub fn set_acls_enforced(&mut self, are_enforced: bool) {
+        self.view.set_protected(are_enforced || self.settings.protects_kafka);
     }
 
     /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used twice.
@@ -240,6 +264,8 @@ impl ZnodeCoordinator {
             self.outbox.answer(pending.connection, zxid, pending.frame, self.now.monotonic);
             if pending.is_last {
                 self.close(pending.connection);
+            } else {
+                self.close_if_backlogged(pending.connection);
             }
         }
     }
@@ -298,6 +324,7 @@ impl ZnodeCoordinator {
         for connection in hearing {
             if self.clients.get(&connection).is_some_and(|client| client.who.may(acl, permission::READ)) {
                 self.outbox.event(connection, zxid, frame.clone());
+                self.close_if_backlogged(connection);
             }
         }
     }
@@ -321,7 +348,7 @@ impl ZnodeCoordinator {
         let zxid = self.begin();
         self.view.changed(zxid);
         for (path, kind) in events {
-            self.tell(&path, kind, zxid, &[Acl::OPEN]);
+            self.tell(&path, kind, zxid, self.view.acl());
         }
         Output { records: vec![self.view.seen()], ..Output::default() }
     }
@@ -344,7 +371,7 @@ impl ZnodeCoordinator {
     pub fn figures(&self) -> Figures {
         Figures {
             nodes: self.tree.count(),
-            bytes: self.tree.bytes(),
+            bytes: self.node_bytes(),
             sessions: self.sessions.len(),
             ephemeral: self.sessions.values().map(|session| session.ephemeral.len()).sum(),
             watches: self.watches.count().0,
@@ -354,22 +381,42 @@ impl ZnodeCoordinator {
 
     fn replay_node(&mut self, path: &Rc<str>, state: Option<&NodeState>) {
         let zxid = self.replaying;
-        let Some(state) = state else {
-            let Some(former) = self.tree.remove(path) else { return };
-            if let Lifetime::Session(id) = former.lifetime
-                && let Some(session) = self.sessions.get_mut(&id)
-            {
-                session.ephemeral.remove(path);
-            }
-            self.passing.remove(path);
-            if self.is_loaded {
-                self.quotas.changed(&self.tree, path, Some(former.data_bytes), None);
-                self.tell(path, EventKind::Deleted, zxid, &former.acl);
-            }
-            return;
+        let state = state.map(|state| NodeState { acl: self.lists.share(&state.acl), ..state.clone() });
+        let former = match &state {
+            Some(state) => self.tree.put(path, state),
+            None => self.tree.remove(path),
         };
-        let state = NodeState { acl: self.lists.share(Rc::clone(&state.acl)), ..state.clone() };
-        match state.lifetime {
+        if let Some(former) = &former {
+            self.lists.release(&former.acl);
+        }
+        let lifetimes = (former.as_ref().map(|node| node.lifetime), state.as_ref().map(|node| node.lifetime));
+        if lifetimes.0 != lifetimes.1 {
+            self.remove_from_index(path, lifetimes.0.unwrap_or_default());
+            self.add_to_index(path, lifetimes.1.unwrap_or_default());
+        }
+        if !self.is_loaded {
+            return;
+        }
+        let former_bytes = former.as_ref().map(|former| former.data_bytes);
+        self.quotas.changed(&self.tree, path, former_bytes, state.as_ref().map(NodeState::data_bytes));
+        match (former, state) {
+            (None, None) => {}
+            (Some(former), None) => self.tell(path, EventKind::Deleted, zxid, &former.acl),
+            (None, Some(state)) => self.tell(path, EventKind::Created, zxid, &state.acl),
+            (Some(former), Some(state)) => {
+                if state.modified != zxid || !Rc::ptr_eq(&former.acl, &state.acl) {
+                    self.acl_changed = zxid;
+                }
+                if state.modified == zxid {
+                    self.tell(path, EventKind::DataChanged, zxid, &state.acl);
+                }
+            }
+        }
+    }
+
+    fn add_to_index(&mut self, path: &Rc<str>, lifetime: Lifetime) {
+        self.indexed_bytes += index_bytes(path, lifetime);
+        match lifetime {
             Lifetime::Session(id) => {
                 if let Some(session) = self.sessions.get_mut(&id) {
                     session.ephemeral.insert(Rc::clone(path));
@@ -383,15 +430,20 @@ impl ZnodeCoordinator {
             }
             Lifetime::Persistent => {}
         }
-        let former = self.tree.put(path, &state).map(|former| former.data_bytes);
-        if !self.is_loaded {
-            return;
-        }
-        self.quotas.changed(&self.tree, path, former, Some(state.data_bytes()));
-        match former {
-            None => self.tell(path, EventKind::Created, zxid, &state.acl),
-            Some(_) if state.modified == zxid => self.tell(path, EventKind::DataChanged, zxid, &state.acl),
-            Some(_) => self.acl_changed = zxid,
+    }
+
+    fn remove_from_index(&mut self, path: &str, lifetime: Lifetime) {
+        self.indexed_bytes -= index_bytes(path, lifetime);
+        match lifetime {
+            Lifetime::Session(id) => {
+                if let Some(session) = self.sessions.get_mut(&id) {
+                    session.ephemeral.remove(path);
+                }
+            }
+            Lifetime::Container | Lifetime::TimeToLive(_) => {
+                self.passing.remove(path);
+            }
+            Lifetime::Persistent => {}
         }
     }
 
@@ -438,6 +490,12 @@ impl Session {
     }
 }
 
+/// What a node takes in the index of its session, or in that of containers and TTL nodes. Bytes.
+pub(super) fn index_bytes(path: &str, lifetime: Lifetime) -> usize {
+    const ENTRY_BYTES: usize = 48;
+    if lifetime == Lifetime::Persistent { 0 } else { ENTRY_BYTES + path.len() }
+}
+
 /// An event with its header.
 fn event_frame(path: &str, kind: EventKind, zxid: i64) -> Vec<u8> {
     let mut writer = Writer::frame();
@@ -470,7 +528,7 @@ impl Coordinator for ZnodeCoordinator {
             ZnodeRecord::Family(path, family) => {
                 self.tree.set_family(path, *family);
                 if self.is_loaded
-                    && family.is_some()
+                    && family.is_some_and(|family| family.changed == self.replaying)
                     && let Some(acl) = self.tree.get(path).map(|node| node.state.acl)
                 {
                     self.tell(path, EventKind::ChildrenChanged, self.replaying, &acl);
@@ -481,7 +539,7 @@ impl Coordinator for ZnodeCoordinator {
                 self.timers.schedule(Timer::Session(*id), self.now.monotonic + i64::from(*timeout_ms));
             }
             ZnodeRecord::Session(id, None) => {
-                self.sessions.remove(id);
+                self.staged_bytes -= self.sessions.remove(id).map_or(0, |ended| staged_bytes(&ended.staged));
                 self.timers.cancel(&Timer::Session(*id));
             }
             ZnodeRecord::Seen(_) => {}

@@ -63,10 +63,25 @@ impl<'t> Draft<'t> {
 
     /// Creates a node below one that is there.
     pub fn create(&mut self, path: &str, state: NodeState) {
+        self.create_counting(path, state, 1);
+    }
+
+    /// Creates a node, and advances its parent's sequence counter by `creations`.
+    pub fn create_counting(&mut self, path: &str, state: NodeState, creations: i32) {
         let path: Rc<str> = path.into();
         self.families.insert(Rc::clone(&path), Default::default());
         self.change(Rc::clone(&path), Some(state));
-        self.change_parent(&path, 1);
+        self.change_parent(&path, 1, creations);
+    }
+
+    /// Advances a node's sequence counter to `creations`. It never goes back, or sequential names would repeat.
+    pub fn raise_creations(&mut self, path: &str, creations: i32) {
+        let (family, children) = self.family(path);
+        if creations.cast_unsigned() > family.creations.cast_unsigned() {
+            let (path, family): (Rc<str>, _) = (path.into(), Family { creations, ..family });
+            self.families.insert(Rc::clone(&path), (family, children));
+            self.records.push(ZnodeRecord::Family(path, Some(family)));
+        }
     }
 
     /// Changes a node.
@@ -83,7 +98,7 @@ impl<'t> Draft<'t> {
             self.records.push(ZnodeRecord::Family(Rc::clone(&path), None));
         }
         self.families.insert(Rc::clone(&path), Default::default());
-        self.change_parent(&path, 0);
+        self.change_parent(&path, -1, 0);
     }
 
     fn change(&mut self, path: Rc<str>, state: Option<NodeState>) {
@@ -93,10 +108,10 @@ impl<'t> Draft<'t> {
         self.records.push(ZnodeRecord::Node(path, state));
     }
 
-    fn change_parent(&mut self, path: &str, creations: i32) {
+    fn change_parent(&mut self, path: &str, more_children: isize, creations: i32) {
         let (parent, _) = path::split(path).expect("the root is neither created nor deleted");
         let (family, children) = self.family(parent);
-        let children = if creations > 0 { children + 1 } else { children - 1 };
+        let children = children.saturating_add_signed(more_children);
         let family = Family { changed: self.zxid, creations: family.creations.wrapping_add(creations) };
         let parent: Rc<str> = parent.into();
         self.families.insert(Rc::clone(&parent), (family, children));

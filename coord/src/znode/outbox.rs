@@ -80,6 +80,10 @@ pub struct Outbox {
     /// Connections whose front waits, by what it waits for.
     waiting: BTreeSet<(i64, ConnectionId)>,
     ready: BTreeMap<ConnectionId, Delivery>,
+    /// Bytes in `queues`.
+    queued_bytes: usize,
+    /// Bytes in `ready`.
+    ready_bytes: usize,
     /// How long answers took since somebody has asked to count anew.
     pub latencies: Latencies,
 }
@@ -93,6 +97,11 @@ impl Outbox {
     /// Connections that wait for a commit.
     pub fn waiting_connections(&self) -> usize {
         self.queues.len()
+    }
+
+    /// How much all connections have yet to be given.
+    pub fn bytes(&self) -> usize {
+        self.queued_bytes + self.ready_bytes
     }
 
     /// How much a connection has yet to be given.
@@ -119,13 +128,15 @@ impl Outbox {
     fn push(&mut self, connection: ConnectionId, zxid: i64, item: Item) {
         if let Some(queue) = self.queues.get_mut(&connection) {
             queue.bytes += item.bytes();
+            self.queued_bytes += item.bytes();
             queue.items.push_back((zxid, item));
         } else if zxid <= self.committed {
             if let Item::Answer(..) = item {
                 self.latencies.note(0);
             }
-            self.ready.entry(connection).or_default().add(item);
+            self.ready_bytes += self.ready.entry(connection).or_default().add(item);
         } else {
+            self.queued_bytes += item.bytes();
             self.queues.insert(connection, Queue { bytes: item.bytes(), items: [(zxid, item)].into() });
             self.waiting.insert((zxid, connection));
         }
@@ -137,8 +148,9 @@ impl Outbox {
             && let Some((zxid, _)) = queue.items.front()
         {
             self.waiting.remove(&(*zxid, connection));
+            self.queued_bytes -= queue.bytes;
         }
-        self.ready.remove(&connection);
+        self.ready_bytes -= self.ready.remove(&connection).map_or(0, |delivery| delivery.bytes.len());
     }
 
     /// Everything up to this zxid is safe now.
@@ -155,7 +167,8 @@ impl Outbox {
                     self.latencies.note(now - *received);
                 }
                 queue.bytes -= item.bytes();
-                delivery.add(item);
+                self.queued_bytes -= item.bytes();
+                self.ready_bytes += delivery.add(item);
             }
             match queue.items.front() {
                 Some((zxid, _)) => {
@@ -170,6 +183,7 @@ impl Outbox {
 
     /// What may leave.
     pub fn take(&mut self) -> BTreeMap<ConnectionId, Delivery> {
+        self.ready_bytes = 0;
         std::mem::take(&mut self.ready)
     }
 
@@ -182,10 +196,26 @@ impl Outbox {
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
+
+    /// Panics unless exactly the uncommitted queues wait, and the counters agree.
+    pub(super) fn check(&self) {
+        let mut fronts = BTreeSet::new();
+        for (connection, queue) in &self.queues {
+            let (zxid, _) = queue.items.front().expect("an empty queue is removed");
+            assert!(*zxid > self.committed, "{connection:?} waits for {zxid}, which is committed");
+            assert_eq!(queue.bytes, queue.items.iter().map(|(_, item)| item.bytes()).sum::<usize>());
+            fronts.insert((*zxid, *connection));
+        }
+        assert_eq!(self.waiting, fronts, "connections that wait for a commit");
+        assert_eq!(self.queued_bytes, self.queues.values().map(|queue| queue.bytes).sum::<usize>());
+        assert_eq!(self.ready_bytes, self.ready.values().map(|ready| ready.bytes.len()).sum::<usize>());
+    }
 }
 
 impl Delivery {
-    fn add(&mut self, item: Item) {
+    /// Returns by how many bytes it has grown.
+    fn add(&mut self, item: Item) -> usize {
+        let before = self.bytes.len();
         match item {
             // Nobody reads what comes behind the end.
             _ if self.is_end => {}
@@ -196,6 +226,7 @@ impl Delivery {
             Item::Event(frame) => self.append(frame),
             Item::End => self.is_end = true,
         }
+        self.bytes.len() - before
     }
 
     fn append(&mut self, frame: Vec<u8>) {

@@ -10,6 +10,14 @@ pub const QUOTA: &str = "/zookeeper/quota";
 /// The members of an ensemble; empty here.
 pub const CONFIG: &str = "/zookeeper/config";
 
+/// The nodes of an empty tree.
+pub const BUILT_IN: [&str; 4] = ["/", ZOOKEEPER, QUOTA, CONFIG];
+
+/// Whether the node exists from the start.
+pub fn is_built_in(path: &str) -> bool {
+    BUILT_IN.contains(&path)
+}
+
 /// Whether a path may be used, by ZooKeeper's rules (`PathUtils.validatePath`): it begins with a slash, has no empty names, no `.` and `..`, and no
 /// characters that cannot be printed.
 pub fn is_valid(path: &str) -> bool {

@@ -28,6 +28,8 @@ struct Quota {
 pub struct Quotas {
     by_path: BTreeMap<Box<str>, Quota>,
     is_enforced: bool,
+    /// Bytes of the paths in `by_path`.
+    path_bytes: usize,
 }
 
 /// What the text of the limits allows at most.
@@ -41,10 +43,35 @@ fn hard_limits(text: &str) -> (i64, i64) {
     (value("countHardLimit"), value("byteHardLimit"))
 }
 
+/// Nodes and bytes of data at a path and below it.
+fn usage(tree: &Tree, path: &str) -> (i64, i64) {
+    let (mut count, mut bytes) = (0, 0);
+    tree.walk(path, &mut |path, node| {
+        if !path::is_within(path, path::ZOOKEEPER) {
+            count += 1;
+            bytes += node.state.data_bytes() as i64;
+        }
+    });
+    (count, bytes)
+}
+
 impl Quotas {
     /// None yet. Only those that are enforced refuse anything.
     pub fn new(is_enforced: bool) -> Self {
-        Quotas { by_path: BTreeMap::new(), is_enforced }
+        Quotas { by_path: BTreeMap::new(), is_enforced, path_bytes: 0 }
+    }
+
+    /// What they take in memory, approximately. Bytes.
+    pub fn bytes(&self) -> usize {
+        self.path_bytes + self.by_path.len() * size_of::<(Box<str>, Quota)>()
+    }
+
+    /// Panics unless each quota counts what the tree has below its path.
+    pub(super) fn check_usage(&self, tree: &Tree) {
+        for (path, quota) in &self.by_path {
+            assert_eq!((quota.count, quota.bytes), usage(tree, path), "usage of the quota of {path}");
+        }
+        assert_eq!(self.path_bytes, self.by_path.keys().map(|path| path.len()).sum::<usize>());
     }
 
     /// The path that a node of limits is for.
@@ -74,20 +101,17 @@ impl Quotas {
     fn set(&mut self, tree: &Tree, limited: &str, limits: &str) {
         let limits = tree.get(limits).and_then(|node| node.state.data);
         let Some(limits) = limits else {
-            self.by_path.remove(limited);
+            self.path_bytes -= self.by_path.remove(limited).map_or(0, |_| limited.len());
             return;
         };
         let (count_max, bytes_max) = hard_limits(&String::from_utf8_lossy(limits));
-        let (mut count, mut bytes) = (0, 0);
-        match self.by_path.get(limited) {
-            Some(known) => (count, bytes) = (known.count, known.bytes),
-            None => tree.walk(limited, &mut |path, node| {
-                if !path::is_within(path, path::ZOOKEEPER) {
-                    count += 1;
-                    bytes += node.state.data_bytes() as i64;
-                }
-            }),
-        }
+        let (count, bytes) = match self.by_path.get(limited) {
+            Some(known) => (known.count, known.bytes),
+            None => {
+                self.path_bytes += limited.len();
+                usage(tree, limited)
+            }
+        };
         self.by_path.insert(limited.into(), Quota { count_max, bytes_max, count, bytes });
     }
 

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
-use protocol::zookeeper::{Acl, ErrorCode, Stat, permission};
+use protocol::zookeeper::{Acl, ErrorCode, NodeKind, Stat, permission};
 
 use super::access::Identities;
 use super::kafka::View;
+use super::node::Lifetime;
 use super::path;
 use super::quota::Quotas;
 use super::tree::Tree;
@@ -55,12 +56,15 @@ impl<'a> Source<'a> {
     /// A node.
     ///
     /// # Errors
-    /// There is none, or the path cannot be.
-    pub fn find(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
+    /// There is none, the path is invalid, or it shows the cluster to a client that may not see it.
+    fn find(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
         if !path::is_valid(path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if self.view.is_shown(path) {
+            if !self.view.admits(self.who) {
+                return Err(ErrorCode::NO_AUTH);
+            }
             return self.view.find(path).ok_or(ErrorCode::NO_NODE);
         }
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
@@ -70,7 +74,7 @@ impl<'a> Source<'a> {
         };
         let mut stat = node.stat();
         if path == "/" {
-            stat.num_children += self.view.roots().len() as i32;
+            stat.num_children += self.view.roots(self.who).len() as i32;
         }
         Ok(Found { data, stat })
     }
@@ -98,7 +102,7 @@ impl<'a> Source<'a> {
         let Some(node) = self.tree.get(path) else { return Vec::new() };
         let mut names: Vec<Cow<'a, str>> = node.child_names().map(Cow::Borrowed).collect();
         if path == "/" {
-            names.extend(self.view.roots().iter().map(|name| Cow::Borrowed(*name)));
+            names.extend(self.view.roots(self.who).iter().map(|name| Cow::Borrowed(*name)));
             names.sort();
         }
         names
@@ -118,6 +122,25 @@ impl<'a> Source<'a> {
             return Err(ErrorCode::NO_AUTH);
         }
         Ok((self.who.shown(acl), stat))
+    }
+
+    /// A node's kind and its sequence counter. That a path is reserved for the cluster's metadata is no secret.
+    ///
+    /// # Errors
+    /// There is no such node, or the client may not read it.
+    pub fn describe(&self, path: &str) -> Result<(NodeKind, i32), ErrorCode> {
+        if self.view.is_shown(path) {
+            return Ok((NodeKind::Generated, 0));
+        }
+        self.readable(path)?;
+        let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
+        let kind = match node.state.lifetime {
+            Lifetime::Persistent => NodeKind::Persistent,
+            Lifetime::Session(_) => NodeKind::Ephemeral,
+            Lifetime::Container => NodeKind::Container,
+            Lifetime::TimeToLive(ms) => NodeKind::TimeToLive(ms),
+        };
+        Ok((kind, node.family().creations))
     }
 
     /// How many nodes there are below a node.

@@ -3,20 +3,26 @@
 use std::borrow::Cow;
 
 use protocol::zookeeper::{
-    ErrorCode, Op, OpResult, Reader, Reply, Request, RequestHeader, WatchMode, WatcherKind,
+    ErrorCode, EventKind, NodeCopy, Op, OpResult, Reader, Reply, Request, RequestHeader, Stat, WatchMode,
+    WatcherKind,
 };
 
 use super::coordinator::{Output, Timer, ZnodeCoordinator, answer_frame};
 use super::draft::Draft;
-use super::kafka;
+use super::kafka::{self, staged_bytes};
+use super::limits::STAGED_BYTES_MAX;
+use super::record::ZnodeRecord;
 use super::watches::{self, ConnectionId};
 use super::write::{self, Context};
-use super::{path, read};
+use super::{path, read, restore};
 use crate::coordinator::Now;
 use crate::planted::PlantedBug;
 
 /// A few bytes can ask for a large node, thousands of times. No more than about so much is put together for one connection at a time. Bytes.
 const ANSWERS_BYTES_MAX: usize = 32 << 20;
+
+/// The event that a watch has missed, from its node's stat and the last zxid that the client has seen.
+type Missed = fn(Option<Stat>, i64) -> Option<EventKind>;
 
 impl ZnodeCoordinator {
     /// Takes a frame of a connection, without its length.
@@ -93,6 +99,7 @@ impl ZnodeCoordinator {
                     write::set_acl(draft, context, path, acl, *version).map(Reply::Stat)
                 })
             }
+            Request::RestoreNode(copy) => self.restore(connection, session, xid, copy),
             Request::Sync { path } => {
                 let (zxid, output) = self.confirm();
                 self.answer(connection, xid, zxid, Ok(Reply::Path((*path).into())));
@@ -149,6 +156,7 @@ impl ZnodeCoordinator {
             | Request::MultiRead(_)
             | Request::GetEphemerals { .. }
             | Request::CountDescendants { .. }
+            | Request::DescribeNode { .. }
             | Request::WhoAmI => {
                 self.read(connection, session, xid, request);
                 Output::default()
@@ -177,6 +185,20 @@ impl ZnodeCoordinator {
         })
     }
 
+    fn restore(&mut self, connection: ConnectionId, session: i64, xid: i32, copy: &NodeCopy<'_>) -> Output {
+        let is_reserved = self.view.is_shown(copy.path);
+        let output = self.write(connection, session, xid, |draft, context| match is_reserved {
+            true => Err(ErrorCode::BAD_ARGUMENTS),
+            false => restore::restore(draft, context, copy).map(|()| Reply::Nothing),
+        });
+        if let Some(ZnodeRecord::Node(_, Some(state))) = output.records.first()
+            && let Some(client) = self.clients.get_mut(&connection)
+        {
+            client.restored.note(copy, state.modified);
+        }
+        output
+    }
+
     /// Something that the broker's own topics are changed by.
     fn ask_cluster(
         &mut self,
@@ -185,12 +207,21 @@ impl ZnodeCoordinator {
         header: RequestHeader,
         op: &Op<'_>,
     ) -> Output {
-        if self.settings.protects_kafka && !self.clients[&connection].who.are_super() {
+        if !self.view.admits(&self.clients[&connection].who) {
             self.answer(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
             return Output::default();
         }
         let staged = &mut self.sessions.get_mut(&session).expect("it was looked up").staged;
-        match self.view.write(op, staged) {
+        let of_others = self.staged_bytes - staged_bytes(staged);
+        let mut written = self.view.write(op, staged);
+        if of_others + staged_bytes(staged) > STAGED_BYTES_MAX
+            && let Some((_, topic)) = path::split(op.path())
+        {
+            staged.remove(topic);
+            written = Err(ErrorCode::QUOTA_EXCEEDED);
+        }
+        self.staged_bytes = of_others + staged_bytes(staged);
+        match written {
             Ok(kafka::Written::Done(reply)) => {
                 self.answer(connection, header.xid, self.view.zxid(), Ok(reply));
             }
@@ -223,15 +254,21 @@ impl ZnodeCoordinator {
     ) -> Output {
         let zxid = self.begin();
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
+        let client = &self.clients[&connection];
         let context = Context {
-            who: &self.clients[&connection].who,
+            who: &client.who,
+            restored: &client.restored,
             session,
             quotas: &self.quotas,
-            is_full: self.tree.bytes() > self.settings.memory_bytes,
+            is_full: self.node_bytes() > self.settings.memory_bytes,
             planted: self.settings.planted,
         };
         let reply = write(&mut draft, context);
         let records = draft.records;
+        if !self.reserve.admit(&records) {
+            self.answer(connection, xid, self.last_zxid(), Err(ErrorCode::QUOTA_EXCEEDED));
+            return Output::default();
+        }
         let (depends_on, output) = match records.is_empty() {
             // A leader that was replaced may refuse what the next one would allow.
             true => self.confirm(),
@@ -247,10 +284,12 @@ impl ZnodeCoordinator {
     fn transaction(&mut self, connection: ConnectionId, session: i64, xid: i32, ops: &[Op<'_>]) -> Output {
         let shows = |path: &str| self.view.is_shown(path);
         let shown: Vec<bool> = ops.iter().map(|op| shows(op.path())).collect();
+        let is_admitted = self.view.admits(&self.clients[&connection].who);
         self.write(connection, session, xid, |draft, context| {
             let mut results = Vec::with_capacity(ops.len());
             for (op, is_shown) in ops.iter().zip(shown) {
                 let applied = match (is_shown, op) {
+                    (true, _) if !is_admitted => Err(ErrorCode::NO_AUTH),
                     // Conditions of Kafka's own tools, that nobody else is the controller.
                     (true, Op::Check { .. }) => Ok(OpResult::Check),
                     (true, _) => Err(ErrorCode::BAD_ARGUMENTS),
@@ -281,7 +320,14 @@ impl ZnodeCoordinator {
     fn authenticate(&mut self, connection: ConnectionId, xid: i32, scheme: &str, credentials: &[u8]) {
         let super_digest = self.settings.super_digest.as_deref();
         let client = self.clients.get_mut(&connection).expect("it was looked up");
-        match client.who.add(scheme, credentials, super_digest) {
+        let before = client.who.bytes();
+        let added = client.who.add(scheme, credentials, super_digest);
+        let more_bytes = client.who.bytes() - before;
+        client.identity_bytes += more_bytes;
+        self.identity_bytes += more_bytes;
+        let own_bytes = client.identity_bytes;
+        let has_room = more_bytes == 0 || self.has_room_for_identities(own_bytes);
+        match added.and(if has_room { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) }) {
             Ok(()) => self.answer(connection, xid, 0, Ok(Reply::Nothing)),
             Err(code) => {
                 let frame = answer_frame(xid, 0, &Err(code));
@@ -295,44 +341,51 @@ impl ZnodeCoordinator {
         use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
         let [data, exist, children, persistent, recursive] = paths;
         let since = if self.settings.planted.has(PlantedBug::WatchesNotCompared) { i64::MAX } else { since };
-        let stat = |this: &Self, path: &str| read::stat(&this.tree, &this.view, path);
-        for path in data {
-            match stat(self, path) {
-                None => self.tell_one(connection, path, Deleted),
-                Some(stat) if stat.mzxid > since => self.tell_one(connection, path, DataChanged),
-                Some(_) => self.watch(path, connection, watches::DATA),
+        // For each list, the kind of its watches and the event that one of them has missed.
+        let lists: [(_, _, Missed); 5] = [
+            (data, watches::DATA, |stat, since| {
+                stat.map_or(Some(Deleted), |stat| (stat.mzxid > since).then_some(DataChanged))
+            }),
+            (exist, watches::DATA, |stat, _| stat.map(|_| Created)),
+            (children, watches::CHILDREN, |stat, since| {
+                stat.map_or(Some(Deleted), |stat| (stat.pzxid > since).then_some(ChildrenChanged))
+            }),
+            (persistent, watches::PERSISTENT, |_, _| None),
+            (recursive, watches::RECURSIVE, |_, _| None),
+        ];
+        for (paths, kinds, missed) in lists {
+            for path in paths.iter().filter(|path| path::is_valid(path)) {
+                // Whether the watch is set would show whether a topic exists.
+                if self.view.is_shown(path) && !self.view.admits(&self.clients[&connection].who) {
+                    continue;
+                }
+                let is_refused = self.source(connection).readable(path) == Err(ErrorCode::NO_AUTH);
+                match missed(read::stat(&self.tree, &self.view, path), since) {
+                    None => self.watch(path, connection, kinds),
+                    Some(_) if is_refused => {}
+                    Some(event) => self.tell_one(connection, path, event),
+                }
             }
         }
-        for path in exist {
-            match stat(self, path) {
-                Some(_) => self.tell_one(connection, path, Created),
-                None => self.watch(path, connection, watches::DATA),
-            }
-        }
-        for path in children {
-            match stat(self, path) {
-                None => self.tell_one(connection, path, Deleted),
-                Some(stat) if stat.pzxid > since => self.tell_one(connection, path, ChildrenChanged),
-                Some(_) => self.watch(path, connection, watches::CHILDREN),
-            }
-        }
-        persistent.iter().for_each(|path| self.watch(path, connection, watches::PERSISTENT));
-        recursive.iter().for_each(|path| self.watch(path, connection, watches::RECURSIVE));
+    }
+
+    fn source(&self, connection: ConnectionId) -> read::Source<'_> {
+        let who = &self.clients[&connection].who;
+        read::Source { tree: &self.tree, view: &self.view, quotas: &self.quotas, who }
     }
 
     fn read(&mut self, connection: ConnectionId, session: i64, xid: i32, request: &Request<'_>) {
         let client = &self.clients[&connection];
         let mut depends_on = 0;
-        let source =
-            read::Source { tree: &self.tree, view: &self.view, quotas: &self.quotas, who: &client.who };
+        let source = self.source(connection);
         let (reply, watch) = match request {
             Request::Ping => (Ok(Reply::Nothing), None),
             Request::Exists { path, watch } => {
                 depends_on = source.changed(path);
-                let reply = source.find(path).map(|found| Reply::Stat(found.stat));
+                let reply = source.readable(path).map(|found| Reply::Stat(found.stat));
                 // One that is not there yet is watched all the same.
-                let is_path = !matches!(reply, Err(ErrorCode::BAD_ARGUMENTS));
-                (reply, (*watch && is_path).then_some((*path, watches::DATA)))
+                let is_watchable = matches!(reply, Ok(_) | Err(ErrorCode::NO_NODE));
+                (reply, (*watch && is_watchable).then_some((*path, watches::DATA)))
             }
             Request::GetData { path, watch } => {
                 depends_on = source.changed(path);
@@ -386,6 +439,10 @@ impl ZnodeCoordinator {
             Request::CountDescendants { path } => {
                 depends_on = self.last_zxid();
                 (source.count_descendants(path).map(Reply::Count), None)
+            }
+            Request::DescribeNode { path } => {
+                depends_on = source.changed(path);
+                (source.describe(path).map(|(kind, creations)| Reply::Description(kind, creations)), None)
             }
             Request::WhoAmI => {
                 let name = |id: &'_ str| Cow::Owned(id.split(':').next().unwrap_or_default().to_owned());

@@ -1,5 +1,6 @@
 //! Sessions: they begin with the first request of a connection, go on over others, and end when the client says so or is silent for too long.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -36,10 +37,19 @@ fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str
 
 /// What proves that a session is the client's own: any leader can check it.
 fn password(secret: &[u8; SECRET_BYTES], session: i64) -> [u8; PASSWORD_BYTES] {
+    let whole = session_mac(secret, session).finalize().into_bytes();
+    whole[..PASSWORD_BYTES].try_into().expect("a digest is longer")
+}
+
+/// Compares in constant time.
+fn is_password(secret: &[u8; SECRET_BYTES], session: i64, given: &[u8]) -> bool {
+    given.len() == PASSWORD_BYTES && session_mac(secret, session).verify_truncated_left(given).is_ok()
+}
+
+fn session_mac(secret: &[u8; SECRET_BYTES], session: i64) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("any length is a key");
     mac.update(&session.to_be_bytes());
-    let whole = mac.finalize().into_bytes();
-    whole[..PASSWORD_BYTES].try_into().expect("a digest is longer")
+    mac
 }
 
 impl ZnodeCoordinator {
@@ -48,6 +58,8 @@ impl ZnodeCoordinator {
         let client = Client {
             address: SocketAddr::new(address.ip().to_canonical(), address.port()),
             who: Identities::new(address.ip()),
+            identity_bytes: 0,
+            restored: Default::default(),
             session: None,
             seen_zxid: 0,
             asked: None,
@@ -70,6 +82,7 @@ impl ZnodeCoordinator {
         self.watches.disconnected(connection);
         self.welcomed.remove(&connection);
         let Some(client) = self.clients.remove(&connection) else { return };
+        self.identity_bytes -= client.identity_bytes;
         if let Some(session) = client.session.and_then(|id| self.sessions.get_mut(&id))
             && session.connection == Some(connection)
         {
@@ -97,7 +110,7 @@ impl ZnodeCoordinator {
         }
         let known = self.sessions.get(&request.session_id).filter(|session| session.timeout_ms != ENDING);
         let known = known.map(|session| (session.timeout_ms, session.connection));
-        let is_own = password(self.secret(), request.session_id) == request.password;
+        let is_own = is_password(self.secret(), request.session_id, request.password);
         let (Some((former_ms, former)), true) = (known, is_own) else {
             return self.refuse_session(connection, request.read_only);
         };
@@ -118,9 +131,14 @@ impl ZnodeCoordinator {
     }
 
     fn open(&mut self, connection: ConnectionId, timeout_ms: i32, read_only: Option<bool>) -> Output {
+        if !self.has_room_for_session() {
+            // The client tries again, as after any lost connection.
+            self.close(connection);
+            return Output::default();
+        }
         let zxid = self.begin();
         let mut records = Vec::new();
-        if self.secret.is_none() {
+        if self.secret.as_ref() != Some(self.secret()) {
             records.push(ZnodeRecord::Tree { secret: self.spare_secret });
         }
         records.push(ZnodeRecord::Session(zxid, Some(timeout_ms)));
@@ -163,8 +181,9 @@ impl ZnodeCoordinator {
         }
     }
 
+    /// The stored secret is replaced when no session depends on it, so one that has leaked does not stay valid for ever.
     fn secret(&self) -> &[u8; SECRET_BYTES] {
-        self.secret.as_ref().unwrap_or(&self.spare_secret)
+        self.secret.as_ref().filter(|_| !self.sessions.is_empty()).unwrap_or(&self.spare_secret)
     }
 
     /// Says that a session is over. That is final for the client, so it is said by a leader that can still commit something.
@@ -232,8 +251,14 @@ impl ZnodeCoordinator {
         let zxid = self.begin();
         // A wall clock that has jumped ahead deletes nothing.
         let now_ms = self.now.proven.0;
+        // The children of these may be about to be imported.
+        let restored: BTreeSet<i64> =
+            self.clients.values().flat_map(|client| client.restored.zxids()).collect();
         let is_over = |path: &&Rc<str>| {
-            let childless = self.tree.get(path).filter(|node| node.child_count() == 0);
+            let childless = self
+                .tree
+                .get(path)
+                .filter(|node| node.child_count() == 0 && !restored.contains(&node.state.modified));
             childless.is_some_and(|node| match node.state.lifetime {
                 Lifetime::Container => node.family().creations != 0,
                 Lifetime::TimeToLive(ms) => now_ms.saturating_sub(node.state.modified_ms) > ms,

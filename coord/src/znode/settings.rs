@@ -15,8 +15,10 @@ pub struct ZnodeSettings {
     pub enforces_quotas: bool,
     /// Whether the broker's own topics are shown.
     pub shows_kafka: bool,
-    /// Whether only the super user changes them.
+    /// Whether only the super user reads and changes them.
     pub protects_kafka: bool,
+    /// What clients may write each time that disk space is low. Bytes.
+    pub reserve_bytes: usize,
     /// The rule that is left out, for tests of the tests.
     pub planted: Planted,
 }
@@ -30,6 +32,7 @@ impl Default for ZnodeSettings {
             enforces_quotas: false,
             shows_kafka: true,
             protects_kafka: false,
+            reserve_bytes: 64 << 20,
             planted: Planted::default(),
         }
     }

@@ -192,6 +192,23 @@ impl Tree {
         prune(&mut self.top, &mut self.bytes);
     }
 
+    /// Panics unless every node has a parent and the counters agree with the nodes.
+    pub(super) fn check(&self) {
+        fn add_up(parent: &Branch, sums: &mut (usize, usize, usize)) {
+            for child in &parent.children {
+                *sums = (sums.0 + 1, sums.1 + child.bytes(), sums.2 + child.state().data_bytes());
+            }
+            for (name, branch) in &parent.branches {
+                assert!(parent.children.contains(name.as_bytes()), "{name:?} is gone, but not its branch");
+                sums.1 += BRANCH_BYTES + name.len();
+                add_up(branch, sums);
+            }
+        }
+        let mut sums = (0, 0, 0);
+        add_up(&self.top, &mut sums);
+        assert_eq!((self.count, self.bytes, self.data_bytes), sums, "nodes, their memory and their data");
+    }
+
     /// Calls `look` with the path of each node from `path` on, in order, parents first.
     pub fn walk(&self, path: &str, look: &mut dyn FnMut(&str, &Node<'_>)) {
         fn visit(path: &mut String, node: &Node<'_>, look: &mut dyn FnMut(&str, &Node<'_>)) {

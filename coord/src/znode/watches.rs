@@ -120,6 +120,23 @@ impl Watches {
         hearing
     }
 
+    /// Panics unless both indexes and the counters agree.
+    pub(super) fn check(&self) {
+        let (mut watched, mut recursive, mut bytes) = (BTreeSet::new(), 0, 0);
+        for (path, watching) in &self.by_path {
+            assert!(!watching.is_empty(), "{path} is indexed without a watch");
+            for (connection, kinds) in watching {
+                assert_ne!(*kinds, 0, "a watch of no kind on {path}");
+                watched.insert((*connection, path));
+                recursive += usize::from(kinds & RECURSIVE != 0);
+                bytes += WATCH_BYTES + path.len();
+            }
+        }
+        let indexed = self.by_connection().flat_map(|(id, paths)| paths.iter().map(move |path| (id, path)));
+        assert_eq!(indexed.collect::<BTreeSet<_>>(), watched, "watches by connection, and by path");
+        assert_eq!((self.recursive, self.bytes), (recursive, bytes), "recursive watches, and bytes of all");
+    }
+
     /// What they take in memory, about.
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -5,15 +5,16 @@ use std::rc::Rc;
 
 use protocol::zookeeper::{Acl, CreateMode, ErrorCode, Op, OpCode, OpResult, Stat, permission};
 
-use super::access::{Identities, counted_bytes};
+use super::access::{Identities, list_bytes};
 use super::draft::Draft;
 use super::node::{Lifetime, NodeState};
 use super::path;
 use super::quota::Quotas;
+use super::restore::Restored;
 use crate::planted::{Planted, PlantedBug};
 
 /// The longest time to live of a node: 34 years.
-const TIME_TO_LIVE_MAX_MS: i64 = (1 << 40) - 1;
+pub(super) const TIME_TO_LIVE_MAX_MS: i64 = (1 << 40) - 1;
 
 /// Each change writes its node's whole access control list, so a short `multi` could come to gigabytes. Bytes of lists in one, at most.
 const ACL_BYTES_MAX: usize = 4 << 20;
@@ -29,6 +30,8 @@ pub struct Context<'a> {
     pub quotas: &'a Quotas,
     /// Whether the tree may have no further nodes.
     pub is_full: bool,
+    /// The nodes that it has just restored.
+    pub(super) restored: &'a Restored,
     /// The rule that is left out.
     pub planted: Planted,
 }
@@ -67,14 +70,14 @@ pub fn apply<'a>(
     }
 }
 
-fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d [u8]>, ErrorCode> {
+pub(super) fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d [u8]>, ErrorCode> {
     if !path::is_valid(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     draft.node(path).ok_or(ErrorCode::NO_NODE)
 }
 
-fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i32) -> Result<(), ErrorCode> {
+pub(super) fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i32) -> Result<(), ErrorCode> {
     if context.who.may(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
@@ -149,11 +152,11 @@ fn create(
 
 fn delete(draft: &mut Draft<'_>, context: Context<'_>, path: &str, version: i32) -> Result<(), ErrorCode> {
     let (parent, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-    if [path::ZOOKEEPER, path::QUOTA, path::CONFIG].contains(&path) {
+    if path::is_built_in(path) || !path::is_valid(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    let node = find(draft, path)?;
     allow(context, &find(draft, parent)?, permission::DELETE)?;
+    let node = find(draft, path)?;
     next_version(node.version, version)?;
     if draft.family(path).1 > 0 {
         return Err(ErrorCode::NOT_EMPTY);
@@ -203,7 +206,7 @@ pub fn set_acl(
     let acl = context.who.resolve(acl)?;
     let node = find(draft, path)?;
     allow(context, &node, permission::ADMIN)?;
-    if context.is_full && counted_bytes(&acl) > counted_bytes(&node.acl) {
+    if context.is_full && list_bytes(&acl) > list_bytes(&node.acl) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     let state = NodeState {

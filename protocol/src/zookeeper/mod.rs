@@ -4,16 +4,19 @@
 //! - [`types`]: what requests and answers have in common: [`Stat`], [`Acl`], [`Event`], [`ErrorCode`], ways to create a node;
 //! - [`request`]: the connect request, the header, and all kinds of requests;
 //! - [`reply`]: the same for answers;
+//! - [`copy`]: two requests of this project, for copying nodes with all their metadata;
 //! - [`words`]: the four-letter words that operators send instead of a connect request.
 //!
 //! A length stands in front of everything but the words: four bytes, big-endian. Both directions are here, for the server and for `brokerctl`.
 
+pub mod copy;
 pub mod jute;
 pub mod reply;
 pub mod request;
 pub mod types;
 pub mod words;
 
+pub use copy::{NodeCopy, NodeKind};
 pub use jute::{JuteError, Reader, Writer};
 pub use reply::{ConnectResponse, OpResult, Reply, ReplyHeader};
 pub use request::{ConnectRequest, Op, OpCode, Request, RequestHeader};

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::copy::NodeKind;
 use super::jute::{JuteError, Reader, Writer};
 use super::request::{OpCode, read_parts, write_part_head, write_parts_end};
 use super::types::{Acl, ErrorCode, Stat};
@@ -103,6 +104,8 @@ pub enum Reply<'a> {
     Error(ErrorCode),
     /// What has become of each part of a transaction.
     Multi(Vec<OpResult<'a>>),
+    /// A node's kind and its sequence counter.
+    Description(NodeKind, i32),
 }
 
 /// What has become of a part of a transaction, or of a list of reads.
@@ -198,6 +201,7 @@ impl<'a> Reply<'a> {
             ),
             OpCode::ADD_WATCH => Reply::Error(ErrorCode(reader.i32()?)),
             OpCode::MULTI | OpCode::MULTI_READ => Reply::Multi(read_parts(reader, OpResult::read)?),
+            OpCode::DESCRIBE_NODE => Reply::Description(NodeKind::read(reader)?, reader.i32()?),
             _ => Reply::Nothing,
         })
     }
@@ -231,6 +235,10 @@ impl<'a> Reply<'a> {
                 writer.string(name);
             }),
             Reply::Error(error) => writer.i32(error.0),
+            Reply::Description(kind, creations) => {
+                kind.write(writer);
+                writer.i32(*creations);
+            }
             Reply::Multi(results) => {
                 results.iter().for_each(|result| result.write(writer));
                 write_parts_end(writer);

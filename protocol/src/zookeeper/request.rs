@@ -1,5 +1,6 @@
 //! Requests: the first one, which opens a session or takes one up again, and all others, which have a [`RequestHeader`].
 
+use super::copy::NodeCopy;
 use super::jute::{JuteError, Reader, Writer};
 use super::types::Acl;
 
@@ -101,6 +102,8 @@ impl OpCode {
     pub const SET_WATCHES2: i32 = 105;
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
+    pub const DESCRIBE_NODE: i32 = 10_000;
+    pub const RESTORE_NODE: i32 = 10_001;
 }
 
 /// Something that can be a request by itself, or a part of a transaction.
@@ -255,6 +258,13 @@ pub enum Request<'a> {
     WhoAmI,
     /// Other members of the ensemble.
     Reconfig,
+    /// What a node's stat does not show; see [`super::copy`].
+    DescribeNode {
+        /// Its path.
+        path: &'a str,
+    },
+    /// Create or replace a node with given metadata; see [`super::copy`].
+    RestoreNode(NodeCopy<'a>),
 }
 
 impl<'a> Op<'a> {
@@ -405,6 +415,8 @@ impl<'a> Request<'a> {
             OpCode::GET_ALL_CHILDREN_NUMBER => Request::CountDescendants { path: reader.string()? },
             OpCode::WHO_AM_I => Request::WhoAmI,
             OpCode::RECONFIG => Request::Reconfig,
+            OpCode::DESCRIBE_NODE => Request::DescribeNode { path: reader.string()? },
+            OpCode::RESTORE_NODE => Request::RestoreNode(NodeCopy::read(reader)?),
             _ => Request::Op(Op::read(kind, reader)?),
         })
     }
@@ -433,6 +445,8 @@ impl<'a> Request<'a> {
             Request::CountDescendants { .. } => OpCode::GET_ALL_CHILDREN_NUMBER,
             Request::WhoAmI => OpCode::WHO_AM_I,
             Request::Reconfig => OpCode::RECONFIG,
+            Request::DescribeNode { .. } => OpCode::DESCRIBE_NODE,
+            Request::RestoreNode(_) => OpCode::RESTORE_NODE,
         }
     }
 
@@ -457,7 +471,9 @@ impl<'a> Request<'a> {
             Request::GetAcl { path }
             | Request::Sync { path }
             | Request::GetEphemerals { prefix: path }
+            | Request::DescribeNode { path }
             | Request::CountDescendants { path } => writer.string(path),
+            Request::RestoreNode(copy) => copy.write(writer),
             Request::SetAcl { path, acl, version } => {
                 writer.string(path);
                 Acl::write_list(acl, writer);

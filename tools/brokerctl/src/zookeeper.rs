@@ -279,7 +279,9 @@ fn what_of(request: &Request<'_>) -> String {
         | Request::Sync { path }
         | Request::AddWatch { path, .. }
         | Request::Watches { path, .. }
+        | Request::DescribeNode { path }
         | Request::CountDescendants { path } => (*path).to_owned(),
+        Request::RestoreNode(copy) => copy.path.to_owned(),
         Request::Auth { scheme, .. } => format!("credentials ({scheme})"),
         _ => "request".to_owned(),
     }

@@ -15,18 +15,23 @@ mod write;
 
 use std::rc::Rc;
 
-use protocol::zookeeper::{EventKind, OpCode, Reply};
+use protocol::zookeeper::{Acl, EventKind, OpCode, Reply};
 
+use super::access::Identities;
 use super::path;
 use super::read::Found;
 use super::record::ZnodeRecord;
 use crate::metadata::MetadataImage;
 
+pub(super) use write::staged_bytes;
 pub use write::{Asked, Written};
 
 /// What stands in the root.
 const ROOTS: [&str; 7] =
     ["admin", "brokers", "cluster", "config", "controller", "controller_epoch", "feature"];
+
+/// SASL_PLAINTEXT and SASL_SSL, as endpoints number them.
+const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
 /// Whether a path belongs to what is shown.
 pub fn is_shown(path: &str) -> bool {
@@ -38,6 +43,10 @@ pub fn is_shown(path: &str) -> bool {
 #[derive(Debug)]
 pub struct View {
     is_on: bool,
+    /// This node requires a login or enforces ACLs.
+    is_protected: bool,
+    /// Some broker has a SASL listener.
+    has_logins: bool,
     image: Rc<MetadataImage>,
     controller: i32,
     /// All of it counts as changed by this transaction.
@@ -51,7 +60,16 @@ pub struct View {
 impl View {
     /// A view of nothing yet.
     pub fn new(is_on: bool) -> Self {
-        View { is_on, image: Rc::default(), controller: -1, zxid: 0, is_followed: false, announced: 0 }
+        View {
+            is_on,
+            is_protected: false,
+            has_logins: false,
+            image: Rc::default(),
+            controller: -1,
+            zxid: 0,
+            is_followed: false,
+            announced: 0,
+        }
     }
 
     /// Whether a path is shown here, and not a node of the tree.
@@ -59,9 +77,25 @@ impl View {
         self.is_on && is_shown(path)
     }
 
-    /// Names that stand in the root because of it.
-    pub fn roots(&self) -> &'static [&'static str] {
-        if self.is_on { &ROOTS } else { &[] }
+    /// Whether Kafka's clients have to log in at this node, or ACLs apply to them.
+    pub fn set_protected(&mut self, is_protected: bool) {
+        self.is_protected = is_protected;
+    }
+
+    /// Who may read and change it. ZooKeeper's clients are no Kafka principals, so on a protected cluster that is the super user alone.
+    pub fn acl(&self) -> &'static [Acl<'static>] {
+        static OPEN: [Acl<'static>; 1] = [Acl::OPEN];
+        if self.is_protected || self.has_logins { &[] } else { &OPEN }
+    }
+
+    /// Whether a client may read and change it.
+    pub fn admits(&self, who: &Identities) -> bool {
+        who.are_super() || !self.acl().is_empty()
+    }
+
+    /// Names that a client sees in the root because of it.
+    pub fn roots(&self, who: &Identities) -> &'static [&'static str] {
+        if self.is_on && self.admits(who) { &ROOTS } else { &[] }
     }
 
     /// The transaction that has changed it last.
@@ -102,6 +136,8 @@ impl View {
         let former: Vec<_> = watched.iter().map(|path| look(self, path)).collect();
         self.image = Rc::clone(image);
         self.controller = controller;
+        let mut endpoints = image.brokers().flat_map(|broker| &broker.endpoints);
+        self.has_logins = endpoints.any(|endpoint| SASL_PROTOCOLS.contains(&endpoint.security_protocol));
         let mut events = Vec::new();
         for (path, (former_data, former_children)) in watched.iter().zip(former) {
             let (data, children) = look(self, path);

@@ -31,6 +31,7 @@ impl View {
     pub(super) fn node(&self, path: &str) -> Option<Shown> {
         let image = &self.image;
         Some(match names(path).as_slice() {
+            ["brokers" | "config", "topics", ZNODES_TOPIC, ..] => return None,
             ["brokers"] => folder(["ids", "seqid", "topics"]),
             ["brokers", "seqid"] => Shown::default(),
             ["brokers", "ids"] => {

@@ -7,6 +7,7 @@ use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpCode, Reply};
 use super::read::DEFAULT;
 use super::{View, json, names, quotas};
 use crate::config::ConfigResourceType;
+use crate::metadata::names::{self as topic_names, ZNODES_TOPIC};
 use crate::security::quotas::QuotaEntity;
 use crate::types::BrokerId;
 
@@ -78,6 +79,22 @@ pub type Staged = BTreeMap<String, BTreeMap<String, String>>;
 /// Topics that one session may have announced.
 const STAGED_MAX: usize = 1_000;
 
+/// What staged configs take in memory, approximately. Bytes.
+pub fn staged_bytes(staged: &Staged) -> usize {
+    const TOPIC_BYTES: usize = 640;
+    const CONFIG_BYTES: usize = 96;
+    let of_topic = |(topic, configs): (&String, &BTreeMap<String, String>)| {
+        let configs = configs.iter().map(|(name, value)| CONFIG_BYTES + name.len() + value.len());
+        TOPIC_BYTES + topic.len() + configs.sum::<usize>()
+    };
+    staged.iter().map(of_topic).sum()
+}
+
+/// The configs without those that `kafka-reassign-partitions --throttle` sets.
+fn without_throttles(configs: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
+    configs.iter().filter(|(name, _)| !name.ends_with(".replication.throttled.replicas"))
+}
+
 /// Replicas of partitions that are numbered without gaps.
 fn in_order(assignment: BTreeMap<i32, Vec<BrokerId>>) -> Option<Vec<Vec<BrokerId>>> {
     let is_whole = !assignment.is_empty() && assignment.keys().copied().eq(0..assignment.len() as i32);
@@ -91,14 +108,16 @@ impl View {
     /// What the client is told.
     pub fn write(&mut self, op: &Op<'_>, staged: &mut Staged) -> Result<Written, ErrorCode> {
         let path = op.path();
-        if !super::path::is_valid(path) && !path.ends_with('/') {
+        if let Op::Create { kind, flags, .. } = op
+            && let Some(announced) = self.announce(*kind, path, *flags)
+        {
+            return Ok(Written::Done(announced));
+        }
+        if !super::path::is_valid(path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let (kind, data) = match op {
-            Op::Create { kind, data, flags, .. } => {
-                if let Some(announced) = self.announce(*kind, path, *flags) {
-                    return Ok(Written::Done(announced));
-                }
+            Op::Create { kind, data, .. } => {
                 if self.find(path).is_some() {
                     return Err(ErrorCode::NODE_EXISTS);
                 }
@@ -116,10 +135,28 @@ impl View {
             Op::Check { .. } => return Ok(Written::Done(Reply::Nothing)),
             _ => return Err(ErrorCode::NO_AUTH),
         };
-        self.ask(path, data, staged).map(|asked| match asked {
-            Some(asked) => Written::Asks(asked),
-            None => Written::Done(self.reply(kind, path)),
-        })
+        match self.ask(path, data, staged)? {
+            Some(asked) if self.harms_internal_topic(&asked) => Err(ErrorCode::NO_AUTH),
+            Some(asked) => Ok(Written::Asks(asked)),
+            None => Ok(Written::Done(self.reply(kind, path))),
+        }
+    }
+
+    /// Internal topics belong to their coordinators. Those that are shown can be moved, and no more.
+    fn harms_internal_topic(&self, asked: &Asked) -> bool {
+        match asked {
+            Asked::CreateTopic { topic, .. }
+            | Asked::CreatePartitions { topic, .. }
+            | Asked::DeleteTopic { topic } => topic_names::is_internal(topic),
+            Asked::AlterConfigs { kind: ConfigResourceType::Topic, name, configs } => {
+                let only_throttles = self.image.topic(name).is_some_and(|topic| {
+                    name != ZNODES_TOPIC && without_throttles(&topic.configs).eq(without_throttles(configs))
+                });
+                topic_names::is_internal(name) && !only_throttles
+            }
+            Asked::Reassign { partitions } => partitions.iter().any(|(topic, ..)| topic == ZNODES_TOPIC),
+            Asked::AlterConfigs { .. } | Asked::AlterQuotas { .. } | Asked::Elect { .. } => false,
+        }
     }
 
     /// The tools announce changes of configs by a sequential node. Nobody waits for it here.

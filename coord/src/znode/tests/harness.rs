@@ -96,6 +96,7 @@ impl Server {
             self.commit();
         }
         self.deliver();
+        self.core.check();
     }
 
     pub(super) fn commit(&mut self) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use protocol::zookeeper::{ErrorCode, Op, Reply, Request};
+use protocol::zookeeper::{Acl, ErrorCode, Op, Reply, Request};
 
 use super::harness::{Client, Server, create};
 
@@ -22,6 +22,8 @@ enum Step {
     Set { path: usize, version: i32, client: usize },
     Delete { path: usize, client: usize },
     Read { path: usize, client: usize },
+    Watch { path: usize, recursive: bool, client: usize },
+    Protect { path: usize, address: u8, client: usize },
     End { client: usize },
     Restart { compacts: bool },
 }
@@ -33,6 +35,8 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (path(), -1..3i32, client()).prop_map(|(path, version, client)| Step::Set { path, version, client }),
         3 => (path(), client()).prop_map(|(path, client)| Step::Delete { path, client }),
         3 => (path(), client()).prop_map(|(path, client)| Step::Read { path, client }),
+        2 => (path(), any::<bool>(), client()).prop_map(|(path, recursive, client)| Step::Watch { path, recursive, client }),
+        2 => (path(), 0..3u8, client()).prop_map(|(path, address, client)| Step::Protect { path, address, client }),
         1 => client().prop_map(|client| Step::End { client }),
         1 => any::<bool>().prop_map(|compacts| Step::Restart { compacts }),
     ]
@@ -140,6 +144,21 @@ fn run(steps: Vec<Step>) {
                     .get(PATHS[path])
                     .map(|(data, version, owner, _)| (data.clone(), *version, *owner, children));
                 assert_eq!(told, expected.ok_or(ErrorCode::NO_NODE));
+            }
+            Step::Watch { path, recursive, client } => {
+                // On a session of its own, whose events nobody reads. Some lose their connection.
+                let watcher = server.connect();
+                let watch = Request::AddWatch { path: PATHS[path], mode: i32::from(recursive) };
+                assert_eq!(server.ask(&watcher, &watch, |_| ()), Ok(()));
+                if client == 0 {
+                    server.core.disconnected(watcher.connection);
+                }
+            }
+            Step::Protect { path, address, client } => {
+                let other = Acl { scheme: "ip".into(), id: format!("10.9.9.{address}").into(), ..Acl::OPEN };
+                let change = Request::SetAcl { path: PATHS[path], acl: vec![Acl::OPEN, other], version: -1 };
+                let expected = model.nodes.get(PATHS[path]).map(|_| ()).ok_or(ErrorCode::NO_NODE);
+                assert_eq!(server.ask(&clients[client], &change, |_| ()), expected);
             }
             Step::End { client } => {
                 server.ask(&clients[client], &Request::Close, |_| ()).unwrap();

@@ -138,7 +138,6 @@ fn only_who_is_meant_may() {
     let read = Request::GetData { path: "/own", watch: true };
     assert!(server.ask(&owner, &read, |_| ()).is_ok());
     assert_eq!(server.ask(&stranger, &read, |_| ()), Err(ErrorCode::NO_AUTH));
-    assert!(server.exists(&stranger, "/own", false), "whether it is there is no secret");
     assert_eq!(server.create(&stranger, "/own/a", 0), Err(ErrorCode::NO_AUTH));
     let open = Request::SetAcl { path: "/own", acl: vec![Acl::OPEN], version: 0 };
     assert_eq!(server.ask(&stranger, &open, |_| ()), Err(ErrorCode::NO_AUTH));

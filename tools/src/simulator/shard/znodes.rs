@@ -85,6 +85,7 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
         tree: &mut ZnodeCoordinator,
     ) {
         home::carried_out(self, partition, tree);
+        tree.check();
     }
 
     fn count_appended(&self, _: &[ZnodeRecord]) {}

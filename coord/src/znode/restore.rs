@@ -1,0 +1,118 @@
+//! RestoreNode: creates or replaces a node with the versions, timestamps, lifetime and sequence counter that it has on another server.
+//!
+//! | to | a client needs |
+//! |---|---|
+//! | create a node | CREATE on the parent |
+//! | replace a node | WRITE and ADMIN on it; DELETE on the parent as well if its lifetime changes |
+//!
+//! No permission is needed on a parent that the same connection has just restored: the client chose its ACL, and could have granted itself anything. That
+//! is how children get below a read-only parent without the parent ever being open.
+
+use std::rc::Rc;
+
+use protocol::zookeeper::{ErrorCode, NodeCopy, NodeKind, permission};
+
+use super::draft::Draft;
+use super::node::{Lifetime, NodeState};
+use super::path;
+use super::write::{Context, TIME_TO_LIVE_MAX_MS, allow, find};
+
+/// The node that a connection has restored last and those of its ancestors that it has restored too.
+#[derive(Debug, Default)]
+pub(super) struct Restored {
+    /// Depth, zxid of the restoration and ACL version, from the top down. The zxid names one node, until that is modified again.
+    nodes: Vec<(usize, i64, i32)>,
+}
+
+impl Restored {
+    pub(super) fn note(&mut self, copy: &NodeCopy<'_>, zxid: i64) {
+        let depth = path::upwards(copy.path).count();
+        self.nodes.retain(|(above, ..)| *above < depth);
+        self.nodes.push((depth, zxid, copy.acl_version));
+    }
+
+    /// The zxids of the restorations.
+    pub(super) fn zxids(&self) -> impl Iterator<Item = i64> {
+        self.nodes.iter().map(|(_, zxid, _)| *zxid)
+    }
+
+    fn includes(&self, node: &NodeState<&[u8]>) -> bool {
+        self.nodes
+            .iter()
+            .any(|(_, zxid, acl_version)| (*zxid, *acl_version) == (node.modified, node.acl_version))
+    }
+}
+
+/// Restores one node.
+pub(super) fn restore(
+    draft: &mut Draft<'_>,
+    context: Context<'_>,
+    copy: &NodeCopy<'_>,
+) -> Result<(), ErrorCode> {
+    let lifetime = match copy.kind {
+        NodeKind::Persistent => Lifetime::Persistent,
+        NodeKind::Container => Lifetime::Container,
+        NodeKind::TimeToLive(ms @ 1..=TIME_TO_LIVE_MAX_MS) => Lifetime::TimeToLive(ms),
+        NodeKind::TimeToLive(_) | NodeKind::Ephemeral | NodeKind::Generated => {
+            return Err(ErrorCode::BAD_ARGUMENTS);
+        }
+    };
+    // In requests, version -1 stands for any.
+    if !path::is_valid(copy.path)
+        || copy.version == -1
+        || copy.acl_version == -1
+        || (path::is_built_in(copy.path) && lifetime != Lifetime::Persistent)
+    {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    let acl = context.who.resolve(&copy.acl)?;
+    let allow_on_parent = |permission| {
+        let (parent, _) = path::split(copy.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+        let parent = find(draft, parent)?;
+        if !context.restored.includes(&parent) {
+            allow(context, &parent, permission)?;
+        }
+        match parent.lifetime {
+            Lifetime::Session(_) => Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
+            _ => Ok(()),
+        }
+    };
+    let former = draft.node(copy.path);
+    match &former {
+        None => allow_on_parent(permission::CREATE)?,
+        Some(former) => {
+            allow(context, former, permission::WRITE)?;
+            allow(context, former, permission::ADMIN)?;
+            if matches!(former.lifetime, Lifetime::Session(_)) {
+                return Err(ErrorCode::NODE_EXISTS);
+            }
+            if former.lifetime != lifetime {
+                allow_on_parent(permission::DELETE)?;
+            }
+        }
+    }
+    if context.is_full {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
+    let (former_bytes, created) =
+        (former.as_ref().map(NodeState::data_bytes), former.map(|node| node.created));
+    let more_bytes = copy.data.map_or(0, <[u8]>::len) as i64 - former_bytes.unwrap_or(0) as i64;
+    context.quotas.check(copy.path, i64::from(created.is_none()), more_bytes)?;
+    let state = NodeState {
+        data: copy.data.map(Rc::from),
+        acl: Rc::new(acl),
+        created: created.unwrap_or(draft.zxid),
+        modified: draft.zxid,
+        created_ms: copy.created_ms,
+        modified_ms: copy.modified_ms,
+        version: copy.version,
+        acl_version: copy.acl_version,
+        lifetime,
+    };
+    match created {
+        Some(_) => draft.set(copy.path, state),
+        None => draft.create_counting(copy.path, state, i32::from(!copy.is_counted)),
+    }
+    draft.raise_creations(copy.path, copy.creations);
+    Ok(())
+}
