@@ -1,5 +1,7 @@
 //! ZooKeeper's clients as they see the broker: sessions, nodes and watches over restarts and the loss of leaders, and this cluster's topics among the nodes.
 
+mod import;
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
@@ -10,20 +12,25 @@ use brokerctl::zookeeper::{Zookeeper, ZookeeperError};
 use protocol::zookeeper::{Acl, ErrorCode, EventKind, Op, OpCode, Reply, Request};
 
 /// The longest session that a broker grants, so that none ends on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(40);
-const LISTENS: [&str; 2] = ["--set", "zookeeper_listen=127.0.0.1:0"];
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const LISTENS: [&str; 2] = ["--set", "zookeeper_listen=127.0.0.1:0"];
 
-fn address(broker: &RunningBroker) -> String {
+pub(crate) fn address(broker: &RunningBroker) -> String {
     let text = std::fs::read_to_string(&broker.ready_file).expect("readable");
     let ready: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     ready["zookeeper"].as_str().expect("it listens").to_owned()
 }
 
-fn connect(broker: &RunningBroker) -> Zookeeper {
+pub(crate) fn connect(broker: &RunningBroker) -> Zookeeper {
     Zookeeper::connect(&address(broker), TIMEOUT).expect("a session")
 }
 
-fn create(client: &mut Zookeeper, path: &str, data: &str, flags: i32) -> Result<String, ErrorCode> {
+pub(crate) fn create(
+    client: &mut Zookeeper,
+    path: &str,
+    data: &str,
+    flags: i32,
+) -> Result<String, ErrorCode> {
     let op = Op::Create {
         kind: OpCode::CREATE,
         path,
@@ -38,14 +45,14 @@ fn create(client: &mut Zookeeper, path: &str, data: &str, flags: i32) -> Result<
     }))
 }
 
-fn get(client: &mut Zookeeper, path: &str, watch: bool) -> Result<String, ErrorCode> {
+pub(crate) fn get(client: &mut Zookeeper, path: &str, watch: bool) -> Result<String, ErrorCode> {
     told(client.ask(&Request::GetData { path, watch }, |reply| match reply {
         Reply::Data(data, _) => String::from_utf8(data.unwrap_or_default().into_owned()).expect("text"),
         other => panic!("{other:?}"),
     }))
 }
 
-fn children(client: &mut Zookeeper, path: &str, watch: bool) -> Vec<String> {
+pub(crate) fn children(client: &mut Zookeeper, path: &str, watch: bool) -> Vec<String> {
     let names = client.ask(&Request::GetChildren { path, watch, with_stat: false }, |reply| match reply {
         Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
         other => panic!("{other:?}"),
@@ -53,7 +60,7 @@ fn children(client: &mut Zookeeper, path: &str, watch: bool) -> Vec<String> {
     names.expect("it is there")
 }
 
-fn told<R>(answer: Result<R, ZookeeperError>) -> Result<R, ErrorCode> {
+pub(crate) fn told<R>(answer: Result<R, ZookeeperError>) -> Result<R, ErrorCode> {
     answer.map_err(|error| match error {
         ZookeeperError::Refused { code, .. } => code,
         broken => panic!("{broken}"),

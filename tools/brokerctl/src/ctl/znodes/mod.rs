@@ -1,15 +1,22 @@
 //! `brokerctl znodes`: the tree of ZooKeeper's clients, of this broker or of a ZooKeeper.
+//!
+//! `server` reads whole nodes; `dump` prints them and reads such lines back; `import` writes them.
+
+mod dump;
+mod import;
+mod server;
 
 use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use coord::znode::path;
 use protocol::client::text::printable;
-use protocol::zookeeper::{
-    Acl, CreateMode, ErrorCode, EventKind, Op, OpCode, Reply, Request, Stat, WatchMode,
-};
+use protocol::zookeeper::{Acl, CreateMode, ErrorCode, EventKind, Op, OpCode, Reply, Request, WatchMode};
 use serde_json::json;
 
+use self::import::ImportArgs;
+use self::server::{Server, read_node};
 use super::encoding::Encoding;
 use super::table::write_table;
 use super::{CtlError, GlobalArgs};
@@ -92,14 +99,8 @@ enum ZnodesCommand {
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Copy nodes from a running ZooKeeper, or from a dump on standard input
-    Import {
-        /// Where they come from: HOST:PORT; "-" is standard input
-        from: String,
-        /// Only these and what is below them
-        #[arg(default_value = "/")]
-        path: String,
-    },
+    /// Copy nodes from a running ZooKeeper, or from a dump on standard input; fails if any difference remains
+    Import(ImportArgs),
 }
 
 impl From<ZookeeperError> for CtlError {
@@ -122,13 +123,23 @@ pub fn run(
     input: &mut dyn std::io::BufRead,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let mut client = open(&args.zookeeper, args, global)?;
+    let connect = || open(&args.zookeeper, args.auth.as_ref(), global);
+    let mut client = match &args.command {
+        ZnodesCommand::Import(import) => return run_import(import, args, global, input, out),
+        ZnodesCommand::Dump { path } => {
+            let mut server = Server::open(connect)?;
+            let dumped = dump::dump(&mut server, path, out);
+            let closed = server.client.close();
+            return dumped.and(closed.map_err(CtlError::from));
+        }
+        _ => connect()?,
+    };
     match &args.command {
         ZnodesCommand::Ls { path, recursive } => ls(&mut client, path, *recursive, global, out)?,
         ZnodesCommand::Get { path, stat: true, .. } => show_stat(&mut client, path, global, out)?,
         ZnodesCommand::Get { path, encoding, .. } => {
-            let node = read(&mut client, path)?;
-            let text = encoding.show(node.data.as_deref().unwrap_or_default()).map_err(CtlError::Data)?;
+            let (data, ..) = read_node(&mut client, path)?;
+            let text = encoding.show(data.as_deref().unwrap_or_default()).map_err(CtlError::Data)?;
             let text = if global.is_for_terminal {
                 printable(&String::from_utf8_lossy(&text)).into_owned().into_bytes()
             } else {
@@ -142,61 +153,47 @@ pub fn run(
         }
         ZnodesCommand::Rm { path, recursive } => rm(&mut client, path, *recursive)?,
         ZnodesCommand::Watch { path } => watch(&mut client, path, global, out)?,
-        ZnodesCommand::Dump { path } => {
-            let found = each(&mut client, path, &mut |path, node| {
-                writeln!(out, "{}", line(path, &node)).map_err(CtlError::stdout)
-            });
-            found?;
-        }
-        ZnodesCommand::Import { from, path } => {
-            let imported = if from == "-" {
-                let mut imported = Imported::default();
-                let mut text = String::new();
-                let failed = |source| CtlError::Io { what: "standard input".to_owned(), source };
-                while input.read_line(&mut text).map_err(failed)? > 0 {
-                    if !text.trim().is_empty() {
-                        let (path, node) = parse(&text)?;
-                        imported.take(&mut client, &path, &node)?;
-                    }
-                    text.clear();
-                }
-                imported
-            } else {
-                let mut source = open(from, args, global)?;
-                let mut imported = Imported::default();
-                each(&mut source, path, &mut |path, node| imported.take(&mut client, path, &node))?;
-                source.close()?;
-                imported
-            };
-            let Imported { copied, known, left_out } = imported;
-            if global.json {
-                let report = json!({ "copied": copied, "known": known, "left_out": left_out });
-                writeln!(out, "{report}").map_err(CtlError::stdout)?;
-            } else {
-                writeln!(
-                    out,
-                    "{copied} nodes copied, {known} were there already, {left_out} left out (they end with their session, or belong to the server)."
-                )
-                .map_err(CtlError::stdout)?;
-            }
-        }
+        ZnodesCommand::Dump { .. } | ZnodesCommand::Import(_) => unreachable!("they open their own sessions"),
     }
     client.close().map_err(CtlError::from)
 }
 
-fn open(address: &str, args: &ZnodesArgs, global: &GlobalArgs) -> Result<Zookeeper, CtlError> {
+fn run_import(
+    import: &ImportArgs,
+    args: &ZnodesArgs,
+    global: &GlobalArgs,
+    input: &mut dyn std::io::BufRead,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
+    if let Some(invalid) = [&import.path, &import.into].into_iter().find(|path| !path::is_valid(path)) {
+        return Err(CtlError::Usage(format!("invalid znode path \"{invalid}\"")));
+    }
+    let mut entries = Vec::new();
+    if import.from == "-" {
+        entries = dump::read(input)?;
+    } else {
+        let auth = import.source_auth.as_ref().or(args.auth.as_ref());
+        let mut source = Server::open(|| open(&import.from, auth, global))?;
+        source.walk(&import.path, &mut |entry| {
+            entries.push(entry);
+            Ok(())
+        })?;
+        source.client.close()?;
+    }
+    // Only now, or its session could expire while the source is read.
+    let mut target = Server::open(|| open(&args.zookeeper, args.auth.as_ref(), global))?;
+    let report = import::import(entries, import, &mut target)?;
+    let closed = target.client.close();
+    report.print(global.json, out)?;
+    Ok(closed?)
+}
+
+fn open(address: &str, auth: Option<&String>, global: &GlobalArgs) -> Result<Zookeeper, CtlError> {
     let mut client = Zookeeper::connect(address, Duration::from_secs(global.timeout))?;
-    if let Some(credentials) = &args.auth {
+    if let Some(credentials) = auth {
         client.ask(&Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())?;
     }
     Ok(client)
-}
-
-/// A node with all that can be copied.
-struct Node {
-    data: Option<Vec<u8>>,
-    acl: Vec<Acl<'static>>,
-    stat: Stat,
 }
 
 fn children(client: &mut Zookeeper, path: &str) -> Result<Vec<String>, CtlError> {
@@ -210,41 +207,19 @@ fn children(client: &mut Zookeeper, path: &str) -> Result<Vec<String>, CtlError>
     Ok(names)
 }
 
-fn read(client: &mut Zookeeper, path: &str) -> Result<Node, CtlError> {
-    let found = client.ask(&Request::GetData { path, watch: false }, |reply| match reply {
-        Reply::Data(data, stat) => (data.map(std::borrow::Cow::into_owned), stat),
-        _ => Default::default(),
-    });
-    let (data, stat) = found?;
-    let acl = client.ask(&Request::GetAcl { path }, |reply| match reply {
-        Reply::Acl(acl, _) => acl.into_iter().map(Acl::into_owned).collect(),
-        _ => Vec::new(),
-    });
-    Ok(Node { data, acl: acl?, stat })
-}
-
-fn child(path: &str, name: &str) -> String {
-    format!("{}/{name}", path.trim_end_matches('/'))
-}
-
-/// Calls `take` with each node from `path` on, parents first.
-fn each(
-    client: &mut Zookeeper,
-    path: &str,
-    take: &mut dyn FnMut(&str, Node) -> Result<(), CtlError>,
-) -> Result<(), CtlError> {
-    let mut left = vec![path.to_owned()];
+/// The paths of a node and of all below it, parents first.
+fn descendants(client: &mut Zookeeper, top: &str) -> Result<Vec<String>, CtlError> {
+    let (mut paths, mut left) = (Vec::new(), vec![top.to_owned()]);
     while let Some(path) = left.pop() {
-        let node = match read(client, &path) {
-            // Somebody has deleted it meanwhile.
-            Err(CtlError::NotFound(_)) if !left.is_empty() => continue,
-            node => node?,
+        let names = match children(client, &path) {
+            // It was deleted after its parent was listed.
+            Err(CtlError::NotFound(_)) if path != top => continue,
+            names => names?,
         };
-        take(&path, node)?;
-        let names = children(client, &path)?;
-        left.extend(names.iter().rev().map(|name| child(&path, name)));
+        left.extend(names.iter().rev().map(|name| path::child(&path, name)));
+        paths.push(path);
     }
-    Ok(())
+    Ok(paths)
 }
 
 fn ls(
@@ -254,15 +229,7 @@ fn ls(
     global: &GlobalArgs,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let mut names = Vec::new();
-    if recursive {
-        each(client, path, &mut |path, _| {
-            names.push(path.to_owned());
-            Ok(())
-        })?;
-    } else {
-        names = children(client, path)?;
-    }
+    let names = if recursive { descendants(client, path)? } else { children(client, path)? };
     if global.json {
         return writeln!(out, "{}", json!(names)).map_err(CtlError::stdout);
     }
@@ -275,7 +242,7 @@ fn show_stat(
     global: &GlobalArgs,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let Node { stat, acl, .. } = read(client, path)?;
+    let (_, acl, stat) = read_node(client, path)?;
     let acl: Vec<String> =
         acl.iter().map(|one| format!("{}:{}:{}", one.scheme, one.id, one.permissions)).collect();
     let rows = [
@@ -323,15 +290,7 @@ fn create(
 }
 
 fn rm(client: &mut Zookeeper, path: &str, recursive: bool) -> Result<(), CtlError> {
-    let mut paths = Vec::new();
-    if recursive {
-        each(client, path, &mut |path, _| {
-            paths.push(path.to_owned());
-            Ok(())
-        })?;
-    } else {
-        paths.push(path.to_owned());
-    }
+    let paths = if recursive { descendants(client, path)? } else { vec![path.to_owned()] };
     for path in paths.iter().rev() {
         client.ask(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
     }
@@ -358,83 +317,5 @@ fn watch(
             false => writeln!(out, "{kind:8} {}", printable(&path)),
         };
         written.and_then(|()| out.flush()).map_err(CtlError::stdout)?;
-    }
-}
-
-/// A node as a line of a dump.
-fn line(path: &str, node: &Node) -> serde_json::Value {
-    let acl: Vec<_> = node.acl.iter().map(|one| json!([one.permissions, one.scheme, one.id])).collect();
-    let data = Encoding::String.to_json(node.data.as_deref()).unwrap_or_default();
-    json!({ "path": path, "data": data, "acl": acl, "session": node.stat.ephemeral_owner })
-}
-
-fn parse(text: &str) -> Result<(String, Node), CtlError> {
-    let wrong = || CtlError::Data(format!("this is no line of a dump: {}", printable(text)));
-    let value: serde_json::Value = serde_json::from_str(text).map_err(|_| wrong())?;
-    let data = match &value["data"] {
-        serde_json::Value::Null => None,
-        serde_json::Value::String(text) => Some(text.clone().into_bytes()),
-        other => {
-            let digits = other["hex"].as_str().ok_or_else(wrong)?;
-            Some(Encoding::Hex.read(digits.as_bytes()).map_err(|_| wrong())?.into_owned())
-        }
-    };
-    let entry = |entry: &serde_json::Value| {
-        Some(Acl {
-            permissions: i32::try_from(entry[0].as_i64()?).ok()?,
-            scheme: entry[1].as_str()?.to_owned().into(),
-            id: entry[2].as_str()?.to_owned().into(),
-        })
-    };
-    let acl = value["acl"].as_array().and_then(|acl| acl.iter().map(entry).collect::<Option<Vec<_>>>());
-    let stat = Stat { ephemeral_owner: value["session"].as_i64().unwrap_or_default(), ..Stat::default() };
-    let path = value["path"].as_str().ok_or_else(wrong)?.to_owned();
-    Ok((path, Node { data, acl: acl.ok_or_else(wrong)?, stat }))
-}
-
-/// How an import goes.
-#[derive(Debug, Default)]
-struct Imported {
-    copied: u64,
-    known: u64,
-    left_out: u64,
-}
-
-impl Imported {
-    /// Creates a node as it is elsewhere. What is there already stays as it is, so an import can be repeated.
-    fn take(&mut self, client: &mut Zookeeper, path: &str, node: &Node) -> Result<(), CtlError> {
-        if node.stat.ephemeral_owner != 0
-            || path == "/"
-            || path == "/zookeeper"
-            || path.starts_with("/zookeeper/")
-        {
-            self.left_out += 1;
-            return Ok(());
-        }
-        match create(client, path, node.data.as_deref(), node.acl.clone()) {
-            Ok(()) => self.copied += 1,
-            Err(ZookeeperError::Refused { code: ErrorCode::NODE_EXISTS, .. }) => self.known += 1,
-            // The broker's own topics, shown here as an old Kafka shows them.
-            Err(ZookeeperError::Refused { code: ErrorCode::NO_AUTH, .. }) => self.left_out += 1,
-            Err(error) => return Err(error.into()),
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_dump_is_read_as_it_was_written() {
-        for data in [None, Some(b"text \"x\"".to_vec()), Some(vec![0, 255]), Some(vec![])] {
-            let node =
-                Node { data, acl: vec![Acl::OPEN], stat: Stat { ephemeral_owner: 7, ..Stat::default() } };
-            let (path, read) = parse(&line("/a/ö", &node).to_string()).expect("readable");
-            assert_eq!((path.as_str(), &read.data, &read.acl), ("/a/ö", &node.data, &node.acl));
-            assert_eq!(read.stat.ephemeral_owner, 7);
-        }
-        assert!(parse("{}").is_err() && parse("nonsense").is_err());
     }
 }

@@ -1,0 +1,431 @@
+//! `brokerctl znodes import`: makes a part of the target's tree equal to the source's.
+//!
+//! The source is read completely before anything is written. Nothing is written where the target shows a cluster's metadata, nothing that was changed at the
+//! target is replaced without `--overwrite`, and nothing is deleted without `--delete`. Every difference that remains is reported, and fails the command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::Args;
+use coord::znode::path;
+use protocol::client::text::printable;
+use protocol::zookeeper::{CreateMode, ErrorCode, NodeCopy, NodeKind, Op, OpCode, Request};
+use serde_json::json;
+
+use super::dump::{KINDS_UNKNOWN, MASKED_ACL};
+use super::server::{Entry, History, Node, Server};
+use crate::ctl::CtlError;
+use crate::zookeeper::ZookeeperError;
+
+/// Digits at the end of a sequential node's name.
+const SEQUENCE_DIGITS: usize = 10;
+
+/// Options of `import`.
+#[derive(Debug, Args)]
+pub(super) struct ImportArgs {
+    /// Where they come from: HOST:PORT; "-" is standard input
+    pub from: String,
+    /// Only these and what is below them
+    #[arg(default_value = "/")]
+    pub path: String,
+    /// Put the source's root at this path, for clients that connect to HOST:PORT/PATH
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    pub into: String,
+    /// Also replace nodes that were changed at the target
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Delete nodes that the source does not have, except directly below /
+    #[arg(long)]
+    pub delete: bool,
+    /// Digest credentials for the source, if they differ from --auth
+    #[arg(long, value_name = "USER:PASSWORD")]
+    pub source_auth: Option<String>,
+}
+
+/// The outcome of an import.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    copied: u64,
+    updated: u64,
+    known: u64,
+    deleted: u64,
+    left_out: u64,
+    /// Paths at which the target differs from the source, each with the reason.
+    problems: Vec<(String, String)>,
+    notes: Vec<&'static str>,
+}
+
+impl Report {
+    /// Prints it; an error if there are problems.
+    pub(super) fn print(&self, as_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+        let Report { copied, updated, known, deleted, left_out, problems, notes } = self;
+        let mut lines = Vec::new();
+        if as_json {
+            let problems: Vec<_> =
+                problems.iter().map(|(path, why)| json!({ "path": path, "reason": why })).collect();
+            let report = json!({
+                "copied": copied, "updated": updated, "known": known, "deleted": deleted, "left_out": left_out,
+                "problems": problems, "notes": notes,
+            });
+            lines.push(report.to_string());
+        } else {
+            lines
+                .extend(problems.iter().map(|(path, why)| printable(&format!("{path}: {why}")).into_owned()));
+            lines.extend(notes.iter().map(|note| format!("Note: {note}.")));
+            lines.push(format!(
+                "{copied} nodes copied, {updated} updated, {known} were there already, {deleted} deleted, {left_out} left out (ephemeral, or the server's own)."
+            ));
+        }
+        let printed = lines.iter().try_for_each(|line| writeln!(out, "{line}")).map_err(CtlError::stdout);
+        match problems.first() {
+            None => printed,
+            Some((path, why)) => Err(CtlError::Refused(format!(
+                "the import is incomplete: {} problem(s), the first at {path}: {why}",
+                problems.len()
+            ))),
+        }
+    }
+}
+
+/// Why a node was not imported.
+enum Failure {
+    /// The import continues.
+    Problem(String),
+    Fatal(CtlError),
+}
+
+impl From<ZookeeperError> for Failure {
+    fn from(error: ZookeeperError) -> Failure {
+        let ZookeeperError::Refused { code, .. } = error else { return Failure::Fatal(error.into()) };
+        let why = match code {
+            ErrorCode::NO_AUTH => "no permission at the target (see --auth)",
+            ErrorCode::NO_NODE => "its parent does not exist at the target",
+            ErrorCode::INVALID_ACL => {
+                "the target rejects its ACL; the broker has the schemes world, ip and digest"
+            }
+            ErrorCode::QUOTA_EXCEEDED => "a quota, zookeeper_memory or the disk is exhausted at the target",
+            _ => "the target refuses it",
+        };
+        Failure::Problem(format!("{why} [{}]", code.name()))
+    }
+}
+
+fn problem<T>(why: &str) -> Result<T, Failure> {
+    Err(Failure::Problem(why.to_owned()))
+}
+
+struct Import<'a> {
+    args: &'a ImportArgs,
+    target: &'a mut Server,
+    /// The names of each node's children at the source.
+    children: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// Source paths that exist at the target, and whether their sequence counters there include all their children.
+    present: BTreeMap<&'a str, bool>,
+    report: Report,
+}
+
+/// Imports those of the entries that are within the requested path.
+pub(super) fn import(
+    mut entries: Vec<Entry>,
+    args: &ImportArgs,
+    target: &mut Server,
+) -> Result<Report, CtlError> {
+    entries.retain(|(path, _)| path::is_within(path, &args.path));
+    // Each node is followed by all its descendants, which RestoreNode relies on for read-only parents.
+    entries.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
+    if let Some(pair) = entries.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        return Err(CtlError::Data(format!("the dump has {} twice; nothing was imported", pair[0].0)));
+    }
+    if entries.is_empty() {
+        return Err(CtlError::NotFound(format!("the source has no node at or below {}", args.path)));
+    }
+    let mut children: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (parent, name) in entries.iter().filter_map(|(path, _)| path::split(path)) {
+        children.entry(parent).or_default().insert(name);
+    }
+    let mut import = Import { args, target, children, present: BTreeMap::new(), report: Report::default() };
+    let mut left = &entries[..];
+    while let Some(((path, node), rest)) = left.split_first() {
+        left = rest;
+        let mut why = match import.take(path, node, *path == entries[0].0) {
+            Ok(()) => continue,
+            Err(Failure::Fatal(error)) => return Err(error),
+            Err(Failure::Problem(why)) => why,
+        };
+        let below = rest.iter().take_while(|(other, _)| path::is_within(other, path)).count();
+        if below > 0 && !import.present.contains_key(path.as_str()) {
+            why += &format!("; {below} node(s) below it are skipped too");
+            left = &rest[below..];
+        }
+        import.report.problems.push((path.clone(), why));
+    }
+    import.finish(&entries)
+}
+
+impl<'a> Import<'a> {
+    fn target_path(&self, source: &str) -> String {
+        match (self.args.into.as_str(), source) {
+            ("/", path) | (path, "/") => path.to_owned(),
+            (into, source) => format!("{into}{source}"),
+        }
+    }
+
+    fn take(&mut self, source: &'a str, node: &Result<Node, String>, is_top: bool) -> Result<(), Failure> {
+        let node =
+            node.as_ref().map_err(|why| Failure::Problem(format!("unreadable at the source: {why}")))?;
+        let is_transient = matches!(node.kind, Some(NodeKind::Ephemeral | NodeKind::Generated));
+        if is_transient && is_top {
+            return problem("ephemeral nodes and a broker's own metadata cannot be imported");
+        }
+        if is_transient || (source != "/" && path::is_built_in(source)) {
+            self.report.left_out += 1;
+            return Ok(());
+        }
+        let path = self.target_path(source);
+        if self.target.is_reserved(&path) {
+            return problem(
+                "the broker shows its own cluster at this path; use --into, or start it with zookeeper_kafka=false",
+            );
+        }
+        if path != source && path::is_within(source, path::ZOOKEEPER) {
+            return problem("quotas are not moved by --into; set them again for the new paths");
+        }
+        let existing = match self.target.read(&path) {
+            Ok(existing) => Some(existing),
+            Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) => None,
+            Err(error) => {
+                // Its children may be accessible all the same.
+                self.present.insert(source, false);
+                return Err(error.into());
+            }
+        };
+        if existing.is_some() {
+            self.present.insert(source, false);
+        }
+        if node.has_masked_acl() {
+            return problem(MASKED_ACL);
+        }
+        match existing {
+            None => {
+                self.write(source, &path, &self.wanted(source, node, None), None)?;
+                self.report.copied += 1;
+            }
+            Some((existing, names)) => {
+                self.update(source, &path, node, &existing)?;
+                self.look_for_extras(source, &path, &names)?;
+            }
+        }
+        self.present.insert(source, true);
+        Ok(())
+    }
+
+    /// The node as the target is to have it. What the source does not say is taken from the target.
+    fn wanted(&self, source: &str, node: &Node, existing: Option<&Node>) -> Node {
+        let at_target = existing.and_then(|existing| existing.history);
+        let mut history = node.history.unwrap_or_else(|| {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+            let known = at_target.unwrap_or(History {
+                created_ms: now_ms,
+                modified_ms: now_ms,
+                ..History::default()
+            });
+            let differs = existing.is_some_and(|existing| existing.data != node.data);
+            History {
+                version: known.version.wrapping_add(differs.into()),
+                modified_ms: if differs { now_ms } else { known.modified_ms },
+                sequence: self.children.get(source).map_or(0, least_sequence),
+                ..known
+            }
+        });
+        let sequences = [history.sequence, at_target.map_or(0, |known| known.sequence)];
+        history.sequence = sequences[0].cast_unsigned().max(sequences[1].cast_unsigned()).cast_signed();
+        let kind = node.kind.or(existing.and_then(|existing| existing.kind));
+        match existing {
+            // An untouched root must not replace the ACL of the target's, and servers count the usage of quotas themselves.
+            Some(existing) if is_untouched_root(source, node) || is_quota_usage(source) => {
+                let history = at_target.map(|known| History { sequence: history.sequence, ..known });
+                Node { history, ..existing.clone() }
+            }
+            _ => Node { kind, history: Some(history), ..node.clone() },
+        }
+    }
+
+    fn update(&mut self, source: &'a str, path: &str, node: &Node, existing: &Node) -> Result<(), Failure> {
+        if existing.kind == Some(NodeKind::Ephemeral) {
+            return problem("the target has an ephemeral node there");
+        }
+        let wanted = self.wanted(source, node, Some(existing));
+        let has_same_content = (&wanted.data, &wanted.acl) == (&existing.data, &existing.acl);
+        if wanted == *existing || (has_same_content && !self.target.has_extensions) {
+            *(if source == "/" { &mut self.report.left_out } else { &mut self.report.known }) += 1;
+            return Ok(());
+        }
+        if existing.has_masked_acl() {
+            return problem(MASKED_ACL);
+        }
+        let is_conflict = match (node.history, wanted.history, existing.history) {
+            _ if is_untouched_root(path, existing) => false,
+            (Some(_), Some(theirs), Some(ours)) => was_changed_at_target((&wanted, theirs), (existing, ours)),
+            _ => !has_same_content,
+        };
+        if is_conflict && !self.args.overwrite {
+            return problem("it differs and may be newer at the target; --overwrite replaces it");
+        }
+        self.write(source, path, &wanted, Some(existing))?;
+        let is_only_counter = is_untouched_root(source, node);
+        *(if is_only_counter { &mut self.report.left_out } else { &mut self.report.updated }) += 1;
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        source: &str,
+        path: &str,
+        node: &Node,
+        existing: Option<&Node>,
+    ) -> Result<(), Failure> {
+        let (data, acl, kind) =
+            (node.data.as_deref(), node.acl.clone(), node.kind.unwrap_or(NodeKind::Persistent));
+        let History { version, acl_version, sequence, created_ms, modified_ms } =
+            node.history.unwrap_or_default();
+        let mut requests = Vec::new();
+        if self.target.has_extensions {
+            let is_counted =
+                path::split(source).is_some_and(|(parent, _)| self.present.get(parent) == Some(&true));
+            requests.push(Request::RestoreNode(NodeCopy {
+                path,
+                data,
+                acl,
+                kind,
+                version,
+                acl_version,
+                creations: sequence,
+                created_ms,
+                modified_ms,
+                is_counted,
+            }));
+        } else if let Some(existing) = existing {
+            let change = Request::Op(Op::SetData { path, data, version: -1 });
+            requests.extend((existing.data != node.data).then_some(change));
+            requests.extend((existing.acl != node.acl).then_some(Request::SetAcl { path, acl, version: -1 }));
+        } else {
+            let (kind, mode, ttl_ms) = match kind {
+                NodeKind::Container => (OpCode::CREATE_CONTAINER, CreateMode::Container, None),
+                NodeKind::TimeToLive(ms) => {
+                    (OpCode::CREATE_TTL, CreateMode::TimeToLive { is_sequential: false }, Some(ms))
+                }
+                _ => (OpCode::CREATE, CreateMode::Persistent { is_sequential: false }, None),
+            };
+            requests.push(Request::Op(Op::Create { kind, path, data, acl, flags: mode.flags(), ttl_ms }));
+        }
+        Ok(requests.iter().try_for_each(|request| self.target.client.ask(request, |_| ()))?)
+    }
+
+    /// Reports or deletes the children that only the target has. Those of the root are other applications'.
+    fn look_for_extras(&mut self, source: &str, path: &str, names: &[String]) -> Result<(), Failure> {
+        let at_source = self.children.get(source);
+        let is_extra =
+            |name: &&String| path != "/" && !at_source.is_some_and(|all| all.contains(name.as_str()));
+        let extras: Vec<String> = names.iter().filter(is_extra).map(|name| path::child(path, name)).collect();
+        for extra in extras {
+            match self.remove_extra(&extra) {
+                Err(Failure::Problem(why)) => self.report.problems.push((extra, why)),
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_extra(&mut self, top: &str) -> Result<(), Failure> {
+        let mut entries = Vec::new();
+        let walked = self.target.walk(top, &mut |(path, node)| {
+            entries.push((path, node.is_ok_and(|node| node.kind == Some(NodeKind::Ephemeral))));
+            Ok(())
+        });
+        match (walked, &entries[..]) {
+            (Err(CtlError::NotFound(_)), _) | (Ok(()), [(_, true)]) => return Ok(()),
+            (walked, _) => walked.map_err(Failure::Fatal)?,
+        }
+        if !self.args.delete {
+            return problem("only the target has it; --delete removes it");
+        }
+        if entries.iter().any(|(_, is_ephemeral)| *is_ephemeral) {
+            return problem("only the target has it, and live sessions own nodes below it");
+        }
+        for (path, _) in entries.iter().rev() {
+            self.target.client.ask(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
+            self.report.deleted += 1;
+        }
+        Ok(())
+    }
+
+    /// Adds what could not be carried over between these two servers.
+    fn finish(mut self, entries: &[Entry]) -> Result<Report, CtlError> {
+        let is_imported = |path: &str| self.present.get(path) == Some(&true);
+        let nodes = entries.iter().filter(|(path, _)| is_imported(path));
+        let nodes: Vec<_> = nodes.filter_map(|(path, node)| Some((path, node.as_ref().ok()?))).collect();
+        if nodes.iter().any(|(_, node)| node.kind.is_none()) {
+            self.report.notes.push(KINDS_UNKNOWN);
+        }
+        if nodes.iter().any(|(_, node)| node.history.is_none()) {
+            self.report
+                .notes
+                .push("the dump has no versions or timestamps; sequence counters follow from the names");
+        }
+        if self.target.has_extensions {
+            return Ok(self.report);
+        }
+        self.report.notes.push("the target cannot set timestamps");
+        for (source, node) in nodes {
+            let path = self.target_path(source);
+            let is_equal = match self.target.read(&path) {
+                Ok((existing, _)) => {
+                    let numbers =
+                        |node: &Node| node.history.map(|all| (all.version, all.acl_version, all.sequence));
+                    numbers(&self.wanted(source, node, Some(&existing))) == numbers(&existing)
+                }
+                Err(ZookeeperError::Refused { .. }) => false,
+                Err(error) => return Err(error.into()),
+            };
+            if !is_equal {
+                let why = "copied, but the target cannot set its versions and sequence counter";
+                self.report.problems.push((source.clone(), why.to_owned()));
+            }
+        }
+        Ok(self.report)
+    }
+}
+
+/// Whether the target's node has a change that the source's lacks.
+fn was_changed_at_target((source, theirs): (&Node, History), (target, ours): (&Node, History)) -> bool {
+    let was_created_again = theirs.created_ms > ours.modified_ms;
+    let is_data_newer = ours.version > theirs.version
+        || (source.data != target.data
+            && (ours.version == theirs.version || ours.modified_ms > theirs.modified_ms));
+    let is_acl_newer = ours.acl_version > theirs.acl_version
+        || (source.acl != target.acl && ours.acl_version == theirs.acl_version);
+    !was_created_again && (is_data_newer || is_acl_newer)
+}
+
+fn is_untouched_root(path: &str, node: &Node) -> bool {
+    path == "/"
+        && node.data.as_deref().unwrap_or_default().is_empty()
+        && node.acl == [protocol::zookeeper::Acl::OPEN]
+        && node.history.is_none_or(|history| (history.version, history.acl_version) == (0, 0))
+}
+
+fn is_quota_usage(path: &str) -> bool {
+    path::is_within(path, path::QUOTA) && path.ends_with("/zookeeper_stats")
+}
+
+/// The lowest sequence counter with which a parent of these children repeats no name.
+fn least_sequence(names: &BTreeSet<&str>) -> i32 {
+    let after = |name: &&str| {
+        let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
+        let number = digits.parse::<i32>().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()));
+        number?.checked_add(1)
+    };
+    names.iter().filter_map(after).fold(i32::try_from(names.len()).unwrap_or(i32::MAX), i32::max)
+}
