@@ -2,7 +2,7 @@
 //!
 //! Source: `KafkaApis.handleCreateTokenRequest`, `DelegationTokenControlManager.createDelegationToken`.
 
-use coord::security::{DelegationToken, Operation, ResourceType};
+use coord::security::{DelegationToken, Operation, Principal, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use uuid::Uuid;
@@ -48,6 +48,8 @@ async fn create(
         None | Some("") => requester.clone(),
         Some(name) => tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name)?,
     };
+    // The requester's aliases stay with its token, whichever spelling the request uses.
+    let owner = if requester.is(owner.as_str()) { requester.clone() } else { owner };
     if owner != requester {
         call.check(Operation::CreateTokens, ResourceType::User, owner.as_str())?;
     }
@@ -63,7 +65,8 @@ async fn create(
     let token = DelegationToken {
         id: Uuid::new_v4().to_string(),
         owner,
-        requester,
+        // Only the owner's aliases are stored.
+        requester: Principal::user(requester.name()),
         renewers: renewers.collect::<Result<_, _>>()?,
         issued_ms,
         expires_ms: issued_ms.saturating_add(config.delegation_token_expiry_time_ms).min(ends_ms),

@@ -55,6 +55,11 @@ impl<H: ControllerHost> Default for ShardMetadata<H> {
 }
 
 impl<H: ControllerHost> ShardMetadata<H> {
+    /// The id of this node's data directory. Only the controller's shard has it.
+    pub fn directory_id(&self) -> Uuid {
+        self.directory_id.get()
+    }
+
     /// Who leads the quorum: the active controller.
     pub fn leadership(&self) -> LeaderChange {
         self.leadership.get()

@@ -3,18 +3,19 @@
 //! The server is asked when the broker starts, and then again and again on a thread of its own. An answer is bounded in size and time. As long as there is no useful
 //! one, the keys that came last stay in use.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use jsonwebtoken::jwk::JwkSet;
+use percent_encoding::percent_decode_str;
 use rustls::crypto::aws_lc_rs;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::bearer::TokenKeys;
+use super::jwk::{KeySet, SymmetricKeys};
 use super::tls::certificates;
 use crate::config::Config;
 use crate::metrics::Samples;
@@ -44,12 +45,13 @@ impl Source {
     /// The URL is of another kind.
     pub fn of(config: &Config) -> Result<Option<Source>, String> {
         let Some(url) = &config.sasl_oauthbearer_jwks_endpoint_url else { return Ok(None) };
-        let scheme = url.split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
-        match scheme.as_ref().map(|(scheme, rest)| (scheme.as_str(), *rest)) {
+        if url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")) {
+            return Ok(Some(Source::File(file_path(&url[5..]))));
+        }
+        match url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase()).as_deref() {
             None => Ok(Some(Source::File(url.into()))),
-            Some(("file", path)) => Ok(Some(Source::File(path.into()))),
-            Some(("https", _)) => Ok(Some(Source::Server(url.clone()))),
-            Some(("http", _)) => Err(wrong(
+            Some("https") => Ok(Some(Source::Server(url.clone()))),
+            Some("http") => Err(wrong(
                 url,
                 "keys that come without TLS could be anybody's: it has to begin with https:// or file://",
             )),
@@ -63,6 +65,17 @@ impl Source {
             Ok(Some(Source::File(file))) => Some(file),
             _ => None,
         }
+    }
+}
+
+/// The path of a `file:` URL: `/path`, `///path` or `//localhost/path`. Percent escapes are decoded unless the file exists
+/// under its literal name.
+fn file_path(rest: &str) -> PathBuf {
+    let local = rest.strip_prefix("//localhost").filter(|path| path.starts_with('/'));
+    let path = local.or(rest.strip_prefix("//")).unwrap_or(rest);
+    match percent_decode_str(path).decode_utf8() {
+        Ok(decoded) if decoded != path && !Path::new(path).exists() => decoded.into_owned().into(),
+        _ => path.into(),
     }
 }
 
@@ -91,7 +104,7 @@ impl KeysInUse {
             None => {}
             Some(Source::File(_)) => keys.read_again(config)?,
             Some(Source::Server(url)) => {
-                keys.set(TokenKeys::new(config, JwkSet::default()));
+                keys.set(TokenKeys::new(config, KeySet::default()));
                 keys.fetch(config, &url);
             }
         }
@@ -104,8 +117,10 @@ impl KeysInUse {
     /// What is wrong with the file; the keys stay as they are.
     pub fn read_again(&self, config: &Config) -> Result<(), String> {
         let Some(file) = Source::file(config) else { return Ok(()) };
-        let read = std::fs::read(&file).map_err(|error| error.to_string()).and_then(|text| parse(&text));
-        let found = read.map_err(|problem| wrong(&file.to_string_lossy(), &problem))?;
+        let read = std::fs::read(&file).map_err(|error| error.to_string());
+        let found = read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use));
+        let found = found.map_err(|problem| wrong(&file.to_string_lossy(), &problem))?;
+        warn_if_unusable(&found);
         self.set(TokenKeys::new(config, found));
         Ok(())
     }
@@ -143,7 +158,8 @@ impl KeysInUse {
     fn fetch(&self, config: &Config, url: &str) -> bool {
         match ask(config, url) {
             Ok(found) => {
-                tracing::info!(url, keys = found.keys.len(), "the keys of tokens were fetched");
+                tracing::info!(url, keys = found.usable(), "the keys of tokens were fetched");
+                warn_if_unusable(&found);
                 self.set(TokenKeys::new(config, found));
                 true
             }
@@ -200,20 +216,21 @@ pub fn keep_fetching(info: &Arc<BrokerInfo>) -> io::Result<()> {
     fetching.spawn(move || info.token_keys.keep_fetching(&info.config, &url)).map(drop)
 }
 
-fn parse(text: &[u8]) -> Result<JwkSet, String> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-    let keys: JwkSet = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    match keys.keys.is_empty() {
-        true => Err("there are no keys in it".to_owned()),
-        false => Ok(keys),
+fn warn_if_unusable(keys: &KeySet) {
+    if keys.usable() == 0 {
+        tracing::warn!(skipped = keys.skipped, "the JWKS has no usable signing key: every token is rejected");
     }
 }
 
-fn ask(config: &Config, url: &str) -> Result<JwkSet, String> {
+fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
     let answer = client(config)?.get(url).call();
     let mut answer = answer.map_err(|error| error.to_string())?;
     let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-    parse(&text.map_err(|error| error.to_string())?)
+    let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)?;
+    match keys.usable() + keys.skipped {
+        0 => Err("there are no keys in it".to_owned()),
+        _ => Ok(keys),
+    }
 }
 
 /// What asks the server. The files of authorities are read each time: systems renew them.
@@ -263,18 +280,6 @@ mod tests {
         );
         assert!(source("http://localhost/keys").unwrap_err().contains("without TLS"));
         assert!(source("ftp://localhost/keys").unwrap_err().contains("https:// or file://"));
-    }
-
-    #[test]
-    fn a_set_of_keys_may_have_some_of_a_kind_that_is_not_known() {
-        let text = br#"{"keys": [
-            {"kty": "AKP", "kid": "new", "alg": "ML-DSA-65", "pub": "AA"},
-            {"kty": "RSA", "kid": "old", "use": "sig", "n": "AQAB", "e": "AQAB"}
-        ]}"#;
-        let keys = parse(text).expect("read");
-        assert!(keys.find("old").is_some());
-        assert_eq!(parse(&[b"\xef\xbb\xbf", &text[..]].concat()), Ok(keys));
-        assert!(parse(br#"{"keys": []}"#).is_err() && parse(b"<html>").is_err());
     }
 
     #[test]

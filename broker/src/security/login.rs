@@ -13,17 +13,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coord::metadata::SecurityImage;
+use coord::security::decoy::Decoy;
+use coord::security::mapping::SubjectMapping;
 use coord::security::sasl::{LoginError, ScramExchange, Step, Surroundings};
 use coord::security::{Principal, ScramCredential, UserLine};
 use protocol::ErrorCode;
-use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMechanism};
+use protocol::sasl::scram::{ClientFirst, Mechanism as ScramMechanism};
 use protocol::sasl::{bearer, plain};
+use rustls::CertificateError;
 use storage::clock::MonotonicMs;
 
 use super::bearer::{Bearer, BearerError};
+use super::subject::{Subject, ends_s};
 use super::{Session, tokens};
 use crate::config::Config;
+use crate::controller::CONTROLLER_SHARD;
 use crate::net::Connection;
+use crate::net::tls::Broken;
 use crate::runtime::clock::{monotonic_ms, wall_clock_ms};
 use crate::runtime::{self, random_bits};
 use crate::shard::{ClientListener, Shard};
@@ -46,6 +52,32 @@ pub struct Login {
     exchange: Option<Exchange>,
     /// The mechanism of the present session: it stays the same.
     mechanism: Option<&'static str>,
+    /// The subject of the client's certificate, if it has presented one.
+    subject: Option<Box<Subject>>,
+}
+
+impl Login {
+    /// Records the certificate of a TLS handshake.
+    ///
+    /// # Errors
+    /// It has expired. rustls does not check that when a session is resumed, and every resumption issues new tickets.
+    pub fn present(&mut self, certificate: &[u8]) -> Result<(), Broken> {
+        if self.subject.is_some() {
+            return Ok(());
+        }
+        if ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000) {
+            return Err(Broken { error: CertificateError::Expired.into(), alert: Vec::new() });
+        }
+        self.subject = Some(Box::new(Subject::of(certificate)));
+        Ok(())
+    }
+}
+
+/// The limit on a principal's name and aliases together, so that they fit into one string of the protocol.
+const NAMES_BYTES_MAX: usize = 32_000;
+
+fn is_too_long(principal: &Principal) -> bool {
+    principal.names().map(str::len).sum::<usize>() > NAMES_BYTES_MAX
 }
 
 /// A login that has begun.
@@ -62,14 +94,14 @@ struct Exchange {
 #[derive(Debug)]
 struct TokenInUse {
     id: String,
-    owner: String,
+    owner: Principal,
     ends_ms: i64,
     credential: ScramCredential,
 }
 
 /// Who has proved who he is, and how.
-struct Proved<'a> {
-    user: &'a str,
+struct Proved {
+    principal: Principal,
     mechanism: &'static str,
     /// When what he has proved it by ends, in milliseconds since the epoch.
     ends_ms: Option<i64>,
@@ -117,11 +149,10 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     if listener.protocol.has_sasl() {
         return None;
     }
-    let principal = match connection.certificate.get() {
+    let principal = match &login.subject {
         None => Principal::anonymous(),
         Some(subject) => {
-            let name = shard.live().subject_mapping.name(subject).filter(|name| !name.is_empty());
-            Principal::user(&name?)
+            principal_of(subject, &shard.live().subject_mapping).filter(|one| !is_too_long(one))?
         }
     };
     let session = Arc::new(session_of(listener, connection, principal));
@@ -129,11 +160,20 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     Some(session)
 }
 
+/// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only one of them.
+fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
+    let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
+    Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
+}
+
 /// Why a connection has no session although its client goes on as if it had one. A certificate that stands for nobody is told in the log and counted.
 pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
-    match connection.certificate.get() {
+    match &connection.login.borrow().subject {
         Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
-            let reason = format!("no rule of ssl.principal.mapping.rules is for {subject}");
+            let reason = match principal_of(subject, &shard.live().subject_mapping) {
+                None => format!("no rule of ssl.principal.mapping.rules is for {}", subject.name),
+                Some(_) => format!("the certificate's subject is longer than {NAMES_BYTES_MAX} bytes"),
+            };
             note_refusal(shard, connection, CERTIFICATE, &reason);
             reason
         }
@@ -163,16 +203,8 @@ fn listener<'s>(shard: &'s Shard, connection: &Connection) -> &'s ClientListener
 
 /// The mechanisms that a connection's listener offers. A password or token in the clear is one for everybody on the way.
 pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
-    let live = shard.live();
-    let config = &live.listeners[usize::from(connection.listener.0)];
-    let may_be_read = !listener(shard, connection).protocol.has_tls() && !config.sasl_plain_without_tls;
-    let mut known = ScramMechanism::ALL.map(ScramMechanism::name).to_vec();
-    if !may_be_read {
-        known.push(plain::NAME);
-        known.extend(shard.broker.token_keys.get().map(|_| bearer::NAME));
-    }
-    known.retain(|name| config.sasl_enabled_mechanisms.0.iter().any(|enabled| enabled == name));
-    known
+    shard.live().listeners[usize::from(connection.listener.0)]
+        .offered_mechanisms(listener(shard, connection).protocol)
 }
 
 /// Begins a login.
@@ -215,14 +247,18 @@ pub async fn step(
     let mut ends_ms = None;
     let outcome = match &mut exchange.method {
         Method::Scram(scram) => {
-            if exchange.token.is_none() {
+            if !scram.has_begun() {
                 exchange.token = named_token(shard, mechanism, message).await;
             }
+            let decoy_key = decoy_key(shard).await;
             let image = shard.image();
-            let users = Users { image: image.security(), token: exchange.token.as_ref() };
+            let users = Users { image: image.security(), token: exchange.token.as_ref(), decoy_key };
             scram.step(message, &users).map_err(|error| error.to_string())
         }
-        Method::Plain => plain_login(shard, message).await.map_err(|error| error.to_string()),
+        Method::Plain => {
+            let decoy_key = decoy_key(shard).await;
+            plain_login(shard, message, &decoy_key).await.map_err(|error| error.to_string())
+        }
         Method::Bearer => bearer_login(shard, message).await.map(|bearer| {
             ends_ms = Some(bearer.ends_s.saturating_mul(1000));
             Step::Done { user: bearer.user, message: String::new() }
@@ -236,12 +272,12 @@ pub async fn step(
         Ok(Step::Done { user, message }) => {
             let token = exchange.token.as_ref();
             let proved = Proved {
-                user: token.map_or(&user, |token| &token.owner),
+                principal: token.map_or_else(|| Principal::user(&user), |token| token.owner.clone()),
                 mechanism,
                 ends_ms: ends_ms.or(token.map(|token| token.ends_ms)),
                 by_token: token.is_some(),
             };
-            match let_in(shard, connection, &proved) {
+            match let_in(shard, connection, proved) {
                 Ok(lifetime_ms) => return Ok(Answer { message: message.into_bytes(), lifetime_ms }),
                 Err(problem) => problem,
             }
@@ -256,9 +292,11 @@ pub async fn step(
 }
 
 /// Gives the connection its session; how long it lasts. It ends with the token that it came by.
-fn let_in(shard: &Shard, connection: &Connection, proved: &Proved<'_>) -> Result<i64, String> {
-    let Proved { user, mechanism, ends_ms, by_token } = *proved;
-    let principal = Principal::user(user);
+fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64, String> {
+    let Proved { principal, mechanism, ends_ms, by_token } = proved;
+    if is_too_long(&principal) {
+        return Err(format!("the user name is longer than {NAMES_BYTES_MAX} bytes"));
+    }
     let mut login = connection.login.borrow_mut();
     if let Some(former) = &login.session
         && (former.principal != principal || login.mechanism != Some(mechanism))
@@ -282,7 +320,11 @@ fn let_in(shard: &Shard, connection: &Connection, proved: &Proved<'_>) -> Result
 }
 
 /// The password is checked by what SCRAM has of it. That takes milliseconds, on purpose, so it is done beside the shards.
-fn plain_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Step, LoginError>> + use<> {
+fn plain_login(
+    shard: &Shard,
+    message: &[u8],
+    decoy_key: &[u8],
+) -> impl Future<Output = Result<Step, LoginError>> + use<> {
     let begun = plain::Login::parse(message).map_err(LoginError::from).and_then(|login| {
         if !login.authorization_id.is_empty() && login.authorization_id != login.user {
             return Err(LoginError::ActsForAnother { user: login.user.to_owned() });
@@ -290,11 +332,13 @@ fn plain_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Ste
         let image = shard.image();
         let known = image.security().credentials.of(login.user).next();
         let known = known.map(|(mechanism, credential)| (mechanism, credential.clone()));
+        let (decoy_mechanism, decoy_iterations) =
+            Decoy::cost(&image.security().credentials, decoy_key, login.user);
         let (user, password) = (login.user.to_owned(), login.password.to_owned());
         let check = shard.background.run(move || {
-            // Who does not exist costs the same as who does.
+            // Hash for unknown users too, so that timing does not reveal them.
             let Some((mechanism, ScramCredential { salt, iterations, keys })) = known else {
-                ScramMechanism::Sha256.salt_password(&password, b"nobody's salt", ITERATIONS_MIN);
+                std::hint::black_box(decoy_mechanism.salt_password(&password, b"decoy", decoy_iterations));
                 return false;
             };
             keys.are_of(mechanism, &mechanism.salt_password(&password, &salt, iterations))
@@ -317,7 +361,7 @@ fn bearer_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Be
         let (token, acts_as) = (token.to_owned(), acts_as.to_owned());
         let broker = Arc::clone(&shard.broker);
         Ok(shard.background.run(move || {
-            let bearer = keys.check(&token).map_err(|error| {
+            let bearer = keys.check(&token, wall_clock_ms().0 / 1000).map_err(|error| {
                 if error == BearerError::UnknownKey {
                     broker.token_keys.note_unknown_key();
                 }
@@ -350,7 +394,7 @@ fn named_token(
         let token = token.clone();
         Some(shard.background.run(move || TokenInUse {
             credential: tokens::credential(&key, &token.id, mechanism),
-            owner: token.owner.name().to_owned(),
+            owner: token.owner,
             ends_ms: token.expires_ms,
             id: token.id,
         }))
@@ -358,10 +402,21 @@ fn named_token(
     async move { Some(begun?.await) }
 }
 
+/// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone node has no
+/// cluster secret and uses the random id of its data directory.
+async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
+    if let Some(cluster) = &shard.broker.cluster {
+        return cluster.secret.proof("scram decoy", &[]).to_vec();
+    }
+    let directory_id = |there: &Rc<Shard>| std::future::ready(there.metadata.directory_id());
+    shard.mesh.call(CONTROLLER_SHARD, directory_id).await.as_bytes().to_vec()
+}
+
 /// The users of the metadata, as an exchange asks for them, and the token that the client has named.
 struct Users<'a> {
     image: &'a SecurityImage,
     token: Option<&'a TokenInUse>,
+    decoy_key: Vec<u8>,
 }
 
 impl Surroundings for Users<'_> {
@@ -377,13 +432,7 @@ impl Surroundings for Users<'_> {
         format!("{:016x}{:016x}", random_bits(), random_bits())
     }
 
-    /// Made with a key that nobody outside knows and all brokers have: that of the first user.
-    fn decoy_salt(&self, user: &str) -> Vec<u8> {
-        let first = self.image.credentials.users().next();
-        let key = first
-            .and_then(|first| self.image.credentials.of(first).next())
-            .map(|(_, credential)| &credential.keys);
-        let key = key.map_or(&[][..], |keys| &keys.server_key);
-        ScramMechanism::Sha256.keys(&[key, user.as_bytes()].concat()).server_key[..16].to_vec()
+    fn decoy(&self, user: &str, mechanism: ScramMechanism) -> Decoy {
+        Decoy::of_user(&self.image.credentials, &self.decoy_key, user, mechanism)
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! - [`session`]: who speaks over a connection; it goes with each of its requests, to the active controller, too;
 //! - [`login`]: how a connection comes to its session;
-//! - [`bearer`]: tokens that somebody else has signed; [`jwks`]: the keys that they are checked by;
+//! - [`bearer`]: tokens that somebody else has signed; [`jwk`]: the keys that verify them; [`jwks`]: where the keys come from;
 //! - [`config`]: the settings about it, and their types;
 //! - [`tokens`]: the secrets of delegation tokens;
-//! - [`tls`]: certificates and keys; [`subject`]: the name in a certificate;
+//! - [`tls`]: certificates and keys; [`truststore`]: which client certificates are trusted; [`subject`]: the name in a certificate;
 //! - [`quotas`]: who has used too much is not read for a while;
 //! - [`authorize`]: what a session may do, by the access control lists of the metadata.
 //!
@@ -15,6 +15,7 @@ pub mod authorize;
 pub mod bearer;
 pub mod ciphers;
 pub mod config;
+pub mod jwk;
 pub mod jwks;
 pub mod login;
 pub mod quotas;
@@ -22,6 +23,7 @@ pub mod session;
 pub mod subject;
 pub mod tls;
 pub mod tokens;
+pub mod truststore;
 
 pub use login::Login;
 pub use session::Session;

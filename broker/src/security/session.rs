@@ -7,6 +7,9 @@
 //! string    := length u16 | UTF-8
 //! ```
 //!
+//! For a principal with aliases, the principal string is the last alias, the spelling that earlier releases use, and all its
+//! names follow the listener's as `NUL length ":" name`. Those releases only log the listener of such a request.
+//!
 //! Handlers ignore what is behind a request, so a node of an earlier version answers it, too. A client that writes such bytes itself gains nothing: its
 //! broker adds the true ones behind them, and only the last ones count.
 
@@ -69,7 +72,12 @@ impl Session {
         }
         let address = self.client_address.to_string();
         let tokens = if self.may_have_tokens { TOKENS } else { "" };
-        let parts = [self.principal.as_str(), &address, &self.listener, tokens];
+        let mut listener = self.listener.to_string();
+        let former = self.principal.aliases().last();
+        if former.is_some() {
+            listener.extend(self.principal.names().map(|name| format!("\0{}:{name}", name.len())));
+        }
+        let parts = [former.unwrap_or(&self.principal).as_str(), &address, &listener, tokens];
         let length: usize = parts.iter().map(|part| 2 + part.len()).sum();
         let mut all = BytesMut::with_capacity(request.len() + length + TAIL_BYTES);
         all.put_slice(request);
@@ -95,16 +103,28 @@ impl Session {
             fields = rest;
             std::str::from_utf8(text).ok()
         };
+        let (principal, client_address) = (Principal::parse(next()?)?, next()?.parse().ok()?);
+        let listener = next()?;
+        let (listener, names) = listener.split_at(listener.find('\0').unwrap_or(listener.len()));
         let session = Session {
-            principal: Principal::parse(next()?)?,
-            client_address: next()?.parse().ok()?,
-            listener: next()?.into(),
+            principal: Principal::user_with_aliases(split_names(names)).unwrap_or(principal),
+            client_address,
+            listener: listener.into(),
             is_node: false,
             may_have_tokens: next()? == TOKENS,
             ends: None,
         };
         fields.is_empty().then(|| (session, request.slice(..end)))
     }
+}
+
+fn split_names(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let (length, after) = rest.strip_prefix('\0')?.split_once(':')?;
+        let (name, after) = after.split_at_checked(length.parse().ok()?)?;
+        rest = after;
+        Some(name)
+    })
 }
 
 #[cfg(test)]

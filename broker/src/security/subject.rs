@@ -1,11 +1,13 @@
-//! The subject of a certificate as Java writes it (RFC 2253), which is how people name such users in access control lists: `CN=alice,OU=ops,O=example`.
+//! The subject of a certificate as the JDK's `X500Principal.getName()` formats it (RFC 2253), which is how Kafka's ACLs name
+//! such users: `CN=alice,OU=ops,O=example`.
 
 use std::fmt::Write;
 
-use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509Name};
 
-/// The attributes that have names; others are told by their numbers.
-const NAMES: [(&str, &str); 9] = [
+/// The attribute types that have a keyword; others are written as OIDs.
+const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
@@ -17,60 +19,133 @@ const NAMES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// The subject of a certificate; empty if it cannot be read, which one that was verified can be.
-pub fn subject(certificate: &[u8]) -> String {
-    X509Certificate::from_der(certificate).map_or_else(|_| String::new(), |(_, known)| text(known.subject()))
+/// The subject of a certificate in each spelling that ACLs may use. For most subjects they are equal.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Subject {
+    /// As JDK 25 formats it.
+    pub name: String,
+    /// As JDK 17.0.15 formats it, which decodes every string type as UTF-8.
+    pub older_jdk_name: String,
+    /// As earlier releases of this broker formatted it.
+    pub former_name: String,
 }
 
-/// When the certificate ends, in seconds since the epoch.
+impl Subject {
+    /// The subject of a DER certificate. One that cannot be parsed has empty names, which identify nobody.
+    pub fn of(certificate: &[u8]) -> Subject {
+        let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Subject::default() };
+        let subject = parsed.subject();
+        Subject {
+            name: format(subject, Spelling::Jdk),
+            older_jdk_name: format(subject, Spelling::OlderJdk),
+            former_name: format(subject, Spelling::Former),
+        }
+    }
+
+    /// All spellings, the preferred one first and that of earlier releases last.
+    pub fn spellings(&self) -> [&str; 3] {
+        [&self.name, &self.older_jdk_name, &self.former_name]
+    }
+}
+
+/// When the certificate expires, in seconds since the epoch.
 pub fn ends_s(certificate: &[u8]) -> Option<i64> {
     let (_, known) = X509Certificate::from_der(certificate).ok()?;
     Some(known.validity().not_after.timestamp())
 }
 
-/// The last part comes first.
-fn text(name: &X509Name<'_>) -> String {
-    let mut parts: Vec<String> = name
-        .iter_rdn()
-        .map(|part| {
-            let attributes = part.iter().map(|attribute| {
-                let number = attribute.attr_type().to_id_string();
-                let known = NAMES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
-                match (known, attribute.as_str()) {
-                    (Some(name), Ok(value)) => format!("{name}={}", escaped(value)),
-                    _ => {
-                        let value = attribute.attr_value();
-                        let mut text = format!("{}=#", known.unwrap_or(&number));
-                        let length = value.data.len();
-                        // Tag and length, as they stand in the certificate.
-                        let _ = write!(text, "{:02x}", value.header.tag().0 & 0xff);
-                        let _ = match length {
-                            0..=127 => write!(text, "{length:02x}"),
-                            128..=255 => write!(text, "81{length:02x}"),
-                            _ => write!(text, "82{length:04x}"),
-                        };
-                        for byte in value.data {
-                            let _ = write!(text, "{byte:02x}");
-                        }
-                        text
-                    }
-                }
-            });
-            attributes.collect::<Vec<_>>().join("+")
-        })
-        .collect();
-    parts.reverse();
-    parts.join(",")
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spelling {
+    Jdk,
+    OlderJdk,
+    Former,
 }
 
-fn escaped(value: &str) -> String {
+/// Formats the RDNs in reverse order. Values that are no strings or have no keyword are written as DER in hex.
+fn format(name: &X509Name<'_>, spelling: Spelling) -> String {
+    let text = |attribute: &AttributeTypeAndValue<'_>| match spelling {
+        Spelling::Jdk => decoded(attribute).map(|value| jdk_escaped(&value)),
+        Spelling::OlderJdk => {
+            decoded(attribute).map(|_| jdk_escaped(&String::from_utf8_lossy(attribute.as_slice())))
+        }
+        Spelling::Former => attribute.as_str().ok().map(formerly_escaped),
+    };
+    let format_attribute = |attribute: &AttributeTypeAndValue<'_>| {
+        let oid = attribute.attr_type().to_id_string();
+        let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+        let value = keyword.and_then(|_| text(attribute)).unwrap_or_else(|| hex(attribute, spelling));
+        format!("{}={value}", keyword.unwrap_or(&oid))
+    };
+    let mut rdns: Vec<String> =
+        name.iter_rdn().map(|rdn| rdn.iter().map(format_attribute).collect::<Vec<_>>().join("+")).collect();
+    rdns.reverse();
+    rdns.join(",")
+}
+
+fn hex(attribute: &AttributeTypeAndValue<'_>, spelling: Spelling) -> String {
+    let value = attribute.attr_value();
+    let header = &value.header;
+    let class_and_form = (header.class() as u32) << 6 | u32::from(header.is_constructed()) << 5;
+    let identifier = (header.tag().0 & 0xff) | if spelling == Spelling::Former { 0 } else { class_and_form };
+    let length = value.data.len();
+    let mut text = match length {
+        0..=127 => format!("#{identifier:02x}{length:02x}"),
+        128..=255 => format!("#{identifier:02x}81{length:02x}"),
+        _ => format!("#{identifier:02x}82{length:04x}"),
+    };
+    for byte in value.data {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+/// The value, if the JDK treats its type as a string.
+fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    // Compare the whole identifier: a context-specific or constructed value can have the tag number of a string type.
+    let header = &attribute.attr_value().header;
+    if !header.is_universal() || header.is_constructed() {
+        return None;
+    }
+    match header.tag() {
+        Tag::Utf8String => Some(String::from_utf8_lossy(bytes).into_owned()),
+        Tag::PrintableString | Tag::T61String | Tag::Ia5String | Tag::GeneralString => {
+            Some(bytes.iter().copied().map(char::from).collect())
+        }
+        Tag::BmpString => {
+            let (units, rest) = bytes.as_chunks::<2>();
+            let units: Vec<u16> = units.iter().copied().map(u16::from_be_bytes).collect();
+            String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+        }
+        _ => None,
+    }
+}
+
+fn jdk_escaped(value: &str) -> String {
+    let padding = [' ', '\r'];
+    let start = value.len() - value.trim_start_matches(padding).len();
+    let inner = start..value.trim_end_matches(padding).len();
+    let mut result = String::with_capacity(value.len());
+    for (index, character) in value.char_indices() {
+        if character == '\0' {
+            result.push_str("\\00");
+            continue;
+        }
+        if ",=+<>#;\"\\".contains(character) || !inner.contains(&index) {
+            result.push('\\');
+        }
+        result.push(character);
+    }
+    result
+}
+
+fn formerly_escaped(value: &str) -> String {
     let mut result = String::with_capacity(value.len());
     let last = value.chars().count().saturating_sub(1);
-    for (place, character) in value.chars().enumerate() {
-        let is_edge = place == 0 || place == last;
-        if matches!(character, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
-            || (character == ' ' && is_edge)
-            || (character == '#' && place == 0)
+    for (index, character) in value.chars().enumerate() {
+        if ",+<>;\"\\".contains(character)
+            || (character == ' ' && (index == 0 || index == last))
+            || (character == '#' && index == 0)
         {
             result.push('\\');
         }
@@ -84,14 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_end_a_value_is_escaped() {
-        assert_eq!(escaped("Smith, John"), "Smith\\, John");
-        assert_eq!(escaped(" a#b "), "\\ a#b\\ ");
-        assert_eq!(escaped("#1"), "\\#1");
-    }
-
-    #[test]
     fn what_is_no_certificate_has_no_subject() {
-        assert_eq!(subject(b"nonsense"), "");
+        assert_eq!(Subject::of(b"nonsense").spellings(), [""; 3]);
     }
 }

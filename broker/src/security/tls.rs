@@ -1,6 +1,9 @@
 //! Certificates and keys: read when the broker starts and whenever their files change, checked before they are used.
 //!
 //! Files are PEM. One with a mistake changes nothing: new connections get what was there, and the log says what is wrong.
+//!
+//! A resumed session skips client authentication. Each listener therefore has its own ticket key and session cache, and gets
+//! new ones whenever its files are reloaded.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -10,17 +13,18 @@ use std::time::{Duration, SystemTime};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::{ProducesTickets, WebPkiClientVerifier};
-use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion, version};
+use rustls::server::ProducesTickets;
+use rustls::{ServerConfig, SupportedProtocolVersion, version};
+use sha2::{Digest, Sha256};
 
-use super::ciphers;
 use super::config::ClientAuth;
 use super::jwks::Source;
 use super::subject::ends_s;
+use super::truststore::Truststore;
 use crate::config::{Config, Listener};
 use crate::net::listener::ListenerId;
 use crate::runtime;
-use crate::shard::Shard;
+use crate::shard::{BrokerInfo, Shard};
 
 /// How often the files are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -32,9 +36,14 @@ pub struct ListenerTls {
     pub config: Arc<ServerConfig>,
     /// When the certificate ends, in seconds since the epoch.
     pub ends_s: i64,
+    /// The content of the files that it was made from.
+    fingerprint: Fingerprint,
 }
 
-/// One key for all shards, renewed every 6 hours: a client that comes again need not begin from the start.
+/// A hash of the content of files. Modification times are not enough: `cp -p` and image layers preserve them.
+type Fingerprint = [u8; 32];
+
+/// Unused: each listener makes its own ticket key.
 ///
 /// # Errors
 /// There is no randomness.
@@ -42,23 +51,41 @@ pub fn tickets() -> Result<Arc<dyn ProducesTickets>, String> {
     aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())
 }
 
-/// Reads what a listener needs; none if it has no TLS.
+/// See [`load`].
 ///
 /// # Errors
 /// Which setting or file is wrong, and why.
 pub fn of_listener(
     config: &Config,
     listener: &Listener,
-    tickets: &Arc<dyn ProducesTickets>,
+    _: &Arc<dyn ProducesTickets>,
 ) -> Result<Option<ListenerTls>, String> {
+    load(config, listener)
+}
+
+/// See [`reload_on_change`].
+pub async fn watch(shard: Rc<Shard>, _: Arc<dyn ProducesTickets>) {
+    let config = shard.config();
+    let listeners = config.client_listeners().unwrap_or_default();
+    let loaded = listeners.iter().map(|listener| load(config, listener).ok().flatten()).collect();
+    reload_on_change(shard, loaded).await;
+}
+
+/// Reads what a listener needs; none if it has no TLS.
+///
+/// # Errors
+/// Which setting or file is wrong, and why.
+pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>, String> {
     if !listener.protocol.has_tls() {
         return Ok(None);
     }
     let own = config.for_listener(&listener.name)?;
-    read(&own, tickets).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
+    read(&own).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
 }
 
-fn read(config: &Config, tickets: &Arc<dyn ProducesTickets>) -> Result<ListenerTls, String> {
+fn read(config: &Config) -> Result<ListenerTls, String> {
+    // Taken first, so that a change during reading causes another reload.
+    let fingerprint = listener_fingerprint(config);
     let Some(keystore) = &config.ssl_keystore_location else {
         return Err("ssl_keystore_location is needed: a PEM file with the certificate, those between it and its authority, and the key".into());
     };
@@ -73,7 +100,7 @@ fn read(config: &Config, tickets: &Arc<dyn ProducesTickets>) -> Result<ListenerT
     if ends_s < now_s {
         return Err(format!("the certificate in {} has expired", keystore.display()));
     }
-    let provider = Arc::new(ciphers::provider());
+    let provider = Arc::new(config.crypto_provider()?);
     let versions: Vec<&'static SupportedProtocolVersion> =
         [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)]
             .into_iter()
@@ -89,21 +116,13 @@ fn read(config: &Config, tickets: &Arc<dyn ProducesTickets>) -> Result<ListenerT
             let Some(truststore) = &config.ssl_truststore_location else {
                 return Err("ssl_client_auth needs ssl_truststore_location: a PEM file with the authorities of the clients' certificates".into());
             };
-            let mut roots = RootCertStore::empty();
-            for authority in certificates("ssl_truststore_location", truststore)? {
-                roots.add(authority).map_err(|error| format!("{}: {error}", truststore.display()))?;
-            }
-            let mut verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            if let Some(file) = &config.ssl_crl_location {
-                let lists = CertificateRevocationListDer::pem_slice_iter(&pem("ssl_crl_location", file)?)
-                    .collect::<Result<Vec<_>, _>>()
-                    .map_err(|error| format!("{}: {error:?}", file.display()))?;
-                verifier = verifier.with_crls(lists).allow_unknown_revocation_status();
-            }
-            if asked == ClientAuth::Requested {
-                verifier = verifier.allow_unauthenticated();
-            }
-            builder.with_client_cert_verifier(verifier.build().map_err(|error| error.to_string())?)
+            let trusted = certificates("ssl_truststore_location", truststore)?;
+            let crls = config.ssl_crl_location.as_deref().map(crls).transpose()?.unwrap_or_default();
+            let verifier = Truststore::new(&trusted, &crls, asked == ClientAuth::Required, provider);
+            let verifier = verifier.map_err(|error| {
+                format!("ssl_truststore_location {} or ssl_crl_location: {error}", truststore.display())
+            })?;
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
     // This also looks whether the key belongs to the certificate.
@@ -114,8 +133,19 @@ fn read(config: &Config, tickets: &Arc<dyn ProducesTickets>) -> Result<ListenerT
             keystore.display()
         )
     })?;
-    server.ticketer = Arc::clone(tickets);
-    Ok(ListenerTls { config: Arc::new(server), ends_s })
+    // All shards share this key, which rotates every 6 hours.
+    server.ticketer = aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())?;
+    Ok(ListenerTls { config: Arc::new(server), ends_s, fingerprint })
+}
+
+fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    let all: Result<Vec<_>, _> =
+        CertificateRevocationListDer::pem_slice_iter(&pem("ssl_crl_location", file)?).collect();
+    match all {
+        Ok(all) if !all.is_empty() => Ok(all),
+        Ok(_) => Err(format!("ssl_crl_location {} has no CRL (-----BEGIN X509 CRL-----)", file.display())),
+        Err(error) => Err(format!("ssl_crl_location {}: {error:?}", file.display())),
+    }
 }
 
 fn pem(setting: &str, file: &Path) -> Result<Vec<u8>, String> {
@@ -152,71 +182,94 @@ fn check_secrecy(file: &Path) -> Result<(), String> {
     }
 }
 
-/// The files of all listeners, and that of the keys of tokens, with when they were changed last.
-fn files(config: &Config) -> Vec<(PathBuf, Option<SystemTime>)> {
-    let listeners = config.client_listeners().unwrap_or_default();
-    let own = listeners.iter().filter_map(|listener| config.for_listener(&listener.name).ok());
-    let files = own.chain([config.clone()]).flat_map(|own| {
-        [own.ssl_keystore_location, own.ssl_key_location, own.ssl_truststore_location, own.ssl_crl_location]
-    });
-    let files = files.chain([Source::file(config)]);
-    let changed = |file: &PathBuf| std::fs::metadata(file).and_then(|known| known.modified()).ok();
-    files.flatten().map(|file| (changed(&file), file)).map(|(changed, file)| (file, changed)).collect()
+fn fingerprint<'f>(files: impl IntoIterator<Item = &'f PathBuf>) -> Fingerprint {
+    use std::os::unix::fs::PermissionsExt;
+    let mut hash = Sha256::new();
+    for file in files {
+        hash.update(Sha256::digest(std::fs::read(file).unwrap_or_default()));
+        // A key that was refused for its mode is loaded once that is corrected.
+        hash.update(std::fs::metadata(file).map_or(0, |known| known.permissions().mode()).to_be_bytes());
+    }
+    hash.finalize().into()
 }
 
-/// Looks after the files until the broker stops. Runs on shard 0.
-pub async fn watch(shard: Rc<Shard>, tickets: Arc<dyn ProducesTickets>) {
-    let info = Arc::clone(&shard.broker);
-    let mut known = files(&info.config);
-    if known.is_empty() {
+fn listener_fingerprint(own: &Config) -> Fingerprint {
+    let files = [
+        &own.ssl_keystore_location,
+        &own.ssl_key_location,
+        &own.ssl_truststore_location,
+        &own.ssl_crl_location,
+    ];
+    fingerprint(files.into_iter().flatten())
+}
+
+/// The files as they were last read, whether or not they were valid.
+struct Watched {
+    listeners: Vec<(ListenerId, Listener, Fingerprint)>,
+    /// None before the first check.
+    key_set: Option<Fingerprint>,
+}
+
+impl Watched {
+    /// Reloads what has changed. Each listener is independent, so that one's invalid file does not delay another's CRL.
+    fn reload(&mut self, info: &BrokerInfo) -> (Vec<(ListenerId, ListenerTls)>, Vec<String>) {
+        let (mut reloaded, mut errors) = (Vec::new(), Vec::new());
+        for (id, listener, known) in &mut self.listeners {
+            let Ok(own) = info.config.for_listener(&listener.name) else { continue };
+            let current = listener_fingerprint(&own);
+            if std::mem::replace(known, current) != current {
+                match load(&info.config, listener) {
+                    Ok(tls) => reloaded.extend(tls.map(|tls| (*id, tls))),
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
+        let current = Some(fingerprint(&Source::file(&info.config)));
+        if std::mem::replace(&mut self.key_set, current) != current {
+            errors.extend(info.token_keys.read_again(&info.config).err());
+        }
+        (reloaded, errors)
+    }
+}
+
+/// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` is what [`load`] gave
+/// each listener at startup. Runs on shard 0.
+pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>) {
+    let listeners = shard.config().client_listeners().unwrap_or_default().into_iter().zip(loaded).zip(0..);
+    let listeners =
+        listeners.filter_map(|((listener, tls), id)| Some((ListenerId(id), listener, tls?.fingerprint)));
+    let mut watched = Watched { listeners: listeners.collect(), key_set: None };
+    if watched.listeners.is_empty() && Source::file(shard.config()).is_none() {
         return;
     }
     while !shard.is_closing.get() {
         runtime::sleep(LOOK_INTERVAL).await;
-        let (info, tickets) = (Arc::clone(&info), Arc::clone(&tickets));
-        let former = known.clone();
+        let info = Arc::clone(&shard.broker);
+        let (reloaded, errors);
         // Disks block.
-        let looked = shard.background.run(move || {
-            let now = files(&info.config);
-            let all = (now != former).then(|| {
-                let listeners = info.config.client_listeners()?;
-                let all = listeners.iter().map(|listener| of_listener(&info.config, listener, &tickets));
-                let all = all.collect::<Result<_, _>>()?;
-                info.token_keys.read_again(&info.config)?;
-                Ok::<_, String>(all)
-            });
-            (now, all)
-        });
-        let (now, changed) = looked.await;
-        known = now;
-        let all: Vec<Option<ListenerTls>> = match changed {
-            None => continue,
-            Some(Ok(all)) => all,
-            Some(Err(error)) => {
-                tracing::error!(
-                    error,
-                    "changed certificates or keys cannot be used: new connections get the former ones"
-                );
-                shard.metrics.failed_certificates.increment();
-                continue;
-            }
-        };
-        take(&shard, &all).await;
-        tracing::info!("new connections get the changed certificates and keys");
+        ((reloaded, errors), watched) = shard.background.run(move || (watched.reload(&info), watched)).await;
+        for error in errors {
+            tracing::error!(
+                error,
+                "changed certificates or keys cannot be used: new connections get the former ones"
+            );
+            shard.metrics.failed_certificates.increment();
+        }
+        if !reloaded.is_empty() {
+            install(&shard, reloaded.into()).await;
+            tracing::info!("new connections get the changed certificates and keys");
+        }
     }
 }
 
-/// Gives all shards what their listeners need.
-async fn take(shard: &Rc<Shard>, all: &[Option<ListenerTls>]) {
-    let all: Arc<[Option<ListenerTls>]> = all.into();
-    let take = move |shard: &Rc<Shard>| {
+/// Gives all shards the listeners' new configurations.
+async fn install(shard: &Rc<Shard>, reloaded: Arc<[(ListenerId, ListenerTls)]>) {
+    let install = move |shard: &Rc<Shard>| {
         let net = shard.net.get().expect("opened before clients are let in");
-        for (index, tls) in all.iter().enumerate() {
-            if let Some(tls) = tls {
-                net.set_tls(ListenerId(index as u16), tls.clone());
-            }
+        for (listener, tls) in reloaded.iter() {
+            net.set_tls(*listener, tls.clone());
         }
         std::future::ready(())
     };
-    shard.mesh.call_all(take).await;
+    shard.mesh.call_all(install).await;
 }

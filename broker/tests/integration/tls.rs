@@ -20,12 +20,12 @@ use protocol::sasl::bearer;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::{CipherSuite, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+pub type Authority = CertifiedIssuer<'static, KeyPair>;
 
-fn authority(name: &str) -> Authority {
+pub fn authority(name: &str) -> Authority {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -33,7 +33,7 @@ fn authority(name: &str) -> Authority {
 }
 
 /// A file with a certificate for `name`, and its key.
-fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) -> PathBuf {
+pub fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) -> PathBuf {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).expect("names");
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_after = date_time_ymd(last_year, 12, 31);
@@ -43,14 +43,14 @@ fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) ->
 }
 
 /// Keys are for their owner alone.
-fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");
     path
 }
 
-fn folder() -> tempfile::TempDir {
+pub fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
 }
 
@@ -252,4 +252,25 @@ fn a_server_that_no_authority_vouches_for_names_no_keys() {
     let broker = start_asking(dir.path(), &server, &authorities, &[]);
     assert!(broker.metric("broker_token_key_fetches_failed_total") >= 1.0);
     assert!(!signer.lets_in(&broker));
+}
+
+#[test]
+fn only_the_configured_cipher_suites_are_negotiated() {
+    let (dir, ca) = (folder(), authority("ca"));
+    let keystore =
+        format!("--set=ssl.keystore.location={}", certificate(dir.path(), "broker", &ca, 4000).display());
+    let flags = [
+        "--set=listeners=SSL://127.0.0.1:0",
+        "--set=ssl.cipher.suites=TLS_CHACHA20_POLY1305_SHA256",
+        &keystore,
+    ];
+    let broker = RunningBroker::start_in(dir, &flags);
+    let config = crate::identities::resumption::client(&rustls::version::TLS13, &ca, None);
+    let mut session =
+        ClientConnection::new(config, "localhost".try_into().expect("a name")).expect("a session");
+    session
+        .complete_io(&mut TcpStream::connect(broker.kafka).expect("the broker listens"))
+        .expect("a handshake");
+    let suite = session.negotiated_cipher_suite().map(|suite| suite.suite());
+    assert_eq!(suite, Some(CipherSuite::TLS13_CHACHA20_POLY1305_SHA256));
 }

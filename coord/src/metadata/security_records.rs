@@ -11,6 +11,9 @@
 //!                               | is_removed bool
 //! bytes                      := length u32 | bytes
 //! ```
+//!
+//! The aliases of a token's owner follow the renewers as `OwnerAlias:NAME`. Clients can only name renewers of type `User`,
+//! and to a release without aliases these are renewers that match nobody.
 
 use protocol::sasl::scram::{Mechanism, ServerKeys};
 
@@ -129,13 +132,16 @@ pub(super) fn decode_quota(
     Ok((entity, key, Some(QuotaValue(value))))
 }
 
+const OWNER_ALIAS: &str = "OwnerAlias";
+
 pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: bool) {
     let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, ends_ms } = token;
     w.string(id);
     w.string(owner.as_str());
     w.string(requester.as_str());
-    w.len(renewers.len());
+    w.len(renewers.len() + owner.aliases().len());
     renewers.iter().for_each(|renewer| w.string(renewer.as_str()));
+    owner.aliases().iter().for_each(|alias| w.string(&format!("{OWNER_ALIAS}:{}", alias.name())));
     [issued_ms, expires_ms, ends_ms].into_iter().for_each(|time| w.i64(*time));
     w.bool(is_removed);
 }
@@ -148,11 +154,15 @@ pub(super) fn decode_token(r: &mut Reader<'_>) -> Result<(DelegationToken, bool)
     let (owner, requester) = (principal(r, "owner")?, principal(r, "requester")?);
     // The length of an empty string.
     let renewers = r.len(4, "renewers")?;
+    let listed = (0..renewers).map(|_| principal(r, "renewer")).collect::<Result<Vec<_>, _>>()?;
+    let (aliases, renewers): (Vec<_>, Vec<_>) = listed.into_iter().partition(|one| one.kind() == OWNER_ALIAS);
+    let with_aliases =
+        Principal::user_with_aliases([&owner].into_iter().chain(&aliases).map(Principal::name));
     let token = DelegationToken {
         id,
-        owner,
+        owner: with_aliases.filter(|_| !aliases.is_empty()).unwrap_or(owner),
         requester,
-        renewers: (0..renewers).map(|_| principal(r, "renewer")).collect::<Result<_, _>>()?,
+        renewers,
         issued_ms: r.i64("issue time")?,
         expires_ms: r.i64("expiry time")?,
         ends_ms: r.i64("end")?,

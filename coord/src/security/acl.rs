@@ -193,8 +193,7 @@ impl AclBinding {
 
     /// Whether the entry is about this principal.
     pub fn is_for(&self, principal: &Principal) -> bool {
-        self.principal == principal.as_str()
-            || self.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
+        principal.is(&self.principal) || self.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
     }
 
     /// Whether the entry is about clients at this address. Addresses are compared, not their texts.

@@ -22,6 +22,16 @@ pub struct Rules {
     pub allow_everyone_if_no_acl_found: bool,
 }
 
+impl Rules {
+    /// Whether `super.users` names the principal or one of its aliases.
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        match principal.aliases() {
+            [] => self.super_users.contains(principal),
+            _ => self.super_users.iter().any(|user| principal.is(user.as_str())),
+        }
+    }
+}
+
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
@@ -90,7 +100,7 @@ impl Verdict<'_> {
 
 /// Decides on one question.
 pub fn decide<'a>(acls: &'a Acls, rules: &Rules, asker: Asker<'_>, question: Question<'a>) -> Verdict<'a> {
-    if rules.super_users.contains(asker.principal) {
+    if rules.is_super_user(asker.principal) {
         return Verdict::SuperUser;
     }
     let mut allowing = None;

@@ -1,6 +1,6 @@
 //! The users of SCRAM, and what the cluster keeps of their passwords.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use protocol::sasl::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ServerKeys, from_base64, to_base64};
@@ -72,41 +72,58 @@ impl UserLine {
 
 /// All credentials, by user and mechanism.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Credentials(BTreeMap<String, BTreeMap<Mechanism, ScramCredential>>);
+pub struct Credentials {
+    by_user: BTreeMap<String, BTreeMap<Mechanism, ScramCredential>>,
+    /// The users on a consistent hashing ring.
+    ring: BTreeSet<(u64, String)>,
+}
+
+fn ring_position(key: &[u8], user: &str) -> u64 {
+    let hash = Mechanism::Sha256.hmac(key, user.as_bytes());
+    u64::from_be_bytes(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
+}
 
 impl Credentials {
     /// A user's credential for a mechanism.
     pub fn get(&self, user: &str, mechanism: Mechanism) -> Option<&ScramCredential> {
-        self.0.get(user)?.get(&mechanism)
+        self.by_user.get(user)?.get(&mechanism)
     }
 
     /// All credentials of a user.
     pub fn of(&self, user: &str) -> impl Iterator<Item = (Mechanism, &ScramCredential)> {
-        self.0.get(user).into_iter().flatten().map(|(mechanism, credential)| (*mechanism, credential))
+        self.by_user.get(user).into_iter().flatten().map(|(mechanism, credential)| (*mechanism, credential))
     }
 
     /// All users, by name.
     pub fn users(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.by_user.keys().map(String::as_str)
+    }
+
+    /// The user that `name` maps to under a secret key. Adding or removing a user changes this for few names.
+    pub(super) fn user_near(&self, key: &[u8], name: &str) -> Option<&str> {
+        let from = (ring_position(key, name), String::new());
+        self.ring.range(from..).next().or(self.ring.first()).map(|(_, user)| user.as_str())
     }
 
     /// Whether there are no users.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_user.is_empty()
     }
 
     /// Sets a credential, or removes it; false if there was none to remove.
     pub fn set(&mut self, user: &str, mechanism: Mechanism, credential: Option<ScramCredential>) -> bool {
         match credential {
             Some(credential) => {
-                self.0.entry(user.to_owned()).or_default().insert(mechanism, credential);
+                self.by_user.entry(user.to_owned()).or_default().insert(mechanism, credential);
+                self.ring.insert((ring_position(&[], user), user.to_owned()));
                 true
             }
             None => {
-                let Some(of_user) = self.0.get_mut(user) else { return false };
+                let Some(of_user) = self.by_user.get_mut(user) else { return false };
                 let was_there = of_user.remove(&mechanism).is_some();
                 if of_user.is_empty() {
-                    self.0.remove(user);
+                    self.by_user.remove(user);
+                    self.ring.remove(&(ring_position(&[], user), user.to_owned()));
                 }
                 was_there
             }

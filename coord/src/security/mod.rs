@@ -6,6 +6,7 @@
 //! - [`allowed`]: what a client was allowed before;
 //! - [`authorizer`]: decides on a question by the entries and the settings;
 //! - [`credentials`]: the users of SCRAM;
+//! - [`decoy`]: what is shown for users that do not exist;
 //! - [`mapping`]: from certificates to names;
 //! - [`quotas`]: how much clients may have;
 //! - [`rate`]: how much was used lately;
@@ -17,6 +18,7 @@ pub mod acls;
 pub mod allowed;
 pub mod authorizer;
 pub mod credentials;
+pub mod decoy;
 pub mod mapping;
 pub mod principal;
 pub mod quotas;

@@ -7,13 +7,28 @@ use std::sync::{Arc, LazyLock};
 pub const USER: &str = "User";
 
 /// A principal as Kafka writes it: `User:alice`.
+///
+/// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those spellings are the
+/// principal's aliases: an ACL, super user or quota that names one of them applies too. Compare with [`Principal::is`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Principal(Arc<str>);
+pub struct Principal {
+    text: Arc<str>,
+    aliases: Option<Arc<[Principal]>>,
+}
 
 impl Principal {
     /// The user of this name.
     pub fn user(name: &str) -> Principal {
-        Principal(format!("{USER}:{name}").into())
+        Principal { text: format!("{USER}:{name}").into(), aliases: None }
+    }
+
+    /// The user with the first name, whose aliases are the others; none without a name.
+    pub fn user_with_aliases<'n>(names: impl IntoIterator<Item = &'n str>) -> Option<Principal> {
+        let mut all = names.into_iter().map(Principal::user);
+        let first = all.next()?;
+        let aliases: Vec<Principal> = all.collect();
+        let aliases = aliases.iter().any(|alias| *alias != first).then(|| aliases.into());
+        Some(Principal { aliases, ..first })
     }
 
     /// Who has not said who he is.
@@ -25,28 +40,43 @@ impl Principal {
     /// Reads `TYPE:NAME`; none without a type, a name and the colon between them.
     pub fn parse(text: &str) -> Option<Principal> {
         let (kind, name) = text.split_once(':')?;
-        (!kind.is_empty() && !name.is_empty()).then(|| Principal(text.into()))
+        (!kind.is_empty() && !name.is_empty()).then(|| Principal { text: text.into(), aliases: None })
     }
 
     /// The type, nearly always `User`.
     pub fn kind(&self) -> &str {
-        self.0.split_once(':').map_or("", |(kind, _)| kind)
+        self.text.split_once(':').map_or("", |(kind, _)| kind)
     }
 
     /// The name without the type.
     pub fn name(&self) -> &str {
-        self.0.split_once(':').map_or("", |(_, name)| name)
+        self.text.split_once(':').map_or("", |(_, name)| name)
     }
 
     /// `TYPE:NAME`
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
+    }
+
+    /// Its other spellings, in the order given.
+    pub fn aliases(&self) -> &[Principal] {
+        self.aliases.as_deref().unwrap_or_default()
+    }
+
+    /// Its name, followed by those of its aliases.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self).chain(self.aliases()).map(Principal::name)
+    }
+
+    /// Whether `TYPE:NAME` names this principal or one of its aliases.
+    pub fn is(&self, text: &str) -> bool {
+        self.as_str() == text || self.aliases().iter().any(|alias| alias.as_str() == text)
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

@@ -1,9 +1,10 @@
 //! The server's side of a SASL exchange: messages in, messages out, and in the end who it is. Without clock, network or randomness of its own.
 
 use protocol::sasl::SaslError;
-use protocol::sasl::scram::{self, ClientFinal, ClientFirst, ITERATIONS_MIN, Mechanism, ServerKeys};
+use protocol::sasl::scram::{self, ClientFinal, ClientFirst, Mechanism, ServerKeys};
 
 use super::credentials::ScramCredential;
+use super::decoy::Decoy;
 
 /// What has come of a client's message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +41,9 @@ pub enum LoginError {
     /// The nonce of the last message is not that of this exchange.
     #[error("the last message is of another exchange")]
     OtherExchange,
+    /// `c=` does not repeat the GS2 header (RFC 5802, section 5.1).
+    #[error("the channel binding of the final message differs from the first message")]
+    ChannelBindingMismatch,
 }
 
 /// An exchange by SCRAM.
@@ -57,7 +61,9 @@ struct Begun {
     keys: Option<ServerKeys>,
     client_first_bare: String,
     server_first: String,
-    server_nonce: String,
+    gs2_header: String,
+    /// The client's nonce followed by the server's.
+    nonce: String,
 }
 
 /// What an exchange needs of its surroundings.
@@ -68,14 +74,19 @@ pub trait Surroundings {
     fn token(&self, id: &str) -> Option<ScramCredential>;
     /// A random text without commas, different each time.
     fn nonce(&self) -> String;
-    /// The salt that a user who does not exist is said to have: always the same for one name, and not to be told from a real one.
-    fn decoy_salt(&self, user: &str) -> Vec<u8>;
+    /// What a client is shown in place of a credential that does not exist.
+    fn decoy(&self, user: &str, mechanism: Mechanism) -> Decoy;
 }
 
 impl ScramExchange {
     /// An exchange that has not begun.
     pub fn new(mechanism: Mechanism) -> ScramExchange {
         ScramExchange { mechanism, begun: None }
+    }
+
+    /// Whether the first message has been received.
+    pub fn has_begun(&self) -> bool {
+        self.begun.is_some()
     }
 
     /// Takes the client's next message.
@@ -94,22 +105,27 @@ impl ScramExchange {
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(LoginError::ActsForAnother { user: first.user });
         }
-        let credential = match first.is_token {
-            true => surroundings.token(&first.user),
-            false => surroundings.credential(&first.user, self.mechanism),
+        // The decoy is computed for known users too, so that timing does not reveal them.
+        let (credential, decoy) = match first.is_token {
+            true => (surroundings.token(&first.user), Decoy::of_token(&surroundings.nonce())),
+            false => (
+                surroundings.credential(&first.user, self.mechanism),
+                surroundings.decoy(&first.user, self.mechanism),
+            ),
         };
         let (salt, iterations, keys) = match credential {
             Some(ScramCredential { salt, iterations, keys }) => (salt, iterations, Some(keys)),
-            None => (surroundings.decoy_salt(&first.user), ITERATIONS_MIN, None),
+            None => (decoy.salt, decoy.iterations, None),
         };
-        let server_nonce = surroundings.nonce();
-        let server_first = scram::server_first(&format!("{}{server_nonce}", first.nonce), &salt, iterations);
+        let nonce = format!("{}{}", first.nonce, surroundings.nonce());
+        let server_first = scram::server_first(&nonce, &salt, iterations);
         self.begun = Some(Begun {
             user: first.user,
             keys,
             client_first_bare: first.bare.to_owned(),
             server_first: server_first.clone(),
-            server_nonce,
+            gs2_header: first.gs2_header.to_owned(),
+            nonce,
         });
         Ok(server_first)
     }
@@ -118,14 +134,22 @@ impl ScramExchange {
 fn finish(mechanism: Mechanism, begun: Begun, message: &[u8]) -> Result<Step, LoginError> {
     let last = ClientFinal::parse(message)?;
     // Not more is asked: librdkafka before 2.6.1 sends its own part of the nonce twice.
-    if !last.nonce.ends_with(&begun.server_nonce) {
+    if !last.nonce.ends_with(&begun.nonce) {
         return Err(LoginError::OtherExchange);
     }
+    // franz-go leaves the authorization id out here. That changes nothing, as it can only be the user's own name.
+    let without_authorization_id = format!("{},,", &begun.gs2_header[..1]);
+    if ![&begun.gs2_header, &without_authorization_id]
+        .iter()
+        .any(|one| one.as_bytes() == last.channel_binding)
+    {
+        return Err(LoginError::ChannelBindingMismatch);
+    }
     let signed = scram::auth_message(&begun.client_first_bare, &begun.server_first, last.without_proof);
-    // Who does not exist costs the same as who does.
-    let decoy = || mechanism.keys(begun.server_nonce.as_bytes());
+    // Verify the proof of unknown users too, so that timing does not reveal them.
+    let decoy = mechanism.keys(begun.nonce.as_bytes());
     let is_known = begun.keys.is_some();
-    let keys = begun.keys.unwrap_or_else(decoy);
+    let keys = begun.keys.unwrap_or(decoy);
     match keys.verify(mechanism, signed.as_bytes(), &last.proof).filter(|_| is_known) {
         Some(signature) => Ok(Step::Done { user: begun.user, message: scram::server_final(&signature) }),
         None => Err(LoginError::WrongPassword { user: begun.user }),
@@ -134,7 +158,7 @@ fn finish(mechanism: Mechanism, begun: Begun, message: &[u8]) -> Result<Step, Lo
 
 #[cfg(test)]
 mod tests {
-    use protocol::sasl::scram::Client;
+    use protocol::sasl::scram::{Client, ITERATIONS_MIN};
 
     use super::*;
 
@@ -153,8 +177,8 @@ mod tests {
         fn nonce(&self) -> String {
             "server".to_owned()
         }
-        fn decoy_salt(&self, user: &str) -> Vec<u8> {
-            user.as_bytes().to_vec()
+        fn decoy(&self, user: &str, _: Mechanism) -> Decoy {
+            Decoy { salt: user.as_bytes().to_vec(), iterations: ITERATIONS_MIN }
         }
     }
 

@@ -26,7 +26,8 @@ pub struct DelegationToken {
 impl DelegationToken {
     /// Whether somebody may renew it and end it.
     pub fn is_of(&self, principal: &Principal) -> bool {
-        *principal == self.owner || *principal == self.requester || self.renewers.contains(principal)
+        let mut named = [&self.owner, &self.requester].into_iter().chain(&self.renewers);
+        named.any(|named| principal.is(named.as_str()) || named.is(principal.as_str()))
     }
 
     /// Whether nobody is let in by it any more.

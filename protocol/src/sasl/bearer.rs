@@ -1,5 +1,8 @@
 //! OAUTHBEARER: one message with a token (RFC 7628).
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
 use super::SaslError;
 
 /// The mechanism's name.
@@ -31,6 +34,11 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
 /// The message that a client sends.
 pub fn message(token: &str) -> Vec<u8> {
     format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
+}
+
+/// Decodes a part of a JWT or JWK. Like Kafka, it also accepts padding and the standard alphabet, which some providers use.
+pub fn from_base64url(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }
 
 #[cfg(test)]

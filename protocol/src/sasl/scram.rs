@@ -69,7 +69,8 @@ impl Mechanism {
         }
     }
 
-    fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+    /// HMAC with the mechanism's hash function.
+    pub fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
         match self {
             Mechanism::Sha256 => hmac_of::<Hmac<Sha256>>(key, message),
             Mechanism::Sha512 => hmac_of::<Hmac<Sha512>>(key, message),
@@ -188,6 +189,8 @@ pub struct ClientFirst<'a> {
     pub nonce: &'a str,
     /// Whether a delegation token is meant (KIP-48).
     pub is_token: bool,
+    /// The GS2 header, which the final message repeats: `n,,`.
+    pub gs2_header: &'a str,
     /// The message without what is said about channel binding: a part of what is proved.
     pub bare: &'a str,
 }
@@ -213,13 +216,16 @@ impl<'a> ClientFirst<'a> {
             return Err(malformed("the user's name or the nonce is empty"));
         }
         let is_token = fields.any(|field| field == "tokenauth=true");
-        Ok(ClientFirst { authorization_id, user: unescaped(user)?, nonce, is_token, bare })
+        let gs2_header = &text[..text.len() - bare.len()];
+        Ok(ClientFirst { authorization_id, user: unescaped(user)?, nonce, is_token, gs2_header, bare })
     }
 }
 
 /// The client's last message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientFinal<'a> {
+    /// The decoded `c=` attribute.
+    pub channel_binding: Vec<u8>,
     /// Both nonces.
     pub nonce: &'a str,
     /// That it knows the password.
@@ -234,10 +240,11 @@ impl<'a> ClientFinal<'a> {
         let text = std::str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(malformed("there is no proof"))?;
         let mut fields = without_proof.split(',');
-        fields.next().and_then(|field| field.strip_prefix("c=")).ok_or(malformed("the channel binding"))?;
+        let channel_binding = fields.next().and_then(|field| from_base64(field.strip_prefix("c=")?));
+        let channel_binding = channel_binding.ok_or(malformed("the channel binding"))?;
         let nonce = fields.next().and_then(|field| field.strip_prefix("r=")).ok_or(malformed("the nonce"))?;
         let proof = BASE64.decode(proof).map_err(|_| malformed("the proof is not base64"))?;
-        Ok(ClientFinal { nonce, proof, without_proof })
+        Ok(ClientFinal { channel_binding, nonce, proof, without_proof })
     }
 }
 

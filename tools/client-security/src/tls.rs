@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme,
@@ -36,7 +37,8 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
         )
     })?;
     let mut unread = 0;
-    for authority in certificates(authorities)? {
+    let trusted = certificates(authorities)?;
+    for authority in trusted.iter().cloned() {
         // Lists of systems have some that nobody can use.
         unread += usize::from(roots.add(authority).is_err());
     }
@@ -54,10 +56,8 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
         .map_err(|error| SettingsError(format!("TLS: {error}")))?;
-    let builder = match tls.checks_name {
-        true => builder.with_webpki_verifier(verifier),
-        false => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier))),
-    };
+    let verifier = BrokerVerifier { chains: verifier, trusted, checks_name: tls.checks_name };
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let config = match &tls.certificate {
         None => builder.with_no_client_auth(),
         Some(file) => {
@@ -95,11 +95,16 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, SettingsErr
     if all.is_empty() { Err(wrong("it has no certificate".to_owned())) } else { Ok(all) }
 }
 
-/// Checks all but the name, as `ssl.endpoint.identification.algorithm=` asks for.
+/// Trusts a certificate that chains to the truststore or, as the JDK does, is itself in it.
 #[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
+struct BrokerVerifier {
+    chains: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+    /// False with an empty `ssl.endpoint.identification.algorithm`.
+    checks_name: bool,
+}
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for BrokerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -108,11 +113,28 @@ impl ServerCertVerifier for AnyName {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            outcome => outcome,
+        use CertificateError::{BadSignature, NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
+        let is_listed = || self.trusted.iter().any(|trusted| trusted[..] == end_entity[..]);
+        let outcome = match self.chains.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        ) {
+            // The validity period is checked before the issuer and before `CA:TRUE`, which is reported as `Other`.
+            Err(Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_))) if is_listed() => {
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
+            }
+            outcome => outcome.map(drop),
+        };
+        match outcome {
+            Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
+                if !self.checks_name =>
+            {
+                Ok(ServerCertVerified::assertion())
+            }
+            outcome => outcome.map(|()| ServerCertVerified::assertion()),
         }
     }
 
@@ -122,7 +144,7 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
+        self.chains.verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -131,10 +153,10 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
+        self.chains.verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.chains.supported_verify_schemes()
     }
 }

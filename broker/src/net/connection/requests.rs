@@ -11,7 +11,6 @@ use super::{CloseReason, Driver, Request, RequestState};
 use crate::net::frames::{FRAME_BYTES_MIN, FrameLengths, Input, LENGTH_BYTES, Step};
 use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffer};
 use crate::net::socket;
-use crate::security::subject::subject;
 
 /// After a frame of at least this size, the next receive into the shared buffer is short, so that little of a large frame is copied.
 const LARGE_FRAME_BYTES: usize = 32 * 1024;
@@ -156,9 +155,12 @@ impl Driver {
             memory[filled..filled + content.len()].copy_from_slice(content);
             filled += content.len();
         });
-        if was_handshaking && let Some(certificate) = tls.certificate() {
-            let _ = self.connection.certificate.set(subject(certificate));
-        }
+        let outcome = outcome.and_then(|found| {
+            if was_handshaking && let Some(certificate) = tls.certificate() {
+                self.connection.login.borrow_mut().present(certificate)?;
+            }
+            Ok(found)
+        });
         self.note_received(received);
         self.note_tls_bytes();
         let found = match outcome {

@@ -70,24 +70,30 @@ impl Client {
     }
 
     /// Gives a user a password for some mechanisms. The password stays here: what is sent is salted and hashed.
+    /// Each mechanism gets its own salt, derived from the random `seed`.
     pub fn set_password(
         &mut self,
         user: &str,
         password: &str,
         mechanisms: &[Mechanism],
         iterations: u32,
-        salt: &[u8],
+        seed: &[u8],
     ) -> Result<(), ClientError> {
-        let salted: Vec<_> =
-            mechanisms.iter().map(|mechanism| mechanism.salt_password(password, salt, iterations)).collect();
-        let upsertions = mechanisms.iter().zip(&salted).map(|(mechanism, salted)| ScramCredentialUpsertion {
-            name: user.into(),
-            mechanism: mechanism.wire(),
-            iterations: iterations as i32,
-            salt: salt.into(),
-            salted_password: salted.as_slice().into(),
-            ..Default::default()
-        });
+        const SALT_BYTES: usize = 16;
+        let salt_password = |mechanism: &Mechanism| {
+            let salt = mechanism.hmac(seed, b"salt")[..SALT_BYTES].to_vec();
+            (mechanism.salt_password(password, &salt, iterations), salt)
+        };
+        let salted: Vec<_> = mechanisms.iter().map(salt_password).collect();
+        let upsertions =
+            mechanisms.iter().zip(&salted).map(|(mechanism, (salted, salt))| ScramCredentialUpsertion {
+                name: user.into(),
+                mechanism: mechanism.wire(),
+                iterations: iterations as i32,
+                salt: salt.as_slice().into(),
+                salted_password: salted.as_slice().into(),
+                ..Default::default()
+            });
         self.alter_users(AlterUserScramCredentialsRequest {
             upsertions: upsertions.collect(),
             ..Default::default()

@@ -1,0 +1,151 @@
+//! Verifies client certificates against a truststore and CRLs.
+//!
+//! As in the JDK, a certificate is trusted if it is itself in the truststore or chains to a CA that is. Only CAs may issue
+//! certificates: rustls alone would treat every entry as one, so that a listed client could issue itself any name. Unlike in
+//! the JDK, a listed certificate also has to be within its validity period.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
+
+/// The client certificate verifier of one listener.
+#[derive(Debug)]
+pub struct Truststore {
+    entries: Vec<Entry>,
+    subjects: Vec<DistinguishedName>,
+    /// Verifies chains; none if no entry is a CA.
+    chains: Option<Arc<dyn ClientCertVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    is_certificate_required: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    certificate: CertificateDer<'static>,
+    not_before_s: i64,
+    not_after_s: i64,
+    is_revoked: bool,
+}
+
+impl Truststore {
+    /// # Errors
+    /// A certificate or CRL cannot be parsed.
+    pub fn new(
+        certificates: &[CertificateDer<'static>],
+        crls: &[CertificateRevocationListDer<'static>],
+        is_certificate_required: bool,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Truststore, String> {
+        let mut parsed_crls = Vec::new();
+        for der in crls {
+            let (_, crl) =
+                CertificateRevocationList::from_der(der).map_err(|error| format!("invalid CRL: {error}"))?;
+            parsed_crls.push((crl, der));
+        }
+        // rustls consults only the first CRL of each issuer.
+        parsed_crls
+            .sort_by_key(|(crl, _)| Reverse((crl.last_update().timestamp(), crl.crl_number().cloned())));
+        let (mut entries, mut subjects, mut roots) = (Vec::new(), Vec::new(), RootCertStore::empty());
+        for der in certificates {
+            let (_, certificate) =
+                X509Certificate::from_der(der).map_err(|error| format!("invalid certificate: {error}"))?;
+            if is_ca(&certificate) {
+                roots.add(der.clone()).map_err(|error| error.to_string())?;
+            }
+            subjects.push(DistinguishedName::from(certificate.subject().as_raw().to_vec()));
+            entries.push(Entry {
+                certificate: der.clone(),
+                not_before_s: certificate.validity().not_before.timestamp(),
+                not_after_s: certificate.validity().not_after.timestamp(),
+                is_revoked: parsed_crls.iter().any(|(crl, _)| revokes(crl, &certificate)),
+            });
+        }
+        let algorithms = provider.signature_verification_algorithms;
+        let chains = (!roots.is_empty()).then(|| {
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+                .with_crls(parsed_crls.iter().map(|(_, der)| (*der).clone()))
+                .allow_unknown_revocation_status()
+                .build()
+        });
+        let chains = chains.transpose().map_err(|error| error.to_string())?;
+        Ok(Truststore { entries, subjects, chains, algorithms, is_certificate_required })
+    }
+}
+
+/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions to tell.
+fn is_ca(certificate: &X509Certificate<'_>) -> bool {
+    let may_sign =
+        certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+    certificate.version() != X509Version::V3 || (certificate.is_ca() && may_sign)
+}
+
+fn revokes(crl: &CertificateRevocationList<'_>, certificate: &X509Certificate<'_>) -> bool {
+    crl.issuer().as_raw() == certificate.issuer().as_raw()
+        && crl.iter_revoked_certificates().any(|revoked| *revoked.serial() == certificate.serial)
+}
+
+impl Entry {
+    fn verify(&self, now: UnixTime) -> Result<(), CertificateError> {
+        match now.as_secs() as i64 {
+            _ if self.is_revoked => Err(CertificateError::Revoked),
+            now_s if now_s < self.not_before_s => Err(CertificateError::NotValidYet),
+            now_s if now_s > self.not_after_s => Err(CertificateError::Expired),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl ClientCertVerifier for Truststore {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_certificate_required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if let Some(entry) = self.entries.iter().find(|entry| entry.certificate[..] == end_entity[..]) {
+            entry.verify(now)?;
+            return Ok(ClientCertVerified::assertion());
+        }
+        let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        chains.verify_client_cert(end_entity, intermediates, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,119 @@
+//! OAUTHBEARER accepts the tokens that Kafka accepts. The expectations come from `tests/fixtures/Tokens.java`.
+
+use broker::config::Config;
+use broker::security::bearer::{BearerError, TokenKeys};
+use broker::security::jwk::{KeySet, SymmetricKeys};
+use protocol::sasl::bearer;
+use serde_json::Value;
+
+use super::{authenticate, begin_login, launch};
+use crate::harness::RunningBroker;
+use crate::tls::{folder, write};
+
+/// A key set with a further member, `tokens`.
+const FIXTURE: &str = include_str!("../../fixtures/tokens.json");
+/// The cryptography library has no Ed448, and tokens without `iat` have always been accepted.
+const DIFFERENCES: [&str; 2] = ["Ed448", "iat absent"];
+
+fn cases() -> Vec<Value> {
+    let fixture: Value = serde_json::from_str(FIXTURE).expect("JSON");
+    fixture["tokens"].as_array().expect("a list").clone()
+}
+
+fn token(name: &str) -> String {
+    let case = cases().into_iter().find(|case| case["case"] == name).expect("a case of the fixture");
+    case["token"].as_str().expect("text").to_owned()
+}
+
+fn validator(symmetric: SymmetricKeys) -> TokenKeys {
+    TokenKeys::new(&Config::default(), KeySet::parse(FIXTURE.as_bytes(), symmetric).expect("a key set"))
+}
+
+fn start(dir: &std::path::Path, url: &str) -> RunningBroker {
+    let settings = [
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl_plain_without_tls=true",
+        "connection_failed_authentication_delay_ms=1",
+        "sasl.oauthbearer.expected.issuer=https://login.example",
+        "sasl.oauthbearer.expected.audience=kafka,second",
+        &format!("sasl.oauthbearer.jwks.endpoint.url={url}"),
+    ];
+    launch(dir, &settings.map(str::to_owned))
+}
+
+/// The broker accepts the authorization id only if it is the token's user.
+fn logs_in_as_alice(broker: &RunningBroker, token: &str) -> bool {
+    let message = format!("n,a=alice,\u{1}auth=Bearer {token}\u{1}\u{1}");
+    authenticate(&mut begin_login(broker, bearer::NAME), message.as_bytes()).is_some()
+}
+
+#[test]
+fn tokens_are_accepted_and_rejected_as_by_kafka() {
+    let dir = folder();
+    let broker = start(dir.path(), &format!("file://{}", write(dir.path(), "keys.json", FIXTURE).display()));
+    let differs = |case: &&Value| {
+        logs_in_as_alice(&broker, case["token"].as_str().expect("text")) != (case["user"] == "alice")
+    };
+    let cases = cases();
+    let differences: Vec<&Value> = cases.iter().filter(differs).map(|case| &case["case"]).collect();
+    assert_eq!(differences, DIFFERENCES);
+}
+
+#[test]
+fn the_key_set_is_found_by_each_form_of_file_url() {
+    for (prefix, name) in [("file:", "my keys"), ("file://", "my%20keys"), ("FILE://localhost", "my%20keys")]
+    {
+        let dir = folder();
+        write(dir.path(), "my keys", FIXTURE);
+        let broker = start(dir.path(), &format!("{prefix}{}/{name}", dir.path().display()));
+        assert!(logs_in_as_alice(&broker, &token("RS256")), "{prefix}");
+    }
+}
+
+#[test]
+fn symmetric_keys_of_a_published_key_set_are_not_used() {
+    assert_eq!(validator(SymmetricKeys::Skip).check(&token("HS256"), 2000), Err(BearerError::UnknownKey));
+}
+
+#[test]
+fn expiry_and_start_allow_for_the_clock_skew() {
+    let validator = validator(SymmetricKeys::Use);
+    let is_valid = |case: &str, now_s: i64| validator.check(&token(case), now_s).is_ok();
+    assert!(is_valid("exp 1000", 1030) && !is_valid("exp 1000", 1031));
+    assert!(is_valid("nbf 1000", 970) && !is_valid("nbf 1000", 969));
+}
+
+#[test]
+fn a_token_with_any_character_changed_or_cut_off_is_rejected() {
+    let (validator, token) = (validator(SymmetricKeys::Use), token("ES256"));
+    validator.check(&token, 2000).expect("valid");
+    for index in 0..token.len() {
+        for character in ["A", "z", ".", "=", "\0", "é"] {
+            let mut changed = token.clone();
+            changed.replace_range(index..=index, character);
+            assert!(changed == token || validator.check(&changed, 2000).is_err(), "{index}: {character:?}");
+        }
+        assert!(validator.check(&token[..index], 2000).is_err(), "cut at {index}");
+    }
+}
+
+#[test]
+fn a_key_with_any_member_damaged_does_not_affect_the_others() {
+    let fixture: Value = serde_json::from_str(FIXTURE).expect("JSON");
+    let keys = fixture["keys"].as_array().expect("a list");
+    let intact = keys.iter().find(|key| key["kid"] == "ec").expect("a key of the fixture");
+    let token = token("no kid");
+    for key in keys {
+        for member in key.as_object().expect("an object").keys() {
+            for damage in
+                [Value::Null, 7.into(), "".into(), "?".into(), "_".repeat(200).into(), vec![1].into()]
+            {
+                let mut damaged = key.clone();
+                damaged[member] = damage;
+                let text = format!("\u{feff}{}", serde_json::json!({ "keys": [damaged, intact] }));
+                let set = KeySet::parse(text.as_bytes(), SymmetricKeys::Use).expect("a key set");
+                assert!(TokenKeys::new(&Config::default(), set).check(&token, 2000).is_ok(), "{text}");
+            }
+        }
+    }
+}

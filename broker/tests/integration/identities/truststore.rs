@@ -1,0 +1,86 @@
+//! A certificate that is itself in a truststore is trusted, by the broker and by the tools.
+
+use brokerctl::client::{Connection, Connector};
+use client_security::ClientSecurity;
+use client_security::settings::Tls;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+use rustls::ALL_VERSIONS;
+
+use super::launch;
+use super::resumption::{client, crl, far_future, handshake, issue};
+use crate::harness::DEADLINE;
+use crate::tls::{Authority, authority, certificate, folder, write};
+
+/// What `openssl req -x509` sets.
+const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+
+fn self_signed(name: &str, is_ca: IsCa, last_year: i32) -> Authority {
+    let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    params.distinguished_name.push(DnType::CommonName, name);
+    (params.is_ca, params.not_after) = (is_ca, date_time_ymd(last_year, 12, 31));
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
+}
+
+fn with_key(certificate: &Authority) -> String {
+    certificate.pem() + &certificate.key().serialize_pem()
+}
+
+#[test]
+fn a_client_certificate_in_the_truststore_is_trusted_but_issues_others_only_as_a_ca() {
+    let (dir, ca, unlisted) = (folder(), authority("ca"), authority("unlisted"));
+    let (openssl, keytool) = (self_signed("openssl", CA, 4000), self_signed("keytool", IsCa::NoCa, 4000));
+    let leaf = self_signed("leaf", IsCa::ExplicitNoCa, 4000);
+    // The description, the certificate with its key, whether it is in the truststore, and whether it is accepted.
+    let cases = [
+        ("self-signed with CA:TRUE", with_key(&openssl), true, true),
+        ("self-signed without constraints", with_key(&keytool), true, true),
+        ("self-signed with CA:FALSE", with_key(&leaf), true, true),
+        ("listed without its issuer", issue(&unlisted, 1, far_future()), true, true),
+        ("listed and expired", with_key(&self_signed("old", CA, 2001)), true, false),
+        ("listed and revoked", issue(&ca, 2, far_future()), true, false),
+        ("same subject, other key", with_key(&self_signed("openssl", CA, 4000)), false, false),
+        ("issued by a CA", issue(&ca, 3, far_future()), false, true),
+        ("issued by a client without constraints", issue(&keytool, 4, far_future()), false, false),
+        ("issued by a client with CA:FALSE", issue(&leaf, 5, far_future()), false, false),
+    ];
+    let listed: String = cases.iter().filter(|case| case.2).map(|case| case.1.as_str()).collect();
+    let settings = [
+        "listeners=SSL://127.0.0.1:0".to_owned(),
+        "ssl.client.auth=required".to_owned(),
+        format!("ssl.keystore.location={}", certificate(dir.path(), "broker", &ca, 4000).display()),
+        format!(
+            "ssl.truststore.location={}",
+            write(dir.path(), "trusted.pem", &(ca.pem() + &listed)).display()
+        ),
+        format!("ssl.crl.location={}", write(dir.path(), "crl.pem", &crl(&ca, 1, &[2])).display()),
+    ];
+    let broker = launch(dir.path(), &settings);
+    for version in ALL_VERSIONS {
+        let wrong = cases.iter().filter(|(_, identity, _, is_accepted)| {
+            handshake(&client(version, &ca, Some(identity)), broker.kafka).is_some() != *is_accepted
+        });
+        assert_eq!(wrong.map(|case| case.0).collect::<Vec<_>>(), [""; 0], "{version:?}");
+    }
+}
+
+#[test]
+fn the_tools_trust_a_broker_certificate_in_their_truststore_and_still_check_its_name() {
+    let (dir, own) = (folder(), self_signed("broker", CA, 4000));
+    let keystore = write(dir.path(), "broker.pem", &with_key(&own));
+    let settings =
+        ["listeners=SSL://127.0.0.1:0".to_owned(), format!("ssl.keystore.location={}", keystore.display())];
+    let broker = launch(dir.path(), &settings);
+    let other = write(dir.path(), "other.pem", &self_signed("broker", CA, 4000).pem());
+    for (truststore, host, checks_name, is_trusted) in [
+        (&keystore, "localhost", true, true),
+        (&keystore, "127.0.0.1", true, false),
+        (&keystore, "127.0.0.1", false, true),
+        (&other, "localhost", false, false),
+    ] {
+        let tls = Tls { authorities: Some(truststore.clone()), certificate: None, key: None, checks_name };
+        let connector =
+            Connector::new(ClientSecurity { tls: Some(tls), credentials: None }).expect("readable");
+        let opened = Connection::open(&connector, &format!("{host}:{}", broker.kafka.port()), DEADLINE);
+        assert_eq!(opened.is_ok(), is_trusted, "{truststore:?} {host} {checks_name}");
+    }
+}

@@ -1,0 +1,151 @@
+//! The salt and iteration count that SCRAM shows for a user that does not exist, so that clients cannot enumerate users.
+//!
+//! Real credentials differ by the tool that made them: in the salt's length and format, in the iteration count, and in
+//! whether both mechanisms share a salt. A decoy takes these from a real user and the salt's content from a keyed hash of
+//! the name, so it is the same on every broker and does not change when passwords do.
+
+use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
+
+use super::Credentials;
+
+/// The public part of a credential that does not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Decoy {
+    /// The salt.
+    pub salt: Vec<u8>,
+    /// The iteration count.
+    pub iterations: u32,
+}
+
+/// The length of the salts that this project's tools generate.
+const SALT_BYTES: usize = 16;
+
+impl Decoy {
+    /// The decoy for a user and a mechanism. `key` is secret and the same on all brokers.
+    pub fn of_user(credentials: &Credentials, key: &[u8], user: &str, mechanism: Mechanism) -> Decoy {
+        let model = model(credentials, key, user);
+        let any = credentials.of(model).next().map(|(_, credential)| credential);
+        let own = credentials.get(model, mechanism);
+        // Mechanisms that share a salt in the model share one in the decoy.
+        let same_salt = own.and_then(|own| credentials.of(model).find(|(_, other)| other.salt == own.salt));
+        let label = same_salt.map_or(mechanism, |(first, _)| first);
+        let seed = Mechanism::Sha256.hmac(key, format!("{}\0{user}", label.name()).as_bytes());
+        match own.or(any) {
+            Some(like) => Decoy { salt: salt_like(&like.salt, &seed), iterations: like.iterations },
+            None => Decoy { salt: as_uuid(expand(&seed, SALT_BYTES)), iterations: ITERATIONS_MIN },
+        }
+    }
+
+    /// The decoy for a delegation token, whose real salt is random in every exchange.
+    pub fn of_token(random: &str) -> Decoy {
+        Decoy { salt: expand(random.as_bytes(), SALT_BYTES), iterations: ITERATIONS_MIN }
+    }
+
+    /// The mechanism and iteration count that make a PLAIN login of an unknown user take as long as a real one.
+    pub fn cost(credentials: &Credentials, key: &[u8], user: &str) -> (Mechanism, u32) {
+        let first = credentials.of(model(credentials, key, user)).next();
+        first.map_or((Mechanism::Sha256, ITERATIONS_MIN), |(mechanism, like)| (mechanism, like.iterations))
+    }
+}
+
+/// The user to imitate. One that lacks only a mechanism imitates itself.
+fn model<'a>(credentials: &'a Credentials, key: &[u8], user: &'a str) -> &'a str {
+    let near = credentials.user_near(&Mechanism::Sha256.hmac(key, b"model"), user);
+    near.filter(|_| credentials.of(user).next().is_none()).unwrap_or(user)
+}
+
+fn salt_like(model: &[u8], seed: &[u8]) -> Vec<u8> {
+    const ALPHANUMERIC: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+    let consists_of = |alphabet: &[u8]| model.iter().all(|byte| alphabet.contains(byte));
+    if (22..=26).contains(&model.len()) && consists_of(&ALPHANUMERIC[..36]) {
+        return kafka_salt(seed);
+    }
+    let random = expand(seed, model.len());
+    if model.len() == SALT_BYTES && as_uuid(model.to_vec()) == model {
+        return as_uuid(random);
+    }
+    match [&ALPHANUMERIC[..16], ALPHANUMERIC].into_iter().find(|alphabet| consists_of(alphabet)) {
+        Some(alphabet) => random.iter().map(|byte| alphabet[usize::from(*byte) % alphabet.len()]).collect(),
+        None => random,
+    }
+}
+
+/// Sets the fixed bits of a version 4 UUID, which `brokerctl` and the console use as salts.
+fn as_uuid(mut bytes: Vec<u8>) -> Vec<u8> {
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    bytes
+}
+
+/// A 130-bit number in base 36, as Kafka's `ScramFormatter.secureRandomBytes` produces.
+fn kafka_salt(seed: &[u8]) -> Vec<u8> {
+    let mut number = expand(seed, 17);
+    number[0] &= 0b11;
+    let mut digits = Vec::new();
+    while number.iter().any(|byte| *byte != 0) {
+        let mut remainder = 0;
+        for byte in &mut number {
+            let dividend = remainder << 8 | u32::from(*byte);
+            (*byte, remainder) = ((dividend / 36) as u8, dividend % 36);
+        }
+        digits.extend(char::from_digit(remainder, 36).map(|digit| digit as u8));
+    }
+    digits.reverse();
+    digits
+}
+
+fn expand(seed: &[u8], length: usize) -> Vec<u8> {
+    (0u32..).flat_map(|block| Mechanism::Sha256.hmac(seed, &block.to_be_bytes())).take(length).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::ScramCredential;
+
+    fn add(credentials: &mut Credentials, user: &str, salts: [&[u8]; 2], iterations: u32) {
+        for (mechanism, salt) in Mechanism::ALL.into_iter().zip(salts) {
+            let credential = ScramCredential { salt: salt.to_vec(), iterations, keys: mechanism.keys(salt) };
+            credentials.set(user, mechanism, Some(credential));
+        }
+    }
+
+    fn decoys(credentials: &Credentials, user: &str) -> [Decoy; 2] {
+        Mechanism::ALL.map(|mechanism| Decoy::of_user(credentials, b"key", user, mechanism))
+    }
+
+    #[test]
+    fn decoys_imitate_each_kind_of_real_credential() {
+        let mut credentials = Credentials::default();
+        let uuid = as_uuid(vec![0xff; 16]);
+        add(&mut credentials, "alice", [&uuid, &uuid], 4096);
+        add(&mut credentials, "bob", [b"1k3x9zq0w8e7r6t5y4u3i2o1pa", b"mn3x9zq0w8e7r6t5y4u3i2o1p"], 8192);
+        let mut counts = [0; 2];
+        for user in (0..500).map(|number| format!("user-{number}")) {
+            let [first, second] = decoys(&credentials, &user);
+            counts[usize::from(first.iterations == 8192)] += 1;
+            if first.iterations == 4096 {
+                assert_eq!((&first, as_uuid(first.salt.clone())), (&second, second.salt.clone()));
+            } else {
+                assert_ne!(first.salt, second.salt);
+                let text = String::from_utf8(first.salt).unwrap();
+                assert!(text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()));
+                assert!((22..=25).contains(&text.len()) || (text.len() == 26 && text.starts_with('1')));
+            }
+            assert_eq!(Decoy::cost(&credentials, b"key", &user), (Mechanism::Sha256, second.iterations));
+        }
+        assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
+    }
+
+    #[test]
+    fn a_decoy_depends_on_the_key_and_not_on_other_users_passwords() {
+        let mut credentials = Credentials::default();
+        add(&mut credentials, "bob", [&[0xf1; 20], &[0xf2; 20]], 4096);
+        let before = decoys(&credentials, "nobody");
+        add(&mut credentials, "bob", [&[0xf3; 20], &[0xf4; 20]], 4096);
+        add(&mut credentials, "alice", [&[0xf5; 20], &[0xf6; 20]], 4096);
+        assert_eq!(decoys(&credentials, "nobody"), before);
+        assert_ne!(decoys(&credentials, "nobody else"), before);
+        assert_ne!(Decoy::of_user(&credentials, b"other", "nobody", Mechanism::Sha256), before[0]);
+    }
+}
