@@ -264,7 +264,7 @@ settings! {
     ssl_keystore_location as "ssl.keystore.location": Option<PathBuf> = None;
     /// A PEM file with the key alone. It must not be encrypted, nor readable for everybody. Empty: it is in ssl_keystore_location.
     ssl_key_location: Option<PathBuf> = None;
-    /// A PEM file with the authorities whose certificates clients may have (Kafka: `ssl.truststore.location`).
+    /// A PEM file with the CAs of clients' certificates, or those certificates themselves (Kafka: `ssl.truststore.location`).
     ssl_truststore_location as "ssl.truststore.location": Option<PathBuf> = None;
     /// A PEM file with certificates that are not valid any more. Empty: none.
     ssl_crl_location: Option<PathBuf> = None;

@@ -13,7 +13,6 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use coord::metadata::MetadataImage;
-use rustls::server::ProducesTickets;
 use tokio::sync::watch;
 
 use crate::admin::Admin;
@@ -104,10 +103,9 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     };
     let admin_token = secret("admin_token_file", &config.admin_token_file)?;
     let token_key = secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file)?;
-    let tickets = tls::tickets().map_err(Error::Unsuitable)?;
-    let secured = config.client_listeners().and_then(|listeners| {
-        listeners.iter().map(|listener| tls::of_listener(&config, listener, &tickets)).collect()
-    });
+    let secured = config
+        .client_listeners()
+        .and_then(|listeners| listeners.iter().map(|listener| tls::load(&config, listener)).collect());
     let secured: Vec<Option<ListenerTls>> = secured.map_err(Error::Unsuitable)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
     let zookeeper = znodes::listener::listen_for(&config, count)?;
@@ -156,7 +154,6 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
         internal: internal.unwrap_or_default(),
         zookeeper: zookeeper.unwrap_or_default(),
         secured,
-        tickets,
     };
     let mut broker = Broker::start(broker, sockets)?;
     broker.wait_for(Phase::Starting)?;
@@ -222,8 +219,6 @@ struct Sockets {
     zookeeper: Vec<TcpListener>,
     /// For each listener what its clients agree on with this broker, if it has TLS.
     secured: Vec<Option<ListenerTls>>,
-    /// For clients that come again.
-    tickets: Arc<dyn ProducesTickets>,
 }
 
 /// The main thread's view of the running shards.
@@ -264,7 +259,6 @@ impl Broker {
                 internal: internal.next(),
                 zookeeper: zookeeper.next(),
                 secured: sockets.secured.clone(),
-                tickets: Arc::clone(&sockets.tickets),
                 background: background.clone(),
                 open_in_broker: open_in_broker.clone(),
                 phases: phases.clone(),
@@ -413,7 +407,6 @@ struct ShardTask {
     /// For ZooKeeper's clients, if they can connect.
     zookeeper: Option<TcpListener>,
     secured: Vec<Option<ListenerTls>>,
-    tickets: Arc<dyn ProducesTickets>,
     background: Background,
     open_in_broker: Arc<AtomicUsize>,
     phases: watch::Receiver<Phase>,
@@ -492,7 +485,7 @@ impl ShardTask {
         }
         // Before any shard lets clients in: their connections may move here.
         let net = open_net(&shard, self.open_in_broker);
-        for (index, tls) in self.secured.into_iter().enumerate() {
+        for (index, tls) in self.secured.iter().cloned().enumerate() {
             if let Some(tls) = tls {
                 net.set_tls(ListenerId(index as u16), tls);
             }
@@ -527,7 +520,7 @@ impl ShardTask {
         }
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
-            runtime::spawn(tls::watch(Rc::clone(&shard), self.tickets));
+            runtime::spawn(tls::reload_on_change(Rc::clone(&shard), self.secured));
         }
         reached(Phase::Serving);
         drop(starting);
