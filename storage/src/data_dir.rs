@@ -4,6 +4,7 @@ use std::{
     ffi::OsStr,
     fs::{self, File, TryLockError},
     io::{self, Write},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -13,6 +14,10 @@ pub const FORMAT_VERSION: u32 = 1;
 
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
+/// What holds credentials or clients' data. Older releases left it readable by all users.
+const PRIVATE_ENTRIES: [&str; 4] = ["metadata.log", "metadata.log.new", "shards", "topics"];
+/// The permission bits of the group and of others.
+const NOT_OWNER: u32 = 0o077;
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +59,7 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// Creates the directory if there is none, locks it, and checks its format.
+/// Creates the directory if there is none, locks it, checks its format, and restricts existing data to its owner.
 ///
 /// # Errors
 /// See [`DataDirError`].
@@ -73,6 +78,12 @@ pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
         Err(TryLockError::Error(source)) => return Err(failed(source)),
     }
     check_format(path)?;
+    for entry in PRIVATE_ENTRIES.map(|name| path.join(name)) {
+        // Only the owner can change a mode, and a broker may have access through its group.
+        if let Err(error) = restrict_to_owner(&entry) {
+            tracing::warn!(path = %entry.display(), %error, "cannot remove other users' access; run chmod go= on it");
+        }
+    }
     Ok(DataDir { path: path.to_owned(), _lock: lock })
 }
 
@@ -92,6 +103,18 @@ impl DataDir {
             .flat_map(|shard| entries(&shard).chain(entries(&shard.join("journal"))).collect::<Vec<_>>());
         files.filter_map(|file| fs::metadata(file).and_then(|metadata| metadata.modified()).ok()).max()
     }
+}
+
+fn restrict_to_owner(path: &Path) -> io::Result<()> {
+    let mode = match fs::metadata(path) {
+        Ok(metadata) => metadata.permissions().mode(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    if mode & NOT_OWNER == 0 {
+        return Ok(());
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))
 }
 
 fn check_format(path: &Path) -> Result<(), DataDirError> {

@@ -4,6 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -183,8 +184,15 @@ impl Dev {
         // Wherever it is, it is no part of a repository.
         fs::write(dir.join(".gitignore"), "*\n").map_err(failed(&dir))?;
         let secret = dir.join("secret");
-        fs::write(&secret, format!("{}{}\n", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple()))
-            .and_then(|()| fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)))
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&secret)
+            .and_then(|mut file| {
+                writeln!(file, "{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
+            })
             .map_err(failed(&secret))?;
         fs::write(dir.join(FILE), serde_json::to_string(&shape).expect("two numbers"))
             .map_err(failed(&dir))?;
