@@ -187,6 +187,13 @@ fn default(out: &mut String, s: &Struct, message: &Message) {
     writeln!(out, "}}\n}}\n}}").unwrap();
 }
 
+const THROTTLE_METHODS: &str = "fn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }
+    fn with_throttle_time_ms(&self, throttle_time_ms: i32) -> Option<Self> {
+        let mut copy = self.clone();
+        copy.throttle_time_ms = throttle_time_ms;
+        Some(copy)
+    }";
+
 fn message_trait(out: &mut String, module: &Module, message: &Message) {
     let s = &message.structs[0];
     let key = match (&module.api, message.kind) {
@@ -196,6 +203,10 @@ fn message_trait(out: &mut String, module: &Module, message: &Message) {
     let flexible = message.flexible_from.map_or("i16::MAX".to_string(), |from| from.to_string());
     let Range { low, high } = message.versions;
     let (name, ty) = (&message.name, message.struct_type(s));
+    let throttle_methods = match s.fields.iter().any(|field| field.ident() == "throttle_time_ms") {
+        true => THROTTLE_METHODS,
+        false => "",
+    };
     writeln!(
         out,
         "impl<'a> Message<'a> for {ty} {{
@@ -211,6 +222,7 @@ fn message_trait(out: &mut String, module: &Module, message: &Message) {
                 check_encode_version::<Self>(version)?;
                 self.encode_fields(e, version)
             }}
+            {throttle_methods}
         }}"
     )
     .unwrap();

@@ -41,6 +41,16 @@ pub trait Message<'a>: Sized {
     /// no room for it.
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError>;
 
+    /// The `throttle_time_ms` of a response; 0 if it has no such field.
+    fn throttle_time_ms(&self) -> i32 {
+        0
+    }
+
+    /// A copy of a response with another `throttle_time_ms`; none if it has no such field. Versions without the field omit it.
+    fn with_throttle_time_ms(&self, _throttle_time_ms: i32) -> Option<Self> {
+        None
+    }
+
     /// Whether the version has compact lengths and tagged fields.
     fn flexible(version: i16) -> bool {
         version >= Self::FLEXIBLE_FROM
