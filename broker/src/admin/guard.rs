@@ -4,12 +4,18 @@
 //! because browsers on this machine show pages of others, these must not be able to ask in its name:
 //! - a page of another site says so itself (`Origin`, `Sec-Fetch-Site`), and cannot send JSON without asking first, which is not answered;
 //! - a site that gives its own name this machine's address is known by that name (`Host`).
+//!
+//! The second check, against DNS rebinding, also covers the routes outside the console: see [`check_host`].
 
 use hyper::{Method, header};
 
 use super::Admin;
 use super::config::Console;
 use super::http::{Request, Response};
+use crate::controller::CONTROLLER_SHARD;
+use crate::process::server;
+use crate::security::authorize::settings::rules_in_force;
+use crate::shard::BrokerInfo;
 
 const FETCH_SITE: &str = "sec-fetch-site";
 /// Whoever passes on requests of others adds one of these.
@@ -21,11 +27,47 @@ pub fn is_known(admin: &Admin, request: &Request) -> bool {
     token.is_none_or(|token| request.token().is_some_and(|given| token.is_same(given.as_bytes())))
 }
 
+/// The names that operators use for this node: those in its settings, and the machine's.
+pub fn own_names(broker: &BrokerInfo) -> Vec<String> {
+    let advertised = broker.listeners.iter().map(|listener| listener.advertised.host.clone());
+    let internal = broker.cluster.iter().map(|cluster| cluster.advertised.host.clone());
+    let names = advertised.chain(internal).chain([broker.config.admin.host.clone(), server::host_name()]);
+    names.map(|name| name.to_ascii_lowercase()).collect()
+}
+
+/// Without a token, refuses a request outside the console whose `Host` is not a name of this node.
+///
+/// Health checks are exempt, and so are the metrics on a port that is bound to the network: probes and scrapers use names that the node cannot know.
+pub fn check_host(admin: &Admin, request: &Request) -> Result<(), Response> {
+    let is_exempt = match request.path.first().map(String::as_str) {
+        Some("health") => true,
+        Some("v1") => false,
+        _ => !admin.broker.admin_address.ip().to_canonical().is_loopback(),
+    };
+    let is_own = |host: &str| admin.own_names.iter().any(|name| is_of_this_machine(host, name));
+    let host = request.header(header::HOST).map(host_name);
+    if is_exempt || admin.broker.admin_token.is_some() || host.is_none_or(is_own) {
+        return Ok(());
+    }
+    Err(Response::error(
+        403,
+        "Unknown Host header. Use localhost, an IP address or this node's host name, or set admin_token_file.",
+    ))
+}
+
+/// Whether ACLs are enforced now; in a cluster that can change while the node runs.
+async fn enforces_acls(admin: &Admin) -> bool {
+    let enforces = admin.shards.call(CONTROLLER_SHARD, |shard| {
+        std::future::ready(rules_in_force(shard.config(), &shard.image()).is_some())
+    });
+    enforces.await
+}
+
 /// Refuses whoever may not do this. The token was checked before.
-pub fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
+pub async fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
     let refuse = |text: &str| Err(Response::error(403, text));
     if admin.broker.admin_token.is_none() {
-        if admin.has_acls {
+        if enforces_acls(admin).await {
             return refuse(
                 "Access control lists are in force, and whoever has the console may do everything: it needs admin_token_file.",
             );

@@ -38,8 +38,8 @@ pub struct Admin {
     pub topics: KnownTopics,
     /// Groups that somebody has looked at.
     pub watched: Watched,
-    /// Whether access control lists are in force.
-    pub has_acls: bool,
+    /// The host names of this node, in lower case.
+    pub own_names: Vec<String>,
     is_ready: AtomicBool,
 }
 
@@ -47,7 +47,7 @@ impl Admin {
     /// Of a broker that starts.
     pub fn new(broker: Arc<BrokerInfo>, shards: Outside<Shard>) -> Admin {
         Admin {
-            has_acls: broker.config.authorizer_rules().is_some(),
+            own_names: guard::own_names(&broker),
             broker,
             shards,
             topics: KnownTopics::default(),

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::config::Console;
-use super::guard::is_known;
+use super::guard::{check_host, is_known};
 use super::http::{Request, Response};
 use super::{Admin, console, files};
 use crate::controller::CONTROLLER_SHARD;
@@ -39,6 +39,9 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
         && admin.broker.config.console != Console::Off
     {
         return console::answer(admin, &mut request).await;
+    }
+    if let Err(refusal) = check_host(admin, &request) {
+        return refusal;
     }
     if request.method != Method::GET {
         return Response::text(405, "Only GET and HEAD are served here.\n");

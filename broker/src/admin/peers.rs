@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | 0 | Kafka's request without its length | Kafka's response with its length |
 //! | 1 | nothing | JSON: the points of [`super::history`] |
+//! | 2 | nothing | JSON: [`NodeSecurity`], for the active controller |
 //!
 //! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
 
@@ -24,10 +25,12 @@ use crate::cluster::asking::answer_all;
 use crate::cluster::{LinkError, Purpose};
 use crate::runtime;
 use crate::security::Session;
+use crate::security::authorize::discovery::NodeSecurity;
 use crate::shard::Shard;
 
 const KAFKA_REQUEST: u8 = 0;
 const HISTORY: u8 = 1;
+const SECURITY: u8 = 2;
 
 const ANSWERED: u8 = 0;
 const REFUSED: u8 = 1;
@@ -50,15 +53,18 @@ pub fn serve(shard: &Rc<Shard>) {
 async fn answer(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
     let answered = match frame.try_get_u8() {
         Ok(KAFKA_REQUEST) => answer_here(&shard, Session::of_node(), frame).await,
-        Ok(HISTORY) => serde_json::to_vec(&shard.broker.history.all())
-            .map(|points| vec![points.into()])
-            .map_err(|error| error.to_string()),
+        Ok(HISTORY) => to_json(&shard.broker.history.all()),
+        Ok(SECURITY) => to_json(&NodeSecurity::of(&shard.broker, &shard.image())),
         _ => Err("this node does not know what is asked; it may be of an earlier version".to_owned()),
     };
     match answered {
         Ok(segments) => std::iter::once(Bytes::from_static(&[ANSWERED])).chain(segments).collect(),
         Err(reason) => vec![refusal(&reason)],
     }
+}
+
+fn to_json(value: &impl serde::Serialize) -> Result<Vec<Bytes>, String> {
+    serde_json::to_vec(value).map(|json| vec![json.into()]).map_err(|error| error.to_string())
 }
 
 fn refusal(reason: &str) -> Bytes {
@@ -78,17 +84,29 @@ pub async fn answer_here(shard: &Rc<Shard>, session: Session, frame: Bytes) -> R
 
 /// Has another node answer it.
 pub async fn answer_there(shard: &Rc<Shard>, node: BrokerId, frame: Bytes) -> Result<Vec<Bytes>, String> {
-    let answer = ask(shard, node, KAFKA_REQUEST, &frame).await?;
+    let answer = ask(shard, node, KAFKA_REQUEST, &frame).await??;
     Ok(vec![answer])
 }
 
 /// What another node has done in the last minutes.
 pub async fn history_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Vec<Point>, String> {
-    let answer = ask(shard, node, HISTORY, &[]).await?;
+    let answer = ask(shard, node, HISTORY, &[]).await??;
     serde_json::from_slice(&answer).map_err(|error| error.to_string())
 }
 
-async fn ask(shard: &Rc<Shard>, node: BrokerId, kind: u8, content: &[u8]) -> Result<Bytes, String> {
+/// Another node's security settings; none if its release does not know the request.
+pub async fn security_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
+    let Ok(answer) = ask(shard, node, SECURITY, &[]).await? else { return Ok(None) };
+    serde_json::from_slice(&answer).map(Some).map_err(|error| error.to_string())
+}
+
+/// The outer error is a failure of the link, the inner one the node's refusal.
+async fn ask(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    kind: u8,
+    content: &[u8],
+) -> Result<Result<Bytes, String>, String> {
     let request = Bytes::from([&[kind], content].concat());
     let answered = shard.console_nodes.ask(shard, node, request).await;
     let mut answer = answered.map_err(|error| match error {
@@ -101,11 +119,11 @@ async fn ask(shard: &Rc<Shard>, node: BrokerId, kind: u8, content: &[u8]) -> Res
         }
         error => error.to_string(),
     })?;
-    match answer.first() {
+    Ok(match answer.first() {
         Some(&ANSWERED) => {
             answer.advance(1);
             Ok(answer)
         }
         _ => Err(String::from_utf8_lossy(answer.get(1..).unwrap_or_default()).into_owned()),
-    }
+    })
 }

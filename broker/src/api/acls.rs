@@ -14,7 +14,7 @@ const ANY: i8 = 1;
 
 /// Why lists cannot be looked at or changed by this client.
 pub(super) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode, &'static str)> {
-    if call.shard.live().authorizer.is_none() {
+    if call.ask(|authority| authority.rules.is_none()) {
         return Err((
             ErrorCode::SECURITY_DISABLED,
             "No Authorizer is configured: see authorizer.class.name.",

@@ -7,7 +7,7 @@ use protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::configs::{self, Requested};
+use super::configs::{self, Denied, Requested};
 use super::{Answer, Call};
 
 /// Replaces, or only checks.
@@ -34,4 +34,22 @@ pub async fn handle(call: Call) -> Answer {
         }
     });
     call.respond(&AlterConfigsResponse { responses: responses.collect(), ..Default::default() })
+}
+
+/// Removes the resources that the client may not alter, before the request is forwarded.
+pub(super) fn take_denied(call: &Call, request: &mut AlterConfigsRequest<'_>) -> Vec<Denied> {
+    configs::take_denied(call, &mut request.resources, |resource| {
+        (resource.resource_type, &*resource.resource_name)
+    })
+}
+
+/// Adds their errors to the controller's response.
+pub(super) fn complete(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<Denied>) {
+    configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
+        error_code: resource.error.code(),
+        error_message: Some(resource.error.message().into()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.into(),
+        ..Default::default()
+    });
 }

@@ -3,14 +3,16 @@
 use coord::metadata::{MetadataImage, TopicImage};
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::quotas::QuotaKey;
+use coord::security::rate::Admission;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
 use super::Call;
+use super::call::RulesSource;
 use super::table::Right;
 use crate::data::partitions::{self, TopicName};
 use crate::security::authorize::Authority;
-use crate::security::quotas;
+use crate::security::quotas::{self, MutationQuota};
 
 /// The error of a resource that may not be used.
 pub fn refusal(resource_type: ResourceType) -> ErrorCode {
@@ -29,7 +31,11 @@ impl Call {
     /// Asks the authorizer something, or several things.
     pub fn ask<R>(&self, ask: impl FnOnce(Authority<'_>) -> R) -> R {
         let (live, image) = (self.shard.live(), self.shard.image());
-        ask(Authority { rules: live.authorizer.as_ref(), image: &image, session: &self.session })
+        let rules = match &self.rules {
+            RulesSource::Local => &live.authorizer,
+            RulesSource::Sender(rules) => rules,
+        };
+        ask(Authority { rules: rules.as_ref(), image: &image, session: &self.session })
     }
 
     /// Refuses what the client may not do, with the error of that type of resource.
@@ -67,16 +73,15 @@ impl Call {
         self.ask(|authority| authority.operations(resource_type, name))
     }
 
-    /// Notes that the client has used something that may have a quota, and does not read it for a while if that was too much; how long, in milliseconds.
+    /// Notes that the client has used something that may have a quota, and does not read it for a while if that was too much. Returns the throttle
+    /// time in milliseconds: the longer of this quota's and that of `request_percentage`.
     pub fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
         if !self.has_quotas() {
             return 0;
         }
         let wait_ms = quotas::charge(&self.shard, &self.session, &self.client_id(), key, amount);
-        if let Some(connection) = &self.connection {
-            connection.pause(wait_ms);
-        }
-        i32::try_from(wait_ms).unwrap_or(i32::MAX)
+        self.pause(i32::try_from(wait_ms).unwrap_or(i32::MAX));
+        self.throttle_time_ms.get()
     }
 
     /// The most that one answer to the client may bring.
@@ -92,13 +97,27 @@ impl Call {
         !self.session.is_node && !self.shard.image().security().quotas.is_empty()
     }
 
-    /// Notes that the client changes so many partitions (KIP-599). From version `strict` on it is refused if it has changed too many; the error is how long to wait.
-    pub fn charge_mutations(&self, partitions: usize, strict: i16) -> Result<i32, i32> {
-        let wait_ms = self.charge(QuotaKey::ControllerMutationRate, 0.0);
-        if wait_ms > 0 && self.version >= strict {
-            return Err(wait_ms);
+    /// The client's `controller_mutation_rate` (KIP-599), if it has one. From version `strict_from` on, mutations over the quota are rejected.
+    pub fn mutation_quota(&self, strict_from: i16) -> Option<MutationQuota> {
+        if !self.has_quotas() {
+            return None;
         }
-        Ok(self.charge(QuotaKey::ControllerMutationRate, partitions as f64))
+        MutationQuota::find(&self.shard, &self.session, &self.client_id(), self.version >= strict_from)
+    }
+
+    /// Charges one mutation per topic, given as its number of partitions, and pauses the connection for the throttle time.
+    pub async fn charge_mutations(&self, quota: MutationQuota, partitions: Vec<usize>) -> Admission {
+        let admission = quota.charge(&self.shard, partitions).await;
+        self.pause(admission.throttle_time_ms);
+        admission
+    }
+
+    /// Stops reading from the client's connection, if it is connected to this node, and has the response say so (KIP-219).
+    pub fn pause(&self, throttle_time_ms: i32) {
+        self.throttle_time_ms.set(self.throttle_time_ms.get().max(throttle_time_ms));
+        if let Some(connection) = &self.connection {
+            connection.pause(throttle_time_ms.into());
+        }
     }
 
     /// Finds a topic to which something is to be done. Whether it exists is told to those only who may do that.

@@ -1,12 +1,14 @@
 //! One request on its way through its handler.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coord::security::Rules;
 use coord::types::BrokerId;
 use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::RequestHeader;
@@ -36,8 +38,19 @@ pub struct Call {
     pub version: i16,
     /// Ties the answer to the request.
     pub correlation_id: i32,
+    pub(super) rules: RulesSource,
+    /// The longest pause of the connection that this request has caused; the response reports at least this.
+    pub(super) throttle_time_ms: Cell<i32>,
     pub(super) frame: Bytes,
     pub(super) body_at: usize,
+}
+
+/// Whose authorizer rules decide on a request.
+pub(super) enum RulesSource {
+    /// This node's.
+    Local,
+    /// Those of the node that forwarded it; none if ACLs are not enforced.
+    Sender(Option<Arc<Rules>>),
 }
 
 /// What a handler returns.
@@ -62,6 +75,8 @@ impl Call {
             key: served.key,
             version: header.request_api_version,
             correlation_id: header.correlation_id,
+            rules: RulesSource::Local,
+            throttle_time_ms: Cell::new(0),
             frame: frame.clone(),
             body_at: frame.len() - body_bytes,
         }
@@ -137,7 +152,11 @@ impl Call {
 
     /// The answer in another version than the request's, which only ApiVersions may need.
     pub(super) fn respond_in_version<'a, M: Message<'a>>(&self, response: &M, version: i16) -> Answer {
-        match encode_response(self.correlation_id, response, version) {
+        let throttled = match self.throttle_time_ms.get() > response.throttle_time_ms() {
+            true => response.with_throttle_time_ms(self.throttle_time_ms.get()),
+            false => None,
+        };
+        match encode_response(self.correlation_id, throttled.as_ref().unwrap_or(response), version) {
             Ok(segments) => Ok(DispatchOutcome::Respond(segments)),
             Err(error) => {
                 tracing::error!(request = self.key.name(), version, %error, "an answer could not be encoded");

@@ -65,6 +65,44 @@ pub(super) async fn alter(
         .collect()
 }
 
+/// A resource that the client may not alter.
+pub(super) struct Denied {
+    /// Its index in the request.
+    pub index: usize,
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub error: ErrorCode,
+}
+
+/// Removes the resources that the client may not alter; `identify` gives type and name.
+pub(super) fn take_denied<R>(
+    call: &Call,
+    resources: &mut Vec<R>,
+    identify: impl Fn(&R) -> (i8, &str),
+) -> Vec<Denied> {
+    let (mut denied, mut index) = (Vec::new(), 0);
+    resources.retain(|resource| {
+        let (resource_type, name) = identify(resource);
+        let checked = check_configs(call, Operation::AlterConfigs, resource_type, name);
+        if let Err(error) = checked {
+            denied.push(Denied { index, resource_type, resource_name: name.to_owned(), error });
+        }
+        index += 1;
+        checked.is_ok()
+    });
+    denied
+}
+
+/// Adds a result for each denied resource, so that all are in the order of the request.
+pub(super) fn add_denied<R>(results: &mut Vec<R>, denied: Vec<Denied>, result: impl Fn(Denied) -> R) {
+    let mut allowed = std::mem::take(results).into_iter();
+    for resource in denied {
+        results.extend(allowed.by_ref().take(resource.index.saturating_sub(results.len())));
+        results.push(result(resource));
+    }
+    results.extend(allowed);
+}
+
 /// Whether the client may see or change the configs of a resource. Those of brokers, loggers and client metrics belong to the cluster.
 pub(super) fn check_configs(
     call: &Call,

@@ -3,6 +3,7 @@
 //! Answered when every shard has the new partitions. Source: `ControllerApis.createPartitions`, `ReplicationControlManager.createPartitions`.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use coord::CoordError;
 use coord::metadata::decide::CreatePartitions;
@@ -21,35 +22,56 @@ const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
 /// Adds the partitions, or only checks.
 pub async fn handle(call: Call) -> Answer {
-    let request: CreatePartitionsRequest<'_> = call.decode()?;
-    let may_alter = |topic: &&CreatePartitionsTopic<'_>| {
-        call.check(Operation::Alter, ResourceType::Topic, &topic.name).is_ok()
-    };
-    let (allowed, refused): (Vec<_>, Vec<_>) = request.topics.iter().partition(may_alter);
-    let image = call.shard.image();
-    let added = |topic: &&CreatePartitionsTopic<'_>| {
-        let present = image.topic(&topic.name).map_or(0, |known| known.partitions.len());
-        usize::try_from(topic.count).unwrap_or(0).saturating_sub(present)
-    };
-    let changed = if request.validate_only { 0 } else { allowed.iter().map(added).sum() };
-    drop(image);
-    let throttle_time_ms = match call.charge_mutations(changed, FIRST_VERSION_WITH_STRICT_QUOTA) {
-        Ok(wait_ms) => wait_ms,
-        Err(throttle_time_ms) => {
-            let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-            let text = || Some(error.message().to_owned());
-            let results =
-                request.topics.iter().map(|topic| result(topic.name.to_string(), error, text())).collect();
-            return call.respond(&CreatePartitionsResponse {
-                throttle_time_ms,
-                results,
-                ..Default::default()
-            });
-        }
-    };
-    let commands: Vec<CreatePartitions> = allowed.iter().copied().map(command).collect();
-    let outcome = controller::create_partitions(&call.shard, commands, request.validate_only).await;
-    let mut results: Vec<_> = match outcome {
+    let mut request: CreatePartitionsRequest<'_> = call.decode()?;
+    let denied = take_denied(&call, &mut request);
+    let mut commands: Vec<CreatePartitions> = request.topics.iter().map(command).collect();
+    let mut response = CreatePartitionsResponse::default();
+    if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
+        // Only valid commands are charged, and only charged ones are carried out.
+        response.results = create(&call, commands.clone(), true).await;
+        response.results.retain(|result| result.error_code != 0);
+        let invalid: HashSet<&str> = response.results.iter().map(|result| &*result.name).collect();
+        commands.retain(|command| !invalid.contains(command.topic.as_str()));
+        let partitions = commands.iter().map(|command| added_partitions(&call, command)).collect();
+        let admission = call.charge_mutations(quota, partitions).await;
+        let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+        let rejected = commands.drain(admission.admitted..);
+        response
+            .results
+            .extend(rejected.map(|command| result(command.topic, error, Some(error.message().to_owned()))));
+    }
+    response.results.splice(..0, create(&call, commands, request.validate_only).await);
+    complete(&call, &mut response, denied);
+    call.respond(&response)
+}
+
+/// Removes the topics that the client may not alter, and returns their names.
+pub(super) fn take_denied(call: &Call, request: &mut CreatePartitionsRequest<'_>) -> Vec<String> {
+    let denied = request
+        .topics
+        .extract_if(.., |topic| call.check(Operation::Alter, ResourceType::Topic, &topic.name).is_err());
+    denied.map(|topic| topic.name.into_owned()).collect()
+}
+
+/// Adds the errors of denied topics.
+pub(super) fn complete(_: &Call, response: &mut CreatePartitionsResponse<'_>, denied: Vec<String>) {
+    for name in denied {
+        response.results.push(result(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
+    }
+}
+
+fn added_partitions(call: &Call, command: &CreatePartitions) -> usize {
+    let present = call.shard.image().topic(&command.topic).map_or(0, |topic| topic.partitions.len());
+    usize::try_from(command.count).unwrap_or(0).saturating_sub(present)
+}
+
+async fn create(
+    call: &Call,
+    commands: Vec<CreatePartitions>,
+    validate_only: bool,
+) -> Vec<CreatePartitionsTopicResult<'static>> {
+    let names: Vec<String> = commands.iter().map(|command| command.topic.clone()).collect();
+    match controller::create_partitions(&call.shard, commands, validate_only).await {
         Ok(reply) => reply
             .into_iter()
             .map(|(name, outcome)| match outcome {
@@ -61,14 +83,10 @@ pub async fn handle(call: Call) -> Answer {
                 Err(error) => result(name, error.code(), Some(error.to_string())),
             })
             .collect(),
-        Err(error) => allowed
-            .iter()
-            .map(|topic| result(topic.name.to_string(), error.code(), Some(error.to_string())))
-            .collect(),
-    };
-    let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-    results.extend(refused.into_iter().map(|topic| result(topic.name.to_string(), error, None)));
-    call.respond(&CreatePartitionsResponse { throttle_time_ms, results, ..Default::default() })
+        Err(error) => {
+            names.into_iter().map(|name| result(name, error.code(), Some(error.to_string()))).collect()
+        }
+    }
 }
 
 fn command(topic: &CreatePartitionsTopic<'_>) -> CreatePartitions {

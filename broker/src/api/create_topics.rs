@@ -4,9 +4,11 @@
 //! `coord::metadata::decide`; this file translates. Source: `ControllerApis.createTopics`.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use coord::config::{TOPIC_CONFIGS, TopicDefaults, effective_config};
 use coord::metadata::decide::{CreatedTopic, NewTopic};
+use coord::metadata::names::ZNODES_TOPIC;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
@@ -23,44 +25,78 @@ const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 
 /// Creates the topics, or only checks them.
 pub async fn handle(call: Call) -> Answer {
-    let request: CreateTopicsRequest<'_> = call.decode()?;
+    let mut request: CreateTopicsRequest<'_> = call.decode()?;
+    let denied = take_denied(&call, &mut request);
+    let mut topics: Vec<NewTopic> = request.topics.iter().map(new_topic).collect();
+    let mut response = CreateTopicsResponse::default();
+    if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
+        // Only valid topics are charged, and only charged ones are created.
+        let validated = create(&call, topics.clone(), true).await;
+        let (valid, invalid): (Vec<_>, Vec<_>) =
+            validated.into_iter().partition(|result| result.error_code == 0);
+        let partitions = valid.iter().map(|result| result.num_partitions.unsigned_abs() as usize).collect();
+        let admission = call.charge_mutations(quota, partitions).await;
+        let (admitted, rejected) = valid.split_at(admission.admitted);
+        let admitted: HashSet<&str> = admitted.iter().map(|result| &*result.name).collect();
+        topics.retain(|topic| admitted.contains(topic.name.as_str()));
+        let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+        response.topics = invalid;
+        response.topics.extend(
+            rejected
+                .iter()
+                .map(|result| failed_result(result.name.to_string(), error, error.message().to_owned())),
+        );
+    }
+    response.topics.splice(..0, create(&call, topics, request.validate_only).await);
+    complete(&call, &mut response, denied);
+    call.respond(&response)
+}
+
+/// Removes the topics that the client may not create, and returns their names.
+pub(super) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
     let creates_all = call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
-    let may_create = |topic: &&CreatableTopic<'_>| {
-        creates_all || call.check(Operation::Create, ResourceType::Topic, &topic.name).is_ok()
+    let may_create = |name: &str| {
+        // The ZooKeeper tree's topic gets its configs from the broker, never from a client.
+        let is_reserved = name == ZNODES_TOPIC && !call.session.is_node;
+        !is_reserved && (creates_all || call.check(Operation::Create, ResourceType::Topic, name).is_ok())
     };
-    let (allowed, refused): (Vec<_>, Vec<_>) = request.topics.iter().partition(may_create);
-    let refused = refused.into_iter().map(|topic| {
-        let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-        failed_result(topic.name.to_string(), error, "Authorization failed.".to_owned())
-    });
-    let topics: Vec<NewTopic> = allowed.into_iter().map(new_topic).collect();
-    let partitions = |topic: &NewTopic| topic.assignments.len().max(topic.num_partitions.max(1) as usize);
-    let changed = if request.validate_only { 0 } else { topics.iter().map(partitions).sum() };
-    let throttle_time_ms = match call.charge_mutations(changed, FIRST_VERSION_WITH_STRICT_QUOTA) {
-        Ok(wait_ms) => wait_ms,
-        Err(throttle_time_ms) => {
-            let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-            let throttled =
-                topics.into_iter().map(|topic| failed_result(topic.name, error, error.message().to_owned()));
-            let topics = throttled.chain(refused).collect();
-            return call.respond(&CreateTopicsResponse { throttle_time_ms, topics, ..Default::default() });
+    let denied = request.topics.extract_if(.., |topic| !may_create(&topic.name));
+    denied.map(|topic| topic.name.into_owned()).collect()
+}
+
+/// Hides the configs that the client may not describe, and adds the errors of denied topics.
+pub(super) fn complete(call: &Call, response: &mut CreateTopicsResponse<'_>, denied: Vec<String>) {
+    let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    for result in &mut response.topics {
+        if result.error_code == 0
+            && !call.shows(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
+        {
+            *result = CreatableTopicResult {
+                name: std::mem::take(&mut result.name),
+                topic_id: result.topic_id,
+                error_message: None,
+                topic_config_error_code: error.code(),
+                ..Default::default()
+            };
         }
-    };
+    }
+    for name in denied {
+        response.topics.push(failed_result(name, error, "Authorization failed.".to_owned()));
+    }
+}
+
+async fn create(
+    call: &Call,
+    topics: Vec<NewTopic>,
+    validate_only: bool,
+) -> Vec<CreatableTopicResult<'static>> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let outcome = controller::create_topics(&call.shard, topics, request.validate_only).await;
+    let outcome = controller::create_topics(&call.shard, topics, validate_only).await;
     let live = call.shard.live();
-    let shows_configs = |name: &str| call.shows(Operation::DescribeConfigs, ResourceType::Topic, name);
-    let mut results: Vec<_> = match outcome {
+    match outcome {
         Ok(reply) => reply
             .into_iter()
             .map(|(name, outcome)| match outcome {
-                Ok(created) if !shows_configs(&name) => CreatableTopicResult {
-                    name: Cow::Owned(name),
-                    topic_id: created.id,
-                    error_message: None,
-                    topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
-                    ..Default::default()
-                },
                 Ok(created) => created_result(name, &created, &live.topic_defaults),
                 Err(error) => failed_result(name, error.code(), error.to_string()),
             })
@@ -69,9 +105,7 @@ pub async fn handle(call: Call) -> Answer {
         Err(error) => {
             names.into_iter().map(|name| failed_result(name, error.code(), error.to_string())).collect()
         }
-    };
-    results.extend(refused);
-    call.respond(&CreateTopicsResponse { throttle_time_ms, topics: results, ..Default::default() })
+    }
 }
 
 fn new_topic(topic: &CreatableTopic<'_>) -> NewTopic {

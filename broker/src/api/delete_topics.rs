@@ -5,8 +5,10 @@
 use std::borrow::Cow;
 
 use coord::CoordError;
-use coord::metadata::MetadataImage;
-use coord::metadata::decide::TopicSelector;
+use coord::metadata::decide::{self, TopicSelector};
+use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::{MetadataImage, TopicImage};
+use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
@@ -20,35 +22,25 @@ const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
 /// Deletes the topics.
 pub async fn handle(call: Call) -> Answer {
-    let request: DeleteTopicsRequest<'_> = call.decode()?;
+    let mut request: DeleteTopicsRequest<'_> = call.decode()?;
+    let denied = take_denied(&call, &mut request);
     let (mut selectors, mut responses) = selectors(&request);
-    let image = call.shard.image();
-    selectors.retain(|selector| match authorized(&call, &image, selector) {
-        Ok(()) => true,
-        Err(refused) => {
-            responses.push(refused);
-            false
-        }
-    });
-    let partitions = |selector: &TopicSelector| {
-        let topic = match selector {
-            TopicSelector::Name(name) => image.topic(name),
-            TopicSelector::Id(id) => image.topic_by_id(*id),
-        };
-        topic.map_or(0, |topic| topic.partitions.len())
-    };
-    let changed = selectors.iter().map(partitions).sum();
-    drop(image);
-    let throttle_time_ms = match call.charge_mutations(changed, FIRST_VERSION_WITH_STRICT_QUOTA) {
-        Ok(wait_ms) => wait_ms,
-        Err(throttle_time_ms) => {
-            let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-            responses
-                .extend(selectors.iter().map(|selector| failed(selector, error, error.message().to_owned())));
-            return call.respond(&DeleteTopicsResponse { throttle_time_ms, responses, ..Default::default() });
-        }
-    };
+    responses.extend(denied);
     if call.shard.config().delete_topic_enable {
+        if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
+            let (valid, partitions) = validate(&call.shard.image(), &selectors, &mut responses);
+            let admission = call.charge_mutations(quota, partitions).await;
+            selectors = valid;
+            let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+            let image = call.shard.image();
+            for selector in selectors.drain(admission.admitted..) {
+                let mut rejected = failed(&selector, error, error.message().to_owned());
+                if let Some(topic) = find(&image, &selector) {
+                    (rejected.name, rejected.topic_id) = (Some(topic.name.to_string().into()), topic.id);
+                }
+                responses.push(rejected);
+            }
+        }
         match controller::delete_topics(&call.shard, selectors.clone()).await {
             Ok(reply) => responses.extend(reply.into_iter().map(|(selector, outcome)| match outcome {
                 Ok(deleted) => DeletableTopicResult {
@@ -68,7 +60,57 @@ pub async fn handle(call: Call) -> Answer {
         let code = if call.version < 3 { ErrorCode::INVALID_REQUEST } else { error.code() };
         responses.extend(selectors.iter().map(|selector| failed(selector, code, error.to_string())));
     }
-    call.respond(&DeleteTopicsResponse { throttle_time_ms, responses, ..Default::default() })
+    call.respond(&DeleteTopicsResponse { responses, ..Default::default() })
+}
+
+/// The selectors whose deletion would succeed, and the number of partitions of each. The errors of the others go to `responses`.
+fn validate(
+    image: &MetadataImage,
+    selectors: &[TopicSelector],
+    responses: &mut Vec<DeletableTopicResult<'static>>,
+) -> (Vec<TopicSelector>, Vec<usize>) {
+    let (mut valid, mut partitions) = (Vec::new(), Vec::new());
+    for (selector, outcome) in decide::delete_topics(image, selectors).reply {
+        match outcome {
+            Ok(deleted) => {
+                partitions.push(image.topic_by_id(deleted.id).map_or(0, |topic| topic.partitions.len()));
+                valid.push(selector);
+            }
+            Err(error) => responses.push(failed(&selector, error.code(), error.to_string())),
+        }
+    }
+    (valid, partitions)
+}
+
+/// Removes the topics that the client may not delete, and returns their errors.
+pub(super) fn take_denied(
+    call: &Call,
+    request: &mut DeleteTopicsRequest<'_>,
+) -> Vec<DeletableTopicResult<'static>> {
+    let image = call.shard.image();
+    let mut denied = Vec::new();
+    let mut is_allowed = |selector: TopicSelector| {
+        authorized(call, &image, &selector).map_err(|result| denied.push(result)).is_ok()
+    };
+    request.topic_names.retain(|name| is_allowed(TopicSelector::Name(name.to_string())));
+    request.topics.retain(|topic| match (&topic.name, topic.topic_id.is_nil()) {
+        (Some(name), true) => is_allowed(TopicSelector::Name(name.to_string())),
+        (None, false) => is_allowed(TopicSelector::Id(topic.topic_id)),
+        // Invalid: it selects nothing.
+        _ => true,
+    });
+    denied
+}
+
+/// Adds the errors of denied topics to the controller's response.
+pub(super) fn complete(
+    _: &Call,
+    response: &mut DeleteTopicsResponse<'_>,
+    denied: Vec<DeletableTopicResult<'static>>,
+) {
+    for result in denied {
+        response.responses.push(result);
+    }
 }
 
 /// Refuses what the client may not delete. By id it hears the topic's name only if it may know of it.
@@ -79,18 +121,49 @@ fn authorized(
 ) -> Result<(), DeletableTopicResult<'static>> {
     let name = match selector {
         TopicSelector::Name(name) => name.as_str(),
-        // The controller says that there is none.
         TopicSelector::Id(id) => match image.topic_by_id(*id) {
             Some(topic) => &topic.name,
-            None => return Ok(()),
+            None if call
+                .ask(|authority| authority.shows(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)) =>
+            {
+                return Ok(());
+            }
+            // The controller may already know the topic, and without its name the ACLs cannot be checked.
+            None => {
+                let error = CoordError::UnknownTopicId;
+                return Err(failed(selector, error.code(), error.to_string()));
+            }
         },
     };
+    // Its deletion would remove every znode, whatever the znodes' own ACLs say.
+    if name == ZNODES_TOPIC && !is_super_user(call) {
+        let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");
+        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+    }
     call.check(Operation::Delete, ResourceType::Topic, name).map_err(|error| {
+        if image.topic(name).is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
+            let unknown = CoordError::UnknownTopicOrPartition;
+            return failed(selector, unknown.code(), unknown.to_string());
+        }
         let mut refused = failed(selector, error, "Authorization failed.".to_owned());
         if refused.name.is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
             refused.name = Some(Cow::Owned(name.to_owned()));
         }
         refused
+    })
+}
+
+fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i TopicImage> {
+    let topic = match selector {
+        TopicSelector::Name(name) => image.topic(name),
+        TopicSelector::Id(id) => image.topic_by_id(*id),
+    };
+    topic.map(|topic| &**topic)
+}
+
+fn is_super_user(call: &Call) -> bool {
+    call.ask(|authority| {
+        authority.rules.is_some_and(|rules| rules.super_users.contains(&call.session.principal))
     })
 }
 

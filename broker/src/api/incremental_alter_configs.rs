@@ -9,7 +9,7 @@ use protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::configs::{self, Requested};
+use super::configs::{self, Denied, Requested};
 use super::{Answer, Call};
 
 /// Changes, or only checks.
@@ -47,4 +47,22 @@ fn edit(resource: &AlterConfigsResource<'_>) -> Result<ConfigEdit, CoordError> {
         })
     });
     Ok(ConfigEdit::Incremental(changes.collect::<Result<_, _>>()?))
+}
+
+/// Removes the resources that the client may not alter, before the request is forwarded.
+pub(super) fn take_denied(call: &Call, request: &mut IncrementalAlterConfigsRequest<'_>) -> Vec<Denied> {
+    configs::take_denied(call, &mut request.resources, |resource| {
+        (resource.resource_type, &*resource.resource_name)
+    })
+}
+
+/// Adds their errors to the controller's response.
+pub(super) fn complete(_: &Call, response: &mut IncrementalAlterConfigsResponse<'_>, denied: Vec<Denied>) {
+    configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
+        error_code: resource.error.code(),
+        error_message: Some(resource.error.message().into()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.into(),
+        ..Default::default()
+    });
 }

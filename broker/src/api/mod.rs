@@ -98,11 +98,13 @@ use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
+use call::RulesSource;
 pub use call::{Answer, Call, Refusal};
 use table::{AnsweredBy, Served};
 
 use crate::net::{Connection, DispatchOutcome};
 use crate::runtime::clock;
+use crate::security::authorize::discovery;
 use crate::security::{Session, login, quotas};
 use crate::shard::Shard;
 
@@ -145,8 +147,15 @@ fn route(
         return Err(Refusal::new(format!("version {version} of {} is not supported", served.key.name())));
     }
     let session = session(shard, connection, served)?;
-    quotas::note_request(shard, connection, &session, header.client_id.as_deref().unwrap_or_default());
+    // As in Kafka, a login is never throttled: its responses have no field to say so.
+    let throttle_time_ms = match served.key {
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
+        _ => {
+            quotas::note_request(shard, connection, &session, header.client_id.as_deref().unwrap_or_default())
+        }
+    };
     let call = Call::new(shard, session, served, &header, &frame, body.remaining());
+    call.throttle_time_ms.set(throttle_time_ms);
     Ok(carry_out(Call { connection: Some(Rc::clone(connection)), ..call }))
 }
 
@@ -154,7 +163,7 @@ fn route(
 fn carry_out(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
     let served = call.served;
     if call.shard.broker.cluster.is_some() && forward::is_for_controller(served, &call) {
-        return forward::handle(call, served.handler).boxed_local();
+        return forward::handle(call).boxed_local();
     }
     (served.handler)(call)
 }
@@ -189,14 +198,22 @@ fn is_served_here(shard: &Shard, served: &Served) -> bool {
 /// Answers a request that another broker passes on, or this one to itself, because it is for the active controller: this node. None if it cannot be
 /// answered.
 pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
-    // Without a session it is a request of that broker itself.
-    let (session, frame) = Session::split_off(&frame).unwrap_or_else(|| (Session::of_node(), frame));
+    let (session, frame) = match Session::split_off(&frame) {
+        Some(of_client) => of_client,
+        // A client whose session cannot be read must not pass for a node.
+        None if frame.ends_with(b"SESS") => return None,
+        None => (Session::of_node(), frame),
+    };
+    let rules = match session.is_node || received_by == shard.broker_id() {
+        true => RulesSource::Local,
+        false => RulesSource::Sender(discovery::rules_of_sender(shard, received_by).await.map(Arc::new)),
+    };
     let (header, body) = decode_request_header(&frame).ok()?;
     let (key, version) = (header.request_api_key, header.request_api_version);
     let served =
         table::find(key).filter(|served| (served.min_version..=served.max_version).contains(&version))?;
     let call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
-    let call = Call { received_by, ..call };
+    let call = Call { received_by, rules, ..call };
     if !forward::is_for_controller(served, &call) {
         return None;
     }

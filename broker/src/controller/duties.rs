@@ -59,7 +59,10 @@ async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
 }
 
 /// A cluster without users gets those of the settings; how many.
-fn enter_first_users(image: &MetadataImage, users: Vec<UserLine>) -> Result<Decision<usize>, CoordError> {
+pub(crate) fn enter_first_users(
+    image: &MetadataImage,
+    users: Vec<UserLine>,
+) -> Result<Decision<usize>, CoordError> {
     if users.is_empty() || !image.security().credentials.is_empty() {
         return Ok(Decision::unchanged(0));
     }

@@ -16,6 +16,7 @@ use crate::coordinators::groups;
 use crate::coordinators::kinds::Change;
 use crate::data::logs::table;
 use crate::replication::follow;
+use crate::security::authorize::settings::affects_rules;
 
 /// Takes what is committed.
 pub async fn take_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(), ControllerError> {
@@ -56,6 +57,7 @@ pub async fn take_records<H: MetadataHost>(
     groups::topics_deleted(host, deleted);
     let concerns_brokers = |record: &MetadataRecord| {
         matches!(record, MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Broker, .. })
+            || affects_rules(record)
     };
     if records.iter().any(concerns_brokers) {
         host.configs_changed();

@@ -1,4 +1,9 @@
 //! What a session may do. What is refused goes to the log under the target `audit`; what is allowed does at the level debug.
+//!
+//! - [`settings`]: which rules apply on a node of a cluster; [`discovery`]: how the active controller learns those of other nodes.
+
+pub mod discovery;
+pub mod settings;
 
 use std::sync::Arc;
 

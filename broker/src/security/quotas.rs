@@ -1,25 +1,25 @@
 //! Quotas of clients in force: a client that has used too much is not read for a while. It costs no thread and no queue, and its answers leave at once.
 //!
 //! All connections of an entity share its quota, on whatever shard they are. What was used is added up on the entity's home, a shard that its name chooses, which tells
-//! the others how long to wait; a wait may be late by one request. Where nobody has a quota this costs one look.
+//! the others how long to wait; a wait may be late by one request, unless the usage on one shard alone
+//! exceeds the quota. Where nobody has a quota this costs one look.
 
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use ahash::AHashMap;
 use coord::security::quotas::{QuotaEntity, QuotaKey};
-use coord::security::rate::{Rate, WINDOW_MS};
+use coord::security::rate::{Admission, Rate, TokenBucket, WINDOW_MS};
 
 use super::Session;
+use crate::controller::CONTROLLER_SHARD;
 use crate::net::Connection;
 use crate::runtime::clock::monotonic_ms;
 use crate::shard::Shard;
 use crate::shard::placement::ShardId;
+use crate::shard::recent::RecentMap;
 
-/// Clients choose their ids themselves: when there are more entities than this, those that were quiet are forgotten.
-const ENTITIES_MAX: usize = 10_000;
 /// Who has used too much processor time waits for so long at a time, as in Kafka.
 const REQUEST_WAIT_MS_MAX: i64 = 1_000;
 
@@ -28,21 +28,22 @@ type Limited = (QuotaEntity, QuotaKey);
 /// One shard's part in it.
 #[derive(Debug, Default)]
 pub struct ClientQuotas {
-    /// What entities have used whose home this shard is.
-    rates: RefCell<AHashMap<Limited, Rate>>,
+    /// What entities have used: in all on their home, and on any other shard through its own connections.
+    rates: RefCell<RecentMap<Limited, Rate>>,
     /// Until when entities wait, as their homes have said.
-    waits: RefCell<AHashMap<Limited, i64>>,
+    waits: RefCell<RecentMap<Limited, i64>>,
+    /// The budgets of `controller_mutation_rate`; on the controller's shard only.
+    mutations: RefCell<RecentMap<QuotaEntity, TokenBucket>>,
     /// Connections made, by address.
-    connections: RefCell<AHashMap<IpAddr, Rate>>,
+    connections: RefCell<RecentMap<IpAddr, Rate>>,
 }
 
 impl ClientQuotas {
-    /// On the entity's home: how long it has to wait.
+    /// How long the entity has to wait, by what this shard knows.
     fn record(&self, limited: &Limited, quota: f64, amount: f64) -> i64 {
         let now_ms = monotonic_ms().0;
         let mut rates = self.rates.borrow_mut();
-        forget_idle(&mut rates, now_ms);
-        let rate = rates.entry(limited.clone()).or_default();
+        let rate = rates.get_or_default(limited);
         rate.record(now_ms, amount);
         rate.wait_ms(now_ms, quota)
     }
@@ -58,17 +59,41 @@ impl ClientQuotas {
         };
         let now_ms = monotonic_ms().0;
         let mut connections = self.connections.borrow_mut();
-        forget_idle(&mut connections, now_ms);
-        let rate = connections.entry(address).or_default();
+        let rate = connections.get_or_default(&address);
         rate.record(now_ms, 1.0);
         // The kernel spreads connections evenly over the shards.
         rate.wait_ms(now_ms, quota / shard.count() as f64)
     }
 }
 
-fn forget_idle<K: Eq + Hash>(rates: &mut AHashMap<K, Rate>, now_ms: i64) {
-    if rates.len() >= ENTITIES_MAX {
-        rates.retain(|_, rate| !rate.is_idle(now_ms));
+/// A client's `controller_mutation_rate` for one request (KIP-599).
+pub struct MutationQuota {
+    entity: QuotaEntity,
+    partitions_per_second: f64,
+    is_strict: bool,
+}
+
+impl MutationQuota {
+    /// The client's quota, if it has one.
+    pub fn find(shard: &Shard, session: &Session, client_id: &str, is_strict: bool) -> Option<MutationQuota> {
+        let image = shard.image();
+        let (entity, partitions_per_second) = image.security().quotas.find(
+            session.principal.name(),
+            client_id,
+            QuotaKey::ControllerMutationRate,
+        )?;
+        Some(MutationQuota { entity, partitions_per_second, is_strict })
+    }
+
+    /// Charges mutations of so many partitions each. Unlike the other quotas it waits for the shard that has the budget, so no request slips through.
+    pub async fn charge(self, shard: &Shard, partitions: Vec<usize>) -> Admission {
+        let charged = shard.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
+            let now_ms = monotonic_ms().0;
+            let mut buckets = controller.quotas.mutations.borrow_mut();
+            let bucket = buckets.get_or_default(&self.entity);
+            std::future::ready(bucket.charge(now_ms, self.partitions_per_second, &partitions, self.is_strict))
+        });
+        charged.await
     }
 }
 
@@ -82,16 +107,15 @@ pub fn charge(shard: &Rc<Shard>, session: &Session, client_id: &str, key: QuotaK
     let Some((entity, quota)) = quotas.find(session.principal.name(), client_id, key) else { return 0 };
     let limited = (entity, key);
     let home = home_of(&limited, shard.count());
-    let wait_ms = if home == shard.id {
-        shard.quotas.record(&limited, quota, amount)
-    } else {
+    let mut wait_ms = shard.quotas.record(&limited, quota, amount);
+    if home != shard.id {
         let now_ms = monotonic_ms().0;
-        let known = shard.quotas.waits.borrow().get(&limited).map_or(0, |until| (until - now_ms).max(0));
+        let known = shard.quotas.waits.borrow().get(&limited).map_or(0, |until| until - now_ms);
+        wait_ms = wait_ms.max(known);
         if amount > 0.0 {
             tell_home(shard, home, limited, quota, amount);
         }
-        known
-    };
+    }
     if key == QuotaKey::RequestPercentage { wait_ms.min(REQUEST_WAIT_MS_MAX) } else { wait_ms }
 }
 
@@ -101,14 +125,7 @@ fn tell_home(shard: &Rc<Shard>, home: ShardId, limited: Limited, quota: f64, amo
         let wait_ms = there.quotas.record(&limited, quota, amount);
         there.mesh.tell(asker, move |here: &Rc<Shard>| {
             let now_ms = monotonic_ms().0;
-            let mut waits = here.quotas.waits.borrow_mut();
-            if waits.len() >= ENTITIES_MAX {
-                waits.retain(|_, until| *until > now_ms);
-            }
-            match wait_ms {
-                0 => drop(waits.remove(&limited)),
-                _ => drop(waits.insert(limited, now_ms + wait_ms)),
-            }
+            *here.quotas.waits.borrow_mut().get_or_default(&limited) = now_ms + wait_ms;
         });
     });
 }
@@ -120,17 +137,24 @@ fn home_of(limited: &Limited, shards: usize) -> ShardId {
     ShardId((hasher.finish() % shards as u64) as usize)
 }
 
-/// Before a request: what the connection's requests have taken so far counts against the client's time, if that has a quota.
-pub fn note_request(shard: &Rc<Shard>, connection: &Rc<Connection>, session: &Session, client_id: &str) {
+/// Before a request: what the connection's requests have taken so far counts against the client's time, if that has a quota. Returns the throttle time in
+/// milliseconds, for which the connection is paused.
+pub fn note_request(
+    shard: &Rc<Shard>,
+    connection: &Rc<Connection>,
+    session: &Session,
+    client_id: &str,
+) -> i32 {
     let key = QuotaKey::RequestPercentage;
     let image = shard.image();
     let quotas = &image.security().quotas;
     if quotas.is_empty() || quotas.find(session.principal.name(), client_id, key).is_none() {
-        return;
+        return 0;
     }
     let percent_ms = connection.take_busy().as_secs_f64() * 100.0;
     let wait_ms = charge(shard, session, client_id, key, percent_ms);
     connection.pause(wait_ms);
+    i32::try_from(wait_ms).unwrap_or(i32::MAX)
 }
 
 /// The most that one answer may bring, so that a single one does not use up more than a window of the quota.

@@ -14,6 +14,7 @@ use coord::security::mapping::SubjectMapping;
 
 use crate::config::{Config, kafka_names};
 use crate::data::logs::{self, table};
+use crate::security::authorize::settings::rules_in_force;
 use crate::shard::Shard;
 
 /// The name of the resource that stands for all brokers.
@@ -30,7 +31,7 @@ pub struct LiveConfig {
     pub listeners: Vec<Config>,
     /// From the certificates of clients to their names.
     pub subject_mapping: SubjectMapping,
-    /// By what rules clients may do something; none if everybody may do everything.
+    /// The authorizer's rules, this node's own or inherited from the cluster's brokers; none if ACLs are not enforced.
     pub authorizer: Option<Arc<Rules>>,
 }
 
@@ -55,7 +56,7 @@ impl LiveConfig {
             tracing::warn!(problem, "dynamic defaults of topics cannot be used");
             TopicDefaults::from_properties(&file.topic_defaults).unwrap_or_default()
         });
-        let authorizer = config.authorizer_rules().map(Arc::new);
+        let authorizer = rules_in_force(&config, image).map(Arc::new);
         let listeners = config.client_listeners().unwrap_or_default();
         let listeners = listeners
             .iter()

@@ -24,6 +24,7 @@ use crate::metrics::{RequestMetrics, ShardMetrics};
 use crate::net::{MovedConnection, Net};
 use crate::process::server::Event;
 use crate::runtime::{self, Background, Pulse, clock};
+use crate::security::authorize::discovery;
 use crate::security::quotas::ClientQuotas;
 use crate::shard::budget::Budget;
 use crate::shard::live::{self, LiveConfig};
@@ -146,6 +147,9 @@ impl Shard {
         self.tell_coordinators(Change::LogsOpened);
         runtime::spawn(logs::maintain(Rc::clone(self)));
         runtime::spawn(compaction::run(Rc::clone(self)));
+        if self.id == controller::CONTROLLER_SHARD && self.broker.cluster.is_some() {
+            runtime::spawn(discovery::run(Rc::clone(self)));
+        }
         Ok(())
     }
 

@@ -168,8 +168,6 @@ fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
     assert_eq!(status("POST", &["Content-Type: text/plain"], new), 415);
     assert_eq!(status("POST", &[JSON, "Origin: null"], new), 403);
     assert_eq!(status("POST", &[JSON, &format!("Origin: http://{}", broker.admin)], new), 201);
-    // What was there before the console goes on for everybody.
-    assert_eq!(http(&broker, "GET", "/v1/node", &["Host: rebound.example"], "").status, 200);
 
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = dir.path().join("token");

@@ -1,8 +1,12 @@
 //! Who may do what, asked with real requests: with exactly the rights that the table names a request works, and without any one of them it does not.
 
+use std::fs::Permissions;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use crate::client::Client;
+use crate::harness::http::http;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use broker::api::authorize::refusal;
 use broker::api::table::{Right, SERVED};
@@ -618,9 +622,53 @@ fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
         }),
         ..Default::default()
     };
-    // More than ten seconds' worth; with several shards the wait is told with one of the next answers.
-    let is_told = (0..1000).any(|_| client.call(&request, 9, |response| response.throttle_time_ms > 0));
-    assert!(is_told, "nobody has to wait");
+    // More than ten seconds' worth.
+    assert!(client.call(&request, 9, |response| response.throttle_time_ms) > 0);
     operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), None)]).expect("removed");
     assert!(operator.quotas().expect("told").is_empty());
+}
+
+#[test]
+fn records_cannot_be_copied_into_an_internal_topic() {
+    let broker = RunningBroker::start(&[]);
+    let mut client = Client::new(&broker);
+    for name in ["__consumer_offsets", "__transaction_state"] {
+        client.create_topic(7, name, 1, &[("migration.source", "old/1")]);
+        let topic = copy_records::CopyTopic {
+            name: name.into(),
+            source: "old/1".into(),
+            partitions: vec![copy_records::CopyPartition::default()],
+            ..Default::default()
+        };
+        let request = CopyRecordsRequest { timeout_ms: 30_000, topics: vec![topic], ..Default::default() };
+        let error = client.call(&request, 0, |response| response.topics[0].partitions[0].error_code);
+        assert_eq!(ErrorCode(error), ErrorCode::INVALID_TOPIC_EXCEPTION, "{name}");
+    }
+}
+
+#[test]
+fn credentials_and_records_are_private_in_new_and_existing_data_directories() {
+    let mode = |path: &Path| std::fs::metadata(path).expect("it exists").permissions().mode() & 0o777;
+    let (broker, _) = start();
+    let dir = broker.kill();
+    let data = dir.path().join("data");
+    assert_eq!(mode(&data.join("metadata.log")), 0o600);
+    let released_modes = [("metadata.log", 0o644), ("shards", 0o755), ("topics", 0o755)];
+    for (name, released) in released_modes {
+        std::fs::set_permissions(data.join(name), Permissions::from_mode(released)).expect("changed");
+    }
+    let _broker = RunningBroker::start_in(dir, &[]);
+    for (name, released) in released_modes {
+        assert_eq!(mode(&data.join(name)), released & 0o700, "{name}");
+    }
+}
+
+#[test]
+fn without_a_token_only_health_checks_answer_to_a_foreign_host_name() {
+    let broker = RunningBroker::start(&[]);
+    let status = |path: &str, host: &str| http(&broker, "GET", path, &[&format!("Host: {host}")], "").status;
+    for path in ["/v1/node", "/v1/shards", "/v1/topics", "/metrics", "/"] {
+        assert_eq!((status(path, "localhost"), status(path, "rebound.example")), (200, 403), "{path}");
+    }
+    assert_eq!(status("/health/ready", "rebound.example"), 200);
 }

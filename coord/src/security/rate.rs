@@ -1,4 +1,4 @@
-//! How much of something was used lately, and how long somebody has to wait who has used too much (KIP-13, KIP-124).
+//! How much of something was used lately, and how long somebody has to wait who has used too much (KIP-13, KIP-124, KIP-599).
 
 /// Length of one sample.
 const SAMPLE_MS: i64 = 1_000;
@@ -55,16 +55,70 @@ impl Rate {
         }
         ((rate - quota) / quota * window_ms as f64).ceil().min(i64::from(i32::MAX) as f64) as i64
     }
+}
 
-    /// Whether nothing was used lately.
-    pub fn is_idle(&self, now_ms: i64) -> bool {
-        self.per_second(now_ms).0 == 0.0
+/// The budget of `controller_mutation_rate`, in partitions. It starts full, holds the quota of all samples, and may be overdrawn by one mutation.
+#[derive(Debug, Clone, Default)]
+pub struct TokenBucket {
+    /// Tokens missing from a full bucket at `updated_ms`.
+    used: f64,
+    updated_ms: i64,
+}
+
+/// The result of charging a request's mutations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Admission {
+    /// How many mutations, from the first on, may be carried out.
+    pub admitted: usize,
+    /// Time until the bucket is no longer overdrawn; 0 if the client need not wait.
+    pub throttle_time_ms: i32,
+}
+
+impl TokenBucket {
+    /// Charges mutations of so many partitions each, in order; `quota` is in partitions per second.
+    ///
+    /// A strict quota admits mutations until the bucket is overdrawn, and throttles only if it rejects one. A permissive quota admits all, and throttles if
+    /// they overdraw the bucket.
+    pub fn charge(&mut self, now_ms: i64, quota: f64, mutations: &[usize], is_strict: bool) -> Admission {
+        let capacity = quota * (SAMPLES as i64 * SAMPLE_MS) as f64 / 1000.0;
+        let refilled = quota * (now_ms - self.updated_ms).max(0) as f64 / 1000.0;
+        self.used = (self.used - refilled).max(0.0);
+        self.updated_ms = now_ms;
+        let mut admitted = 0;
+        for partitions in mutations {
+            if is_strict && self.used > capacity {
+                break;
+            }
+            self.used += *partitions as f64;
+            admitted += 1;
+        }
+        let is_throttled = if is_strict { admitted < mutations.len() } else { admitted > 0 };
+        let overdrawn = if is_throttled { (self.used - capacity).max(0.0) } else { 0.0 };
+        Admission { admitted, throttle_time_ms: (overdrawn / quota * 1000.0).ceil() as i32 }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_strict_bucket_rejects_mutations_until_its_debt_is_repaid() {
+        let mut bucket = TokenBucket::default();
+        let admission = |admitted, throttle_time_ms| Admission { admitted, throttle_time_ms };
+        // 22 tokens, less 100, take 39 s to come back to 0.
+        assert_eq!(bucket.charge(1_000, 2.0, &[100; 10], true), admission(1, 39_000));
+        assert_eq!(bucket.charge(39_000, 2.0, &[1], true), admission(0, 1_000));
+        assert_eq!(bucket.charge(40_000, 2.0, &[4], true), admission(1, 0));
+        assert_eq!(bucket.charge(900_000, 2.0, &[22, 1, 1], true), admission(2, 500));
+    }
+
+    #[test]
+    fn a_permissive_bucket_admits_all_mutations_and_throttles() {
+        let mut bucket = TokenBucket::default();
+        assert_eq!(bucket.charge(0, 2.0, &[11, 11], false), Admission { admitted: 2, throttle_time_ms: 0 });
+        assert_eq!(bucket.charge(0, 2.0, &[5, 5], false), Admission { admitted: 2, throttle_time_ms: 5_000 });
+    }
 
     #[test]
     fn who_uses_twice_the_quota_waits_half_of_the_time() {
@@ -87,6 +141,6 @@ mod tests {
         assert_eq!(rate.wait_ms(6, 100.0), 0);
         rate.record(7, 1_000.0);
         assert_eq!(rate.wait_ms(8, 100.0), WINDOW_MS);
-        assert!(!rate.is_idle(9_000) && rate.is_idle(11_001));
+        assert_eq!(rate.wait_ms(11_001, 100.0), 0);
     }
 }

@@ -27,7 +27,7 @@ use super::http::{Request, Response};
 
 /// Answers a request for something below `/v1/`.
 pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
-    if let Err(refusal) = guard::check(admin, request) {
+    if let Err(refusal) = guard::check(admin, request).await {
         return refusal;
     }
     let operator = Operator { admin, address: request.peer.ip() };

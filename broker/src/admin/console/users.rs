@@ -58,14 +58,16 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
     if new.password.is_empty() {
         return Err(Response::error(400, "The password is empty."));
     }
-    let salt = *Uuid::new_v4().as_bytes();
-    let credential = |mechanism: &Mechanism| ScramCredentialUpsertion {
-        name: (&new.name).into(),
-        mechanism: mechanism.wire(),
-        iterations: ITERATIONS_MIN as i32,
-        salt: (&salt[..]).into(),
-        salted_password: mechanism.salt_password(&new.password, &salt, ITERATIONS_MIN).into(),
-        ..Default::default()
+    let credential = |mechanism: &Mechanism| {
+        let salt = *Uuid::new_v4().as_bytes();
+        ScramCredentialUpsertion {
+            name: (&new.name).into(),
+            mechanism: mechanism.wire(),
+            iterations: ITERATIONS_MIN as i32,
+            salt: salt.to_vec().into(),
+            salted_password: mechanism.salt_password(&new.password, &salt, ITERATIONS_MIN).into(),
+            ..Default::default()
+        }
     };
     let upsertions = Mechanism::ALL.iter().map(credential).collect();
     alter(operator, AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await?;
