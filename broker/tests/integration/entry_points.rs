@@ -1,1 +1,157 @@
-//! Every entry point applies the same authentication and authorization.
+//! Every way in applies the same authentication and authorization: entry point × identity × privileged action.
+//!
+//! A new entry point is a row of [`entry_points`], a new action a row of [`actions::ACTIONS`]. Whatever the entry point, the super user may do everything
+//! and nobody else may do anything. Each attempt is judged by its response and, where it changes the cluster, by its effect.
+
+mod actions;
+mod clients;
+mod deployment;
+
+use protocol::ErrorCode;
+use protocol::messages::*;
+use serde_json::json;
+
+use crate::harness::http::{get, post};
+use crate::harness::wait_until;
+use actions::{ACTIONS, Outcome};
+use clients::{Client, Identity, Kafka};
+use deployment::{Deployment, Node};
+
+use Identity::{Anonymous, SuperUser, User, WrongSecret};
+
+/// A way into a node.
+struct EntryPoint {
+    name: &'static str,
+    node: Node,
+    /// Who can be presented there.
+    identities: &'static [Identity],
+    connect: fn(&Deployment, Node, Identity) -> Client<'_>,
+}
+
+fn entry_points() -> Vec<EntryPoint> {
+    const ALL: &[Identity] = &[Anonymous, WrongSecret, User, SuperUser];
+    const SHARED_SECRET: &[Identity] = &[Anonymous, WrongSecret, SuperUser];
+    let row = |name, node, identities, connect| EntryPoint { name, node, identities, connect };
+    let mut rows = vec![
+        row("PLAINTEXT", Node::ControllerOnly, &[Anonymous], clients::plaintext),
+        row("admin HTTP without a token", Node::ControllerOnly, &[Anonymous], clients::http),
+        row("PLAINTEXT", Node::UnconfiguredBroker, &[Anonymous], clients::plaintext),
+        row("admin HTTP without a token", Node::UnconfiguredBroker, &[Anonymous], clients::http),
+    ];
+    // The broker of the cluster forwards to the controller-only node; the standalone one decides itself.
+    for node in [Node::Standalone, Node::SecuredBroker] {
+        rows.extend([
+            row("PLAINTEXT", node, &[Anonymous], clients::plaintext),
+            row("SASL_PLAINTEXT", node, ALL, clients::sasl_plaintext),
+            row("SASL_SSL", node, ALL, clients::sasl_ssl),
+            row("SSL", node, ALL, clients::ssl),
+            row("admin HTTP", node, SHARED_SECRET, clients::http),
+        ]);
+    }
+    rows
+}
+
+#[test]
+fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
+    let deployment = Deployment::start();
+    let (mut attempts, mut violations) = (0, Vec::new());
+    for entry in entry_points() {
+        for &identity in entry.identities {
+            for action in ACTIONS.iter().filter(|action| action.is_served_by(entry.node)) {
+                let mut client = (entry.connect)(&deployment, entry.node, identity);
+                if !action.is_offered_to(&client) {
+                    continue;
+                }
+                attempts += 1;
+                let resource = format!("resource-{attempts:04}");
+                if action.needs_topic {
+                    deployment.create_topic(entry.node, &resource);
+                }
+                let outcome = action.attempt(&mut client, &resource);
+                let took_effect =
+                    action.took_effect.map(|check| check(deployment.observer(entry.node), &resource));
+                let is_allowed = identity == SuperUser;
+                let expected = if is_allowed { Outcome::Allowed } else { Outcome::Denied };
+                if outcome != expected || took_effect == Some(!is_allowed) {
+                    violations.push(format!(
+                        "{:?}, {}, {identity:?}, {}: {outcome:?}, took effect: {took_effect:?}",
+                        entry.node, entry.name, action.name
+                    ));
+                }
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{} of {attempts} attempts:\n{}", violations.len(), violations.join("\n"));
+}
+
+fn grant(deployment: &Deployment, principal: &str, topic: &str) {
+    let acl = json!({
+        "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
+        "principal": principal, "host": "*", "operation": "ALL", "permission": "ALLOW",
+    });
+    let (status, body) = post(deployment.observer(Node::SecuredBroker), "/v1/acls", &acl);
+    assert!(status < 300, "{body}");
+}
+
+fn kafka(client: Client<'_>) -> Kafka {
+    let Client::Kafka(kafka) = client else { panic!("not a Kafka listener") };
+    kafka
+}
+
+#[test]
+fn a_forwarded_request_is_authorized_per_resource() {
+    let deployment = Deployment::start_cluster();
+    deployment.create_topic(Node::SecuredBroker, "theirs");
+    grant(&deployment, "User:alice", "mine");
+    let mut alice = kafka(clients::sasl_plaintext(&deployment, Node::SecuredBroker, User));
+    let expected = [("mine", ErrorCode::NONE), ("theirs", ErrorCode::TOPIC_AUTHORIZATION_FAILED)];
+    let expected = Some(expected.map(|(name, error)| (name.to_owned(), error.code())).to_vec());
+
+    let topics = ["theirs", "mine"].map(actions::creatable).into();
+    let created = alice.call(&CreateTopicsRequest { topics, ..Default::default() }, 7, |response| {
+        response.topics.iter().map(|row| (row.name.to_string(), row.error_code)).collect()
+    });
+    assert_eq!(created, expected);
+
+    let topics = ["theirs", "mine"].map(actions::second_partition).into();
+    let grown = alice.call(&CreatePartitionsRequest { topics, ..Default::default() }, 3, |response| {
+        response.results.iter().map(|row| (row.name.to_string(), row.error_code)).collect()
+    });
+    assert_eq!(grown, expected);
+
+    let resources = ["theirs", "mine"].map(actions::retention_change).into();
+    let altered =
+        alice.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1, |response| {
+            response
+                .responses
+                .iter()
+                .rev()
+                .map(|row| (row.resource_name.to_string(), row.error_code))
+                .collect()
+        });
+    assert_eq!(altered, expected, "in the order of the request");
+
+    let topic_names = vec!["theirs".into(), "mine".into()];
+    let deleted = alice.call(&DeleteTopicsRequest { topic_names, ..Default::default() }, 5, |response| {
+        let name =
+            |row: &delete_topics::DeletableTopicResult<'_>| row.name.as_deref().expect("named").to_owned();
+        response.responses.iter().map(|row| (name(row), row.error_code)).collect()
+    });
+    assert_eq!(deleted, expected);
+    let topics = get(deployment.observer(Node::SecuredBroker), "/v1/topics").to_string();
+    assert!(topics.contains("theirs") && !topics.contains("mine"), "{topics}");
+}
+
+#[test]
+fn a_controller_only_node_enforces_acls_after_a_restart_without_brokers() {
+    let mut deployment = Deployment::start_cluster();
+    grant(&deployment, "User:ANONYMOUS", "open");
+    deployment.restart_controller_alone();
+    let mut anonymous = kafka(clients::plaintext(&deployment, Node::ControllerOnly, Anonymous));
+    let mut delete = |name: &str| {
+        let request = DeleteTopicsRequest { topic_names: vec![name.into()], ..Default::default() };
+        anonymous.call(&request, 5, |response| ErrorCode(response.responses[0].error_code))
+    };
+    assert_eq!(delete("closed"), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+    wait_until(|| delete("open") == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+}

@@ -1,0 +1,271 @@
+//! The privileged actions, in each protocol that offers them. Every attempt has a resource name of its own.
+
+use protocol::ErrorCode;
+use protocol::messages::*;
+use protocol::records::{BatchBuilder, BatchOptions};
+use protocol::wire::{Few, Records};
+use serde_json::{Value, json};
+
+use super::clients::{Client, Kafka};
+use super::deployment::Node;
+use crate::harness::RunningBroker;
+use crate::harness::http::{JSON, get, http};
+
+const RETENTION_MS: &str = "987654321";
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Allowed,
+    /// An authentication or authorization error, or a closed connection.
+    Denied,
+    /// Any other error.
+    Failed(String),
+}
+
+/// Method, path and body.
+type HttpRequest = (&'static str, String, Value);
+
+pub struct Action {
+    pub name: &'static str,
+    /// Whether a topic with the resource's name has to exist.
+    pub needs_topic: bool,
+    /// Whether controller-only nodes do not serve it.
+    needs_broker: bool,
+    /// Returns the error code; none if the connection was closed.
+    kafka: fn(&mut Kafka, &str) -> Option<i16>,
+    http: fn(&str) -> HttpRequest,
+    /// None if it changes nothing.
+    pub took_effect: Option<fn(&RunningBroker, &str) -> bool>,
+}
+
+impl Action {
+    pub fn is_served_by(&self, node: Node) -> bool {
+        !self.needs_broker || node != Node::ControllerOnly
+    }
+
+    pub fn is_offered_to(&self, client: &Client<'_>) -> bool {
+        matches!(client, Client::Kafka(_) | Client::Http { .. })
+    }
+
+    pub fn attempt(&self, client: &mut Client<'_>, resource: &str) -> Outcome {
+        match client {
+            Client::Kafka(kafka) => match (self.kafka)(kafka, resource).map(ErrorCode) {
+                Some(ErrorCode::NONE) => Outcome::Allowed,
+                None
+                | Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                    Outcome::Denied
+                }
+                Some(error) => Outcome::Failed(error.name().to_owned()),
+            },
+            Client::Http { node, token } => {
+                let (method, path, body) = (self.http)(resource);
+                let body = if body.is_null() { String::new() } else { body.to_string() };
+                let response =
+                    http(node, method, &path, &[JSON, &format!("Authorization: Bearer {token}")], &body);
+                match response.status {
+                    200..300 => Outcome::Allowed,
+                    401 | 403 => Outcome::Denied,
+                    _ => Outcome::Failed(String::from_utf8_lossy(&response.body).into_owned()),
+                }
+            }
+        }
+    }
+}
+
+pub static ACTIONS: &[Action] = &[
+    Action {
+        name: "set a password",
+        needs_topic: false,
+        needs_broker: false,
+        kafka: set_password,
+        http: |name| ("POST", "/v1/users".to_owned(), json!({ "name": name, "password": "chosen" })),
+        took_effect: Some(|broker, name| shows(broker, &format!("/v1/users?search={name}"), name)),
+    },
+    Action {
+        name: "create an ACL",
+        needs_topic: false,
+        needs_broker: false,
+        kafka: create_acl,
+        http: |name| {
+            let acl = json!({
+                "resource_type": "TOPIC", "resource_name": name, "pattern_type": "LITERAL",
+                "principal": "User:bob", "host": "*", "operation": "READ", "permission": "ALLOW",
+            });
+            ("POST", "/v1/acls".to_owned(), acl)
+        },
+        took_effect: Some(|broker, name| shows(broker, &format!("/v1/acls?search={name}"), name)),
+    },
+    Action {
+        name: "set a quota",
+        needs_topic: false,
+        needs_broker: false,
+        kafka: set_quota,
+        http: |name| {
+            let quota = json!({ "entity": { "user": name }, "quotas": { "producer_byte_rate": 1 } });
+            ("POST", "/v1/quotas".to_owned(), quota)
+        },
+        took_effect: Some(|broker, name| shows(broker, "/v1/quotas?limit=500", name)),
+    },
+    Action {
+        name: "create a topic",
+        needs_topic: false,
+        needs_broker: false,
+        kafka: |kafka, name| {
+            let request = CreateTopicsRequest { topics: vec![creatable(name)], ..Default::default() };
+            kafka.call(&request, 7, |response| response.topics[0].error_code)
+        },
+        http: |name| ("POST", "/v1/topics".to_owned(), json!({ "name": name, "partitions": 1 })),
+        took_effect: Some(topic_exists),
+    },
+    Action {
+        name: "delete a topic",
+        needs_topic: true,
+        needs_broker: false,
+        kafka: |kafka, name| {
+            let request = DeleteTopicsRequest { topic_names: vec![name.into()], ..Default::default() };
+            kafka.call(&request, 5, |response| response.responses[0].error_code)
+        },
+        http: |name| ("DELETE", format!("/v1/topics/{name}"), Value::Null),
+        took_effect: Some(|broker, name| !topic_exists(broker, name)),
+    },
+    Action {
+        name: "alter a topic's configs",
+        needs_topic: true,
+        needs_broker: false,
+        kafka: |kafka, name| {
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![retention_change(name)],
+                ..Default::default()
+            };
+            kafka.call(&request, 1, |response| response.responses[0].error_code)
+        },
+        http: |name| ("POST", format!("/v1/topics/{name}/configs"), json!({ "retention.ms": RETENTION_MS })),
+        took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/configs"), RETENTION_MS)),
+    },
+    Action {
+        name: "write records",
+        needs_topic: true,
+        needs_broker: true,
+        kafka: produce,
+        http: |name| ("POST", format!("/v1/topics/{name}/records"), json!({ "value": "injected" })),
+        took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/records"), "injected")),
+    },
+    Action {
+        name: "read records",
+        needs_topic: true,
+        needs_broker: true,
+        kafka: fetch,
+        http: |name| ("GET", format!("/v1/topics/{name}/records"), Value::Null),
+        took_effect: None,
+    },
+];
+
+fn shows(broker: &RunningBroker, path: &str, text: &str) -> bool {
+    get(broker, path).to_string().contains(text)
+}
+
+fn topic_exists(broker: &RunningBroker, name: &str) -> bool {
+    shows(broker, &format!("/v1/topics?search={name}"), name)
+}
+
+pub fn creatable(name: &str) -> create_topics::CreatableTopic<'_> {
+    create_topics::CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    }
+}
+
+pub fn second_partition(name: &str) -> create_partitions::CreatePartitionsTopic<'_> {
+    create_partitions::CreatePartitionsTopic {
+        name: name.into(),
+        count: 2,
+        assignments: None,
+        ..Default::default()
+    }
+}
+
+pub fn retention_change(topic: &str) -> incremental_alter_configs::AlterConfigsResource<'_> {
+    let config = incremental_alter_configs::AlterableConfig {
+        name: "retention.ms".into(),
+        value: Some(RETENTION_MS.into()),
+        ..Default::default()
+    };
+    incremental_alter_configs::AlterConfigsResource {
+        resource_type: coord::config::ConfigResourceType::Topic.wire(),
+        resource_name: topic.into(),
+        configs: vec![config],
+        ..Default::default()
+    }
+}
+
+fn set_password(kafka: &mut Kafka, user: &str) -> Option<i16> {
+    let upsertion = alter_user_scram_credentials::ScramCredentialUpsertion {
+        name: user.into(),
+        mechanism: protocol::sasl::scram::Mechanism::Sha256.wire(),
+        iterations: 4096,
+        salt: b"salt".as_slice().into(),
+        salted_password: vec![7; 32].into(),
+        ..Default::default()
+    };
+    let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
+    kafka.call(&request, 0, |response| response.results[0].error_code)
+}
+
+fn create_acl(kafka: &mut Kafka, topic: &str) -> Option<i16> {
+    use coord::security::{Operation, PatternType, Permission, ResourceType};
+    let creation = create_acls::AclCreation {
+        resource_type: ResourceType::Topic.wire(),
+        resource_name: topic.into(),
+        resource_pattern_type: PatternType::Literal.wire(),
+        principal: "User:bob".into(),
+        host: "*".into(),
+        operation: Operation::Read.wire(),
+        permission_type: Permission::Allow.wire(),
+        ..Default::default()
+    };
+    let request = CreateAclsRequest { creations: vec![creation], ..Default::default() };
+    kafka.call(&request, 3, |response| response.results[0].error_code)
+}
+
+fn set_quota(kafka: &mut Kafka, user: &str) -> Option<i16> {
+    use alter_client_quotas::{EntityData, EntryData, OpData};
+    let entry = EntryData {
+        entity: vec![EntityData {
+            entity_type: "user".into(),
+            entity_name: Some(user.into()),
+            ..Default::default()
+        }],
+        ops: vec![OpData { key: "producer_byte_rate".into(), value: 1.0, ..Default::default() }],
+        ..Default::default()
+    };
+    let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+    kafka.call(&request, 1, |response| response.entries[0].error_code)
+}
+
+fn produce(kafka: &mut Kafka, topic: &str) -> Option<i16> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(-1, None, Some(b"injected"), &[]);
+    let batch = builder.build().expect("a small batch").to_vec();
+    let partition =
+        produce::PartitionProduceData { records: Some(Records::Borrowed(&batch)), ..Default::default() };
+    let topic = produce::TopicProduceData {
+        name: topic.into(),
+        partition_data: Few::one(partition),
+        ..Default::default()
+    };
+    let request =
+        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: Few::one(topic), ..Default::default() };
+    kafka.call(&request, 9, |response| response.responses[0].partition_responses[0].error_code)
+}
+
+fn fetch(kafka: &mut Kafka, topic: &str) -> Option<i16> {
+    let topic = fetch::FetchTopic {
+        topic: topic.into(),
+        partitions: Few::one(Default::default()),
+        ..Default::default()
+    };
+    let request = FetchRequest { topics: Few::one(topic), ..Default::default() };
+    kafka.call(&request, 12, |response| response.responses[0].partitions[0].error_code)
+}

@@ -1,0 +1,134 @@
+//! How each identity connects to each kind of entry point.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+
+use protocol::Request;
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use protocol::sasl::plain;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use super::deployment::{Ca, Deployment, Node, PASSWORD, issue};
+use crate::harness::http::TOKEN;
+use crate::harness::{DEADLINE, RunningBroker};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Identity {
+    /// Presents nothing.
+    Anonymous,
+    /// Claims to be the super user, with a wrong password or token, or a certificate of another listener's CA.
+    WrongSecret,
+    /// `alice`, who is authenticated and has no ACLs.
+    User,
+    /// `admin`, or the holder of the admin token.
+    SuperUser,
+}
+
+pub enum Client<'d> {
+    Kafka(Kafka),
+    Http { node: &'d RunningBroker, token: &'static str },
+}
+
+trait Stream: Read + Write {}
+impl<S: Read + Write> Stream for S {}
+
+/// A Kafka connection that carries on after a failed handshake or login, so that the broker has to refuse its requests.
+pub struct Kafka(Box<dyn Stream>);
+
+impl Kafka {
+    /// Sends a request; none if the broker has closed the connection.
+    pub fn call<'a, M: Request<'a>, R>(
+        &mut self,
+        request: &M,
+        version: i16,
+        read: impl for<'r> FnOnce(M::Response<'r>) -> R,
+    ) -> Option<R> {
+        let frame = encode_request(1, Some("test"), request, version).expect("encodable").concat();
+        self.0.write_all(&frame).ok()?;
+        let mut length = [0; 4];
+        self.0.read_exact(&mut length).ok()?;
+        let mut response = vec![0; u32::from_be_bytes(length) as usize];
+        self.0.read_exact(&mut response).ok()?;
+        Some(read(decode_response(&response, version).expect("decodable").1))
+    }
+
+    fn log_in(mut self, identity: Identity) -> Kafka {
+        let (user, password) = match identity {
+            Identity::Anonymous => return self,
+            Identity::WrongSecret => ("admin", "a guess"),
+            Identity::User => ("alice", PASSWORD),
+            Identity::SuperUser => ("admin", PASSWORD),
+        };
+        let handshake = SaslHandshakeRequest { mechanism: plain::NAME.into() };
+        assert_eq!(self.call(&handshake, 1, |response| response.error_code), Some(0));
+        let auth_bytes = plain::Login::message(user, password).into();
+        let request = SaslAuthenticateRequest { auth_bytes, ..Default::default() };
+        let is_authenticated = self.call(&request, 2, |response| response.error_code) == Some(0);
+        assert_eq!(is_authenticated, identity != Identity::WrongSecret);
+        self
+    }
+}
+
+fn tcp(address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(address).expect("the node listens");
+    stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
+    stream.set_nodelay(true).expect("a TCP socket");
+    stream
+}
+
+fn tls(address: SocketAddr, config: &Arc<ClientConfig>) -> StreamOwned<ClientConnection, TcpStream> {
+    let name = "localhost".try_into().expect("a valid name");
+    StreamOwned::new(ClientConnection::new(Arc::clone(config), name).expect("a session"), tcp(address))
+}
+
+/// `certificate` is the issuer and the common name of the client's own.
+fn tls_config(deployment: &Deployment, certificate: Option<(&Ca, &str)>) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(deployment.ca.der().clone()).expect("a CA");
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.expect("versions").with_root_certificates(roots);
+    let Some((ca, name)) = certificate else { return Arc::new(builder.with_no_client_auth()) };
+    let (certificate, key) = issue(ca, name);
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    Arc::new(builder.with_client_auth_cert(vec![certificate.der().clone()], key).expect("a matching key"))
+}
+
+fn certificate_of(deployment: &Deployment, identity: Identity) -> Option<(&Ca, &'static str)> {
+    match identity {
+        Identity::Anonymous => None,
+        Identity::WrongSecret => Some((&deployment.partner_ca, "admin")),
+        Identity::User => Some((&deployment.ca, "alice")),
+        Identity::SuperUser => Some((&deployment.ca, "admin")),
+    }
+}
+
+pub fn plaintext(deployment: &Deployment, node: Node, _: Identity) -> Client<'_> {
+    Client::Kafka(Kafka(Box::new(tcp(deployment.listener(node, "PLAINTEXT")))))
+}
+
+pub fn sasl_plaintext(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    Client::Kafka(Kafka(Box::new(tcp(deployment.listener(node, "SASL_PLAINTEXT")))).log_in(identity))
+}
+
+pub fn sasl_ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let stream = tls(deployment.listener(node, "SASL_SSL"), &tls_config(deployment, None));
+    Client::Kafka(Kafka(Box::new(stream)).log_in(identity))
+}
+
+pub fn ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let config = tls_config(deployment, certificate_of(deployment, identity));
+    Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
+}
+
+pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let token = match identity {
+        Identity::Anonymous => "",
+        Identity::WrongSecret | Identity::User => "a guess at the token",
+        Identity::SuperUser => TOKEN,
+    };
+    Client::Http { node: deployment.node(node), token }
+}

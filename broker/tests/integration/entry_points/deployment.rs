@@ -1,0 +1,204 @@
+//! The nodes under test, and their certificates.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use coord::security::{ScramCredential, UserLine};
+use protocol::messages::CreateTopicsRequest;
+use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
+use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use super::clients::{self, Identity};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::{TOKEN, get, http};
+use crate::harness::{RunningBroker, wait_until};
+
+/// Of every user.
+pub const PASSWORD: &str = "a password";
+const SECURED_BROKER_ID: i32 = 2;
+const SMALL: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+
+/// A node of the deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Node {
+    /// A secured broker that is its own controller.
+    Standalone,
+    /// A broker of the cluster with the same settings.
+    SecuredBroker,
+    /// The cluster's only voter, set up as in docs/cluster.md: without any security setting.
+    ControllerOnly,
+    /// A broker of the cluster without any security setting.
+    UnconfiguredBroker,
+}
+
+pub type Ca = CertifiedIssuer<'static, KeyPair>;
+
+pub struct Deployment {
+    /// Trusted by the SSL listener, and by clients.
+    pub ca: Ca,
+    /// Trusted by the PARTNER listener only.
+    pub partner_ca: Ca,
+    standalone: Option<RunningBroker>,
+    secured: Option<RunningBroker>,
+    unconfigured: Option<RunningBroker>,
+    cluster: RunningCluster,
+    dir: tempfile::TempDir,
+}
+
+impl Deployment {
+    /// Starts all nodes.
+    pub fn start() -> Deployment {
+        let mut deployment = Deployment::start_cluster();
+        let mut settings = deployment.security_settings();
+        settings.extend(SMALL.map(str::to_owned));
+        settings.push(format!("node_id={SECURED_BROKER_ID}"));
+        let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
+        deployment.standalone = Some(RunningBroker::start(&flags));
+        deployment.unconfigured = Some(deployment.cluster.join(3, &[]));
+        deployment
+    }
+
+    /// Starts the controller-only node and the secured broker.
+    pub fn start_cluster() -> Deployment {
+        let mut deployment = Deployment {
+            ca: ca("cluster"),
+            partner_ca: ca("partner"),
+            standalone: None,
+            secured: None,
+            unconfigured: None,
+            cluster: RunningCluster::start_controllers(1, &SMALL),
+            dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
+        };
+        let settings = deployment.security_settings();
+        let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+        let secured = deployment.cluster.join(SECURED_BROKER_ID, &settings);
+        // The users reach the cluster through the broker, shortly after its registration.
+        wait_until(|| {
+            String::from_utf8_lossy(&http(&secured, "GET", "/v1/users", &[], "").body).contains("alice")
+        });
+        deployment.secured = Some(secured);
+        deployment
+    }
+
+    /// Kills all nodes of the cluster, and starts only the controller again.
+    pub fn restart_controller_alone(&mut self) {
+        (self.secured, self.unconfigured) = (None, None);
+        self.cluster.kill(1);
+        self.cluster.restart(1);
+    }
+
+    fn security_settings(&self) -> Vec<String> {
+        let file = |name: &str, text: &str| write_private(&self.dir.path().join(name), text);
+        let (certificate, key) = issue(&self.ca, "broker");
+        vec![
+            "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0,\
+             SSL://127.0.0.1:0,PARTNER://127.0.0.1:0"
+                .to_owned(),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,\
+             SASL_SSL:SASL_SSL,SSL:SSL,PARTNER:SSL"
+                .to_owned(),
+            "super.users=User:admin;User:CN=admin".to_owned(),
+            "sasl_plain_without_tls=true".to_owned(),
+            "listener.name.ssl.ssl.client.auth=required".to_owned(),
+            "listener.name.partner.ssl.client.auth=required".to_owned(),
+            format!(
+                "ssl.keystore.location={}",
+                file("broker.pem", &(certificate.pem() + &key.serialize_pem()))
+            ),
+            format!("ssl.truststore.location={}", file("ca.pem", &self.ca.pem())),
+            format!(
+                "listener.name.partner.ssl.truststore.location={}",
+                file("partner.pem", &self.partner_ca.pem())
+            ),
+            format!(
+                "bootstrap_users_file={}",
+                file("users", &format!("{}\n{}\n", user("admin"), user("alice")))
+            ),
+            format!("admin_token_file={}", file("token", TOKEN)),
+            "zookeeper_listen=127.0.0.1:0".to_owned(),
+        ]
+    }
+
+    pub fn node(&self, node: Node) -> &RunningBroker {
+        let running = match node {
+            Node::Standalone => self.standalone.as_ref(),
+            Node::SecuredBroker => self.secured.as_ref(),
+            Node::UnconfiguredBroker => self.unconfigured.as_ref(),
+            Node::ControllerOnly => Some(self.cluster.node(1)),
+        };
+        running.expect("the node runs")
+    }
+
+    /// The secured broker of the node's cluster, once it has all metadata committed so far. Its console shows what an action has changed.
+    pub fn observer(&self, node: Node) -> &RunningBroker {
+        let broker = self.node(secured_broker_of(node));
+        // A response of the active controller is passed on only when the broker has caught up with it.
+        get(broker, "/v1/quorum");
+        broker
+    }
+
+    /// The address of a Kafka listener.
+    pub fn listener(&self, node: Node, name: &str) -> SocketAddr {
+        let ready = self.ready_file(node);
+        let listeners = ready["listeners"].as_array().expect("a list");
+        let listener = listeners.iter().find(|listener| listener["name"] == name).expect("the node has it");
+        listener["address"].as_str().expect("text").parse().expect("an address")
+    }
+
+    pub fn ready_file(&self, node: Node) -> serde_json::Value {
+        let text = std::fs::read_to_string(&self.node(node).ready_file).expect("readable");
+        serde_json::from_str(&text).expect("JSON")
+    }
+
+    /// Creates a topic on the secured broker of the node's cluster.
+    pub fn create_topic(&self, node: Node, name: &str) {
+        let assignment =
+            CreatableReplicaAssignment { broker_ids: vec![SECURED_BROKER_ID], ..Default::default() };
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![assignment],
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let mut admin = super::kafka(clients::ssl(self, secured_broker_of(node), Identity::SuperUser));
+        assert_eq!(admin.call(&request, 7, |response| response.topics[0].error_code), Some(0));
+    }
+}
+
+fn secured_broker_of(node: Node) -> Node {
+    if node == Node::Standalone { node } else { Node::SecuredBroker }
+}
+
+fn ca(name: &str) -> Ca {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
+}
+
+/// A certificate for `CN=name` at localhost, and its key.
+pub fn issue(ca: &Ca, name: &str) -> (Certificate, KeyPair) {
+    let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a valid name");
+    params.distinguished_name.push(DnType::CommonName, name);
+    let key = KeyPair::generate().expect("a key");
+    (params.signed_by(&key, ca).expect("signed"), key)
+}
+
+fn user(name: &str) -> UserLine {
+    let mechanism = Mechanism::Sha256;
+    let keys = mechanism.keys(&mechanism.salt_password(PASSWORD, name.as_bytes(), ITERATIONS_MIN));
+    let credential = ScramCredential { salt: name.into(), iterations: ITERATIONS_MIN, keys };
+    UserLine { user: name.to_owned(), mechanism, credential }
+}
+
+/// Returns the path as a setting has it.
+fn write_private(path: &Path, text: &str) -> String {
+    let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");
+    path.display().to_string()
+}
