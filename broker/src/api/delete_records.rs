@@ -16,6 +16,7 @@ use storage::Offset;
 
 use super::{Answer, Call};
 use crate::data::partitions::{self, LedPartition, TopicName};
+use crate::replication::replicas;
 use crate::shard::Shard;
 
 /// What is told as the log's start when nothing was deleted.
@@ -73,6 +74,7 @@ async fn delete(shard: Rc<Shard>, led: LedPartition, before: Offset) -> Result<i
     if !log.config().cleanup_delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let deleted = log.delete_records(before).await;
-    deleted.map(|log_start| log_start.0).map_err(|error| error.code())
+    let log_start = log.delete_records(before).await.map_err(|error| error.code())?;
+    replicas::records_deleted(&shard, &led.id);
+    Ok(log_start.0)
 }

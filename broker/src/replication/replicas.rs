@@ -401,6 +401,13 @@ pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
     }
 }
 
+/// DeleteRecords has moved the start of a log. Followers of an idle partition would otherwise keep serving the deleted records.
+pub fn records_deleted<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
+    if let Some(hosted) = host.replicas().get(id) {
+        input(host, &hosted, |replica, _, effects| replica.announce_log_start(effects));
+    }
+}
+
 /// Tells the replica where its log begins.
 pub(super) fn follow_log_start<D: Disk>(hosted: &Hosted<D>) {
     if hosted.is_busy.get() {

@@ -83,6 +83,15 @@ impl Replica {
         })
     }
 
+    /// Makes a message due for every follower, even without new batches or a new high watermark. Each message carries the log start offset.
+    pub fn announce_log_start(&mut self, effects: &mut Vec<Effect>) {
+        let State::Leader(leader) = &mut self.state else { return };
+        for progress in &mut leader.followers {
+            progress.high_watermark_sent = Offset::ZERO;
+            effects.push(Effect::Replicate { to: progress.broker.id });
+        }
+    }
+
     /// The message that [`Replica::next_append`] gave could not be sent, because its batches cannot be read at present. It, or what has taken its place, is still to be
     /// said.
     pub fn not_sent(&mut self, to: BrokerId) {
