@@ -2,6 +2,8 @@
 //!
 //! Source: KIP-229, `GroupCoordinatorService.deleteGroups`.
 
+use std::collections::BTreeSet;
+
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
 use futures::future::join_all;
@@ -11,10 +13,12 @@ use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsReques
 use super::coordinate::{self, CoordinatorRequest, Patience};
 use super::{Answer, Call};
 
-/// Asks the coordinator of each group.
+/// Asks the coordinator of each group, once even if it is named twice.
 pub async fn handle(call: Call) -> Answer {
     let request: DeleteGroupsRequest<'_> = call.decode()?;
-    let deletions = request.groups_names.iter().map(|name| {
+    let mut seen = BTreeSet::new();
+    let names = request.groups_names.iter().filter(|name| seen.insert(*name));
+    let deletions = names.map(|name| {
         let call = &call;
         async move {
             let failed = |error: ErrorCode| DeletableGroupResult {
