@@ -5,10 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use coord::metadata::names::is_internal;
 use coord::security::{Operation, ResourceType};
 use coord::transaction::{Producer, Request};
 use protocol::ErrorCode;
-use protocol::messages::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,
+};
 
 use super::old_versions::producer_fenced;
 use super::{Answer, Call};
@@ -27,10 +30,15 @@ pub async fn handle(call: Call) -> Answer {
             return call
                 .respond(&AddPartitionsToTxnResponse { error_code: refused.code(), ..Default::default() });
         }
-        return call.respond(&add::add(&call.shard, &asked).await);
+        return call.respond(&add_for_broker(&call, asked).await);
     }
     let id = &asked.v3_and_below_transactional_id;
-    let refused = refused_partitions(&call, &asked);
+    // Offsets join a transaction by AddOffsetsToTxn, which checks the group's ACLs.
+    let may_write = |topic: &str| match is_internal(topic) {
+        true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        false => call.check(Operation::Write, ResourceType::Topic, topic),
+    };
+    let refused = refused_partitions(&call, &asked.v3_and_below_topics, may_write);
     let outcome = match call.check(Operation::Write, ResourceType::TransactionalId, id) {
         Ok(()) if refused.is_empty() => add_all(&call, &asked).await,
         Ok(()) => Err(ErrorCode::OPERATION_NOT_ATTEMPTED),
@@ -46,15 +54,44 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below: results, ..Default::default() })
 }
 
+/// Versions 4 and later. A transaction that names a partition which cannot be added does not reach its coordinator.
+async fn add_for_broker(
+    call: &Call,
+    mut asked: AddPartitionsToTxnRequest<'_>,
+) -> AddPartitionsToTxnResponse<'static> {
+    let may_write = |topic: &str| match add::may_be_in_transaction(topic) {
+        true => Ok(()),
+        false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+    };
+    let mut failed = Vec::new();
+    asked.transactions.retain(|transaction| {
+        let refused = refused_partitions(call, &transaction.topics, may_write);
+        if !refused.is_empty() {
+            failed.push(AddPartitionsToTxnResult {
+                transactional_id: transaction.transactional_id.to_string().into(),
+                topic_results: add::results(&transaction.topics, |topic, partition| {
+                    refused.get(&(topic, partition)).copied().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)
+                }),
+                ..Default::default()
+            });
+        }
+        refused.is_empty()
+    });
+    let mut response = add::add(&call.shard, &asked).await;
+    response.results_by_transaction.extend(failed);
+    response
+}
+
 /// Partitions that do not exist or may not be written. All are added, or none.
 fn refused_partitions<'a>(
     call: &Call,
-    asked: &'a AddPartitionsToTxnRequest<'_>,
+    topics: &'a [AddPartitionsToTxnTopic<'_>],
+    may_write: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> BTreeMap<(&'a str, i32), ErrorCode> {
     let image = call.shard.image();
     let mut refused = BTreeMap::new();
-    for topic in &asked.v3_and_below_topics {
-        let allowed = call.check(Operation::Write, ResourceType::Topic, &topic.name);
+    for topic in topics {
+        let allowed = may_write(&topic.name);
         for partition in &topic.partitions {
             let outcome = allowed.and_then(|()| match partitions::exists(&image, &topic.name, *partition) {
                 true => Ok(()),

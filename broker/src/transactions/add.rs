@@ -4,6 +4,7 @@
 
 use std::rc::Rc;
 
+use coord::metadata::names::{GROUP_METADATA_TOPIC, is_internal};
 use coord::transaction::api::Partitions;
 use coord::transaction::{Producer, Request};
 use futures::future::join_all;
@@ -47,6 +48,11 @@ async fn add_to_one<H: TransactionHost>(
         false => Request::Add { producer, partitions, version: VERSION_OF_LEADERS },
     };
     request(host, &transaction.transactional_id, asked).await.map(drop)
+}
+
+/// Whether a transaction can write to the topic. Of the internal topics only that of the groups' offsets takes part.
+pub fn may_be_in_transaction(topic: &str) -> bool {
+    !is_internal(topic) || topic == GROUP_METADATA_TOPIC
 }
 
 /// The partitions that a request names.

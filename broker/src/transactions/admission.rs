@@ -5,6 +5,9 @@
 //! batches need nothing: the log knows the open transaction. A marker that is written meanwhile withdraws the admission. Both are looked at in the job that appends,
 //! because jobs may wait for room.
 //!
+//! The coordinator's answer holds only for the transactional id, epoch and protocol version that it was asked about. A waiting batch that differs is asked
+//! about in its turn.
+//!
 //! What a request, or several, bring in one turn is asked once for each transaction: one record of the coordinator then tells of all new partitions.
 
 use std::cell::RefCell;
@@ -41,7 +44,7 @@ pub enum NotAdmitted {
     Later,
     /// The partition is in no open transaction of the producer.
     NotInTransaction,
-    /// The coordinator knows the producer under another epoch, or not at all.
+    /// The coordinator knows the producer under another epoch or not at all, or the request is invalid or exceeds a limit.
     Fenced(ErrorCode),
 }
 
@@ -58,6 +61,12 @@ pub struct Membership {
     pub partition: TopicIdPartition,
 }
 
+impl Membership {
+    fn is_in(&self, (transactional_id, producer, version): &Transaction) -> bool {
+        (&self.transactional_id, self.producer, self.version) == (transactional_id, *producer, *version)
+    }
+}
+
 type Job<H> = Box<dyn FnOnce(&Rc<H>, Result<(), NotAdmitted>)>;
 
 /// Batches of one shard that wait for their admission, by partition and producer id.
@@ -68,7 +77,7 @@ pub struct Admissions<H> {
 }
 
 struct Waiting<H> {
-    jobs: Vec<Job<H>>,
+    jobs: Vec<(Membership, Job<H>)>,
     is_withdrawn: bool,
 }
 
@@ -117,7 +126,7 @@ fn enter<H: TransactionHost>(host: &Rc<H>, batch: Membership, job: Job<H>) {
     let mut waiting = host.transactions().admissions.waiting.borrow_mut();
     let key = (batch.partition, batch.producer.id);
     if let Some(others) = waiting.get_mut(&key) {
-        return others.jobs.push(job);
+        return others.jobs.push((batch, job));
     }
     if is_open(&**host, &batch) {
         drop(waiting);
@@ -127,7 +136,7 @@ fn enter<H: TransactionHost>(host: &Rc<H>, batch: Membership, job: Job<H>) {
             job(host, verdict);
         });
     }
-    waiting.insert(key, Waiting { jobs: vec![job], is_withdrawn: false });
+    waiting.insert(key, Waiting { jobs: vec![(batch.clone(), job)], is_withdrawn: false });
     drop(waiting);
     let unasked = &host.transactions().admissions.unasked;
     let is_first = unasked.borrow().is_empty();
@@ -170,14 +179,18 @@ async fn admit<H: TransactionHost>(
     partitions: Vec<TopicIdPartition>,
 ) {
     let verdict = ask(host, &transaction, &partitions).await;
-    let (_, producer, _) = transaction;
+    let producer = transaction.1;
     AppendQueue::run(host, move |host| {
         for partition in partitions {
             let waiting = &host.transactions().admissions.waiting;
             let waiting = waiting.borrow_mut().remove(&(partition, producer.id));
             let waiting = waiting.expect("only this removes it");
             let verdict = waiting.verdict(verdict, host.replicas().planted());
-            waiting.jobs.into_iter().for_each(|job| job(host, verdict));
+            let mut jobs = waiting.jobs.into_iter().peekable();
+            while let Some((_, job)) = jobs.next_if(|(batch, _)| batch.is_in(&transaction)) {
+                job(host, verdict);
+            }
+            jobs.for_each(|(batch, job)| enter(host, batch, job));
         }
     });
 }
@@ -231,7 +244,9 @@ fn verdict(code: ErrorCode) -> Result<(), NotAdmitted> {
         ErrorCode::NONE => Ok(()),
         ErrorCode::INVALID_TXN_STATE => Err(NotAdmitted::NotInTransaction),
         ErrorCode::PRODUCER_FENCED => Err(NotAdmitted::Fenced(ErrorCode::INVALID_PRODUCER_EPOCH)),
-        ErrorCode::INVALID_PRODUCER_ID_MAPPING => Err(NotAdmitted::Fenced(code)),
+        ErrorCode::INVALID_PRODUCER_ID_MAPPING | ErrorCode::INVALID_REQUEST | ErrorCode::POLICY_VIOLATION => {
+            Err(NotAdmitted::Fenced(code))
+        }
         // Loading, gone, or markers have been under way for long.
         _ => Err(NotAdmitted::Later),
     }

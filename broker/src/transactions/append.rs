@@ -3,10 +3,12 @@
 use std::rc::Rc;
 
 use coord::transaction::Producer;
+use coord::transaction::state::EPOCH_PER_TRANSACTION;
 use futures::future::{Either, join_all, ready};
 use protocol::ErrorCode;
 use protocol::records::BatchView;
 use protocol::wire::Few;
+use storage::{ProducerId, TopicIdPartition};
 
 use super::admission::{self, Membership, NotAdmitted};
 use super::host::TransactionHost;
@@ -41,9 +43,11 @@ fn append_one<H: TransactionHost>(
     rules: AppendRules,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let batch = BatchView::parse(&append.records).ok().filter(BatchView::is_transactional);
-    let producer = batch.map(|batch| Producer { id: batch.producer_id(), epoch: batch.producer_epoch() });
+    let header = batch.map(|batch| {
+        (Producer { id: batch.producer_id(), epoch: batch.producer_epoch() }, batch.base_sequence())
+    });
     // What is damaged is refused as anywhere else.
-    let Some(producer) = producer else {
+    let Some((producer, sequence)) = header else {
         return Either::Left(append::append_all(host, Few::one(append), rules));
     };
     let membership = Membership {
@@ -53,17 +57,41 @@ fn append_one<H: TransactionHost>(
         partition: append.id,
     };
     let not_in_transaction = client.not_in_transaction;
-    let begun = admission::run(host, membership, move |host, verdict| match verdict {
-        Ok(()) => Either::Left(append::append_now(host, &[append], rules)),
-        Err(why) => {
-            let code = match why {
-                // The one error after which all clients simply send again.
-                NotAdmitted::Later => ErrorCode::NOT_ENOUGH_REPLICAS,
-                NotAdmitted::NotInTransaction => not_in_transaction,
-                NotAdmitted::Fenced(code) => code,
-            };
-            Either::Right(ready(Few::one(Err(AppendFailure::new(code)))))
-        }
+    let begun = admission::run(host, membership, move |host, verdict| {
+        let key = (append.id, producer);
+        let lowest_sequences = &host.transactions().lowest_sequences;
+        let may_start_anywhere = rules.transaction_version < EPOCH_PER_TRANSACTION
+            && !matches!(verdict, Err(NotAdmitted::Fenced(_)))
+            && !is_known(&**host, key);
+        let lowest = match may_start_anywhere {
+            true => lowest_sequences.borrow_mut().observe(key, sequence, host.now_ms()),
+            false => sequence,
+        };
+        let failure = match verdict {
+            Ok(()) if sequence == lowest => {
+                let appended = append::append_now(host, &[append], rules);
+                if may_start_anywhere && is_known(&**host, key) {
+                    lowest_sequences.borrow_mut().forget(key);
+                }
+                return Either::Left(appended);
+            }
+            Ok(()) => AppendFailure::explained(
+                ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+                format!("producer {} sent sequence {sequence}, expected {lowest}", producer.id),
+            ),
+            // The one error after which all clients simply send again.
+            Err(NotAdmitted::Later) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
+            Err(NotAdmitted::NotInTransaction) => AppendFailure::new(not_in_transaction),
+            Err(NotAdmitted::Fenced(code)) => AppendFailure::new(code),
+        };
+        Either::Right(ready(Few::one(Err(failure))))
     });
     Either::Right(async move { begun.await.await })
+}
+
+/// Whether the partition's log remembers the producer id, and so checks its sequence numbers.
+fn is_known<H: TransactionHost>(host: &H, (partition, producer): (TopicIdPartition, Producer)) -> bool {
+    host.store()
+        .partition(&partition)
+        .is_some_and(|log| log.producer_epoch(ProducerId(producer.id)).is_some())
 }

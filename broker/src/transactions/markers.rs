@@ -1,14 +1,15 @@
 //! How transactions have ended, from their coordinator to the leaders of their partitions (Kafka's `TransactionMarkerChannelManager`).
 //!
 //! Each leader is asked by itself, and again until it has written the marker, or until this broker does not have the coordinator any more: the next one sends all
-//! markers anew. Partitions of deleted topics need none.
+//! markers anew. No error ends the attempts. Partitions of deleted topics need no marker, and those that are ahead of the coordinator are reported to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::transaction::api::Partitions;
-use coord::transaction::{Marker, TransactionCoordinator};
+use coord::coordinator::Now;
+use coord::transaction::api::{Output, Partitions};
+use coord::transaction::{Marker, Producer, TransactionCoordinator};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use protocol::ErrorCode;
@@ -38,7 +39,7 @@ pub fn send<H: TransactionHost>(host: &Rc<H>, sender: Sender, markers: Vec<Marke
 
 fn send_one<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: Marker, pause: Duration) {
     let (by_leader, gone) = sort(&**host, &marker.partitions);
-    report(host, sender, &marker, gone);
+    report(host, sender, &marker, gone, TransactionCoordinator::marked);
     for (leader, partitions) in by_leader {
         let marker = Marker { partitions, ..marker.clone() };
         host.spawn(deliver(Rc::clone(host), sender, marker, leader, pause).boxed_local());
@@ -78,15 +79,21 @@ async fn deliver<H: TransactionHost>(
         true => ask(&host, sender, &marker, leader).await,
         false => Answer::default(),
     };
-    if let Some(code) = answer.fenced {
+    if let Some(code) = answer.fenced.filter(|_| pause == FIRST_PAUSE) {
         tracing::info!(
             transactional_id = marker.transactional_id, producer_id = marker.producer.id, %code,
-            "a marker is refused: another coordinator has taken the transaction over"
+            "transaction marker refused; retrying while this broker is the coordinator"
         );
-        return;
     }
-    let missing = without(&marker.partitions, &answer.written);
-    report(&host, sender, &marker, answer.written);
+    if !answer.superseded.is_empty() {
+        tracing::warn!(
+            transactional_id = marker.transactional_id, producer_id = marker.producer.id, partitions = ?answer.superseded,
+            "partitions have a later producer epoch than the coordinator; retiring the producer id"
+        );
+    }
+    let missing = without(&without(&marker.partitions, &answer.written), &answer.superseded);
+    report(&host, sender, &marker, answer.superseded, TransactionCoordinator::superseded);
+    report(&host, sender, &marker, answer.written, TransactionCoordinator::marked);
     if missing.is_empty() {
         return;
     }
@@ -112,14 +119,16 @@ fn without(partitions: &Partitions, others: &Partitions) -> Partitions {
 struct Answer {
     /// The partitions that have it.
     written: Partitions,
-    /// A later coordinator, or a later transaction of the producer, was there before.
+    /// The partitions that have seen a later epoch of the producer, and have nothing open that the marker would end.
+    superseded: Partitions,
+    /// A later coordinator was there before, or a leader of an earlier release refuses the marker's epoch.
     fenced: Option<ErrorCode>,
 }
 
 async fn ask<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: &Marker, leader: BrokerId) -> Answer {
     let request = request_of(sender, marker);
     if leader == host.broker_id() {
-        return read(write::write(host, &request).await);
+        return read(write::write_for_coordinator(host, &request).await);
     }
     peers::ask(host, leader, &request, VERSION, read).await.unwrap_or_else(|error| {
         tracing::debug!(node = leader.0, %error, "a leader could not be told how a transaction has ended");
@@ -154,6 +163,9 @@ fn read(response: WriteTxnMarkersResponse<'_>) -> Answer {
                 ErrorCode::NONE => {
                     answer.written.entry(topic.name.to_string()).or_default().insert(row.partition_index);
                 }
+                ErrorCode::PRODUCER_FENCED => {
+                    answer.superseded.entry(topic.name.to_string()).or_default().insert(row.partition_index);
+                }
                 code @ (ErrorCode::TRANSACTION_COORDINATOR_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) => {
                     answer.fenced = Some(code);
                 }
@@ -166,15 +178,21 @@ fn read(response: WriteTxnMarkersResponse<'_>) -> Answer {
     answer
 }
 
-/// Tells the coordinator which partitions have the marker, or need none.
-fn report<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: &Marker, partitions: Partitions) {
+/// Tells the coordinator which partitions are done with the marker, by calling `news`.
+fn report<H: TransactionHost>(
+    host: &Rc<H>,
+    sender: Sender,
+    marker: &Marker,
+    partitions: Partitions,
+    news: fn(&mut TransactionCoordinator, &str, Producer, &Partitions, Now) -> Output,
+) {
     if partitions.is_empty() {
         return;
     }
     let Some(partition) = sender.partition::<_, TransactionCoordinator>(&**host) else { return };
     let (id, producer) = (marker.transactional_id.clone(), marker.producer);
     let marked = move |coordinator: &mut TransactionCoordinator, now| {
-        coordinator.marked(&id, producer, &partitions, now)
+        news(coordinator, &id, producer, &partitions, now)
     };
     decide::tell(host, partition, Box::new(marked));
 }
@@ -214,7 +232,8 @@ mod tests {
             read(WriteTxnMarkersResponse { markers: vec![marker], ..Default::default() })
         };
         let moved = answer(&[ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER]);
-        assert_eq!(moved, Answer { written: partitions(&[("t", &[0])]), fenced: None });
+        assert_eq!(moved, Answer { written: partitions(&[("t", &[0])]), ..Answer::default() });
+        assert_eq!(answer(&[ErrorCode::PRODUCER_FENCED]).superseded, partitions(&[("t", &[0])]));
         let fenced = answer(&[ErrorCode::TRANSACTION_COORDINATOR_FENCED]);
         assert_eq!(fenced.fenced, Some(ErrorCode::TRANSACTION_COORDINATOR_FENCED));
     }

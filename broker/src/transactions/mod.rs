@@ -7,7 +7,8 @@
 //! - [`offsets`]: offsets that groups commit in transactions;
 //! - [`request`]: a request to the coordinator of a transactional id;
 //! - [`markers`]: how a transaction has ended, from its coordinator to the leaders of its partitions, again and again until all have heard it;
-//! - [`write`]: the same on the side of the leaders: markers in logs;
+//! - [`write`]: the same on the side of the leaders: markers in logs; `stale_marker`: those that a log refuses for their epoch;
+//! - [`sequences`]: the first sequence number of a producer that a log does not know;
 //! - [`peers`]: the requests that nodes make of each other for this;
 //! - [`metrics`]: what is counted; [`unstable`]: transactions that do not end.
 
@@ -21,14 +22,19 @@ pub mod metrics;
 pub mod offsets;
 pub mod peers;
 pub mod request;
+pub mod sequences;
+mod stale_marker;
 pub mod unstable;
 pub mod write;
 
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use coord::transaction::{TransactionConfig, TransactionCoordinator};
+use coord::transaction::{MemoryUsage, TransactionConfig, TransactionCoordinator};
+use storage::clock::MonotonicMs;
 
 use self::admission::Admissions;
+use self::sequences::LowestSequences;
 use crate::coordinators::host::CoordinatorHost;
 use crate::coordinators::hosted::{Coordinators, Partition};
 use crate::coordinators::load::LoadReport;
@@ -40,7 +46,11 @@ pub struct Transactions<H: Host> {
     pub coordinators: Coordinators<H, TransactionCoordinator>,
     /// Batches that wait for their coordinators.
     pub admissions: Admissions<H>,
+    lowest_sequences: RefCell<LowestSequences>,
     config: Rc<TransactionConfig>,
+    memory: MemoryUsage,
+    /// When a request that exceeds a limit was last logged.
+    limit_logged_ms: Cell<Option<MonotonicMs>>,
 }
 
 impl<H: Host> Transactions<H> {
@@ -49,13 +59,31 @@ impl<H: Host> Transactions<H> {
         Transactions {
             coordinators: Coordinators::default(),
             admissions: Admissions::default(),
+            lowest_sequences: RefCell::default(),
             config: Rc::new(config),
+            memory: MemoryUsage::default(),
+            limit_logged_ms: Cell::new(None),
         }
     }
 
     /// A coordinator without transactional ids.
     pub fn new_coordinator(&self) -> TransactionCoordinator {
-        TransactionCoordinator::new(Rc::clone(&self.config))
+        TransactionCoordinator::new(Rc::clone(&self.config), self.memory.clone())
+    }
+
+    /// Logs that a coordinator of this shard has refused a request because of a limit, at most once a minute.
+    fn log_limit(&self, transactional_id: &str, now_ms: MonotonicMs) {
+        if self.limit_logged_ms.get().is_some_and(|logged_ms| now_ms - logged_ms < 60_000) {
+            return;
+        }
+        self.limit_logged_ms.set(Some(now_ms));
+        tracing::warn!(
+            transactional_id,
+            used_bytes = ?self.memory.get(),
+            max_bytes = ?self.config.memory_max,
+            "transactional request refused: the transaction has too many partitions, or transactional ids have reached their memory limit \
+             (raise memory or lower transactional.id.expiration.ms)"
+        );
     }
 }
 

@@ -55,7 +55,7 @@ pub async fn answer<H: TransactionHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes>
     match ApiKey::from_i16(header.request_api_key) {
         Some(ApiKey::WriteTxnMarkers) => {
             let Ok(request) = WriteTxnMarkersRequest::decode(&mut body, version) else { return Vec::new() };
-            respond(&write::write(&host, &request).await, version)
+            respond(&write::write_for_coordinator(&host, &request).await, version)
         }
         Some(ApiKey::AddPartitionsToTxn) => {
             let Ok(request) = AddPartitionsToTxnRequest::decode(&mut body, version) else {

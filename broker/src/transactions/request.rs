@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use coord::coordinator::Now;
 use coord::transaction::{Answer, Producer, Request, TransactionCoordinator};
 use coord::types::BrokerId;
 use protocol::ErrorCode;
@@ -25,15 +26,16 @@ pub async fn request<H: TransactionHost>(
         let home = home_of::<_, TransactionCoordinator>(&**host, transactional_id)?;
         let (id, asked) = (transactional_id.to_owned(), request.clone());
         let answer = host.call(home.owner, move |host: &Rc<H>| {
+            let shard = Rc::clone(host);
+            let decision = move |coordinator: &mut TransactionCoordinator, now: Now, token| {
+                let output = coordinator.request(&id, asked, token, now);
+                if output.replies.contains(&(token, Answer::Refused(ErrorCode::POLICY_VIOLATION))) {
+                    shard.transactions().log_limit(&id, now.monotonic);
+                }
+                output
+            };
             // It answers within about a second, so there is no need to look whether the client is still there.
-            ask::submit(
-                host,
-                home.partition,
-                None,
-                move |coordinator: &mut TransactionCoordinator, now, token| {
-                    coordinator.request(&id, asked, token, now)
-                },
-            )
+            ask::submit(host, home.partition, None, decision)
         });
         match answer.await? {
             Answer::WantsProducerId => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use coord::coordinator::Coordinator;
 use coord::group::GroupCoordinator;
 use coord::planted::PlantedBug;
+use coord::transaction::Producer;
 use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::write_txn_markers::{
@@ -17,7 +18,9 @@ use protocol::messages::write_txn_markers::{
 use protocol::records::{self, EndTxnMarker, Origin, ValidationLimits, end_txn_marker};
 use storage::{AppendContext, WallClockMs};
 
+use super::add::may_be_in_transaction;
 use super::host::TransactionHost;
+use super::stale_marker::{self, ProducerView};
 use crate::coordinators::marker;
 use crate::data::append::refusal_code;
 use crate::data::append_queue::AppendQueue;
@@ -38,15 +41,40 @@ struct MarkerAppend {
     partition: LedPartition,
 }
 
-/// Writes the markers, and answers when they are safe.
+/// Who sends markers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// An operator's tool, which is told why a marker is refused.
+    Client,
+    /// A coordinator of this cluster, whose transaction has to end.
+    Coordinator,
+}
+
+/// Writes the markers of a client, and answers when they are safe.
 pub async fn write<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
 ) -> WriteTxnMarkersResponse<'static> {
-    let (mut codes, appends) = route(host, request);
+    write_from(host, request, Source::Client).await
+}
+
+/// Writes the markers of a coordinator, and answers when they are safe. PRODUCER_FENCED says that the partition is ahead of the coordinator.
+pub async fn write_for_coordinator<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+) -> WriteTxnMarkersResponse<'static> {
+    write_from(host, request, Source::Coordinator).await
+}
+
+async fn write_from<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+    source: Source,
+) -> WriteTxnMarkersResponse<'static> {
+    let (mut codes, appends) = route(host, request, source);
     let calls = by_owner(appends).into_iter().map(|(owner, group)| {
         let (places, appends): (Vec<usize>, Vec<MarkerAppend>) = group.into_iter().unzip();
-        let answer = host.call(owner, move |host: &Rc<H>| append_all(host, appends));
+        let answer = host.call(owner, move |host: &Rc<H>| append_all(host, appends, source));
         async move { (places, answer.await) }
     });
     for (places, answers) in join_all(calls.collect::<Vec<_>>()).await {
@@ -69,12 +97,18 @@ type Routed = (ShardId, (usize, MarkerAppend));
 fn route<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
+    source: Source,
 ) -> (Vec<ErrorCode>, Vec<Routed>) {
     let image = host.image();
     let (mut codes, mut appends) = (Vec::new(), Vec::new());
     for marker in &request.markers {
         for topic in &marker.topics {
-            let found = find_topic(&image, TopicName::Name(&topic.name));
+            let found = match source {
+                _ if may_be_in_transaction(&topic.name) => find_topic(&image, TopicName::Name(&topic.name)),
+                Source::Client => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+                // Earlier releases let clients add these topics. They hold no batch of the transaction, so there is nothing to end.
+                Source::Coordinator => Err(ErrorCode::NONE),
+            };
             for index in &topic.partition_indexes {
                 let led = found.and_then(|topic| find_led(host, topic, *index));
                 if let Ok(partition) = led {
@@ -106,15 +140,17 @@ impl MarkerAppend {
 fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     appends: Vec<MarkerAppend>,
+    source: Source,
 ) -> impl Future<Output = Vec<ErrorCode>> + use<H> {
     let appended = AppendQueue::call(host, move |host| {
         let now_ms = host.wall_clock_ms();
-        appends.iter().map(|append| append_one(host, append, now_ms)).collect::<Vec<_>>()
+        appends.into_iter().map(|append| (append, append_one(host, &append, now_ms))).collect::<Vec<_>>()
     });
     let host = Rc::clone(host);
     async move {
         let mut awaited = Awaited::new();
-        let codes = appended.await.into_iter().enumerate().map(|(place, appended)| match appended {
+        let (mut codes, mut stale) = (Vec::new(), Vec::new());
+        let mut note = |place, appended| match appended {
             Ok(appended) => {
                 if !host.replicas().planted().has(PlantedBug::MarkerNotAwaited) {
                     awaited.add(place, appended, true);
@@ -122,14 +158,43 @@ fn append_all<H: TransactionHost>(
                 ErrorCode::NONE
             }
             Err(code) => code,
-        });
-        let mut codes: Vec<ErrorCode> = codes.collect();
+        };
+        for (place, (append, appended)) in appended.await.into_iter().enumerate() {
+            codes.push(note(place, appended));
+            if source == Source::Coordinator && codes[place] == ErrorCode::INVALID_PRODUCER_EPOCH {
+                stale.push((place, append));
+            }
+        }
+        for (place, append) in stale {
+            codes[place] = note(place, append_stale(&host, append).await);
+        }
         match awaited.acknowledged(&host, REPLICAS_TIMEOUT).await {
             Ok(refused) => refused.into_iter().for_each(|(place, why)| codes[place] = refusal_code(&why)),
             Err(_) => codes.fill(ErrorCode::KAFKA_STORAGE_ERROR),
         }
         codes
     }
+}
+
+/// Appends a marker that the log has refused for its epoch, if [`stale_marker`] allows it.
+async fn append_stale<H: TransactionHost>(
+    host: &Rc<H>,
+    append: MarkerAppend,
+) -> Result<Appended<H::Disk>, ErrorCode> {
+    let (id, producer) =
+        (append.partition.id, Producer { id: append.producer_id, epoch: append.producer_epoch });
+    let view =
+        stale_marker::resolve(&**host, id, producer, append.marker.committed, append.transaction_version)
+            .await?;
+    let appended = AppendQueue::call(host, move |host| {
+        if ProducerView::of(&**host, id, producer.id) != Some(view) {
+            return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+        }
+        // Markers of version 0 end a transaction of their own epoch.
+        let append = MarkerAppend { producer_epoch: view.epoch, transaction_version: 0, ..append };
+        append_one(host, &append, host.wall_clock_ms())
+    });
+    appended.await
 }
 
 fn append_one<H: TransactionHost>(

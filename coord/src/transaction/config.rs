@@ -1,5 +1,6 @@
 //! Kafka's `transaction.*` configs, as far as decisions depend on them.
 
+use super::limits::Memory;
 use crate::planted::Planted;
 
 /// What a transaction coordinator goes by.
@@ -13,8 +14,10 @@ pub struct TransactionConfig {
     pub expiration_check_interval_ms: i64,
     /// How long a request waits for the end of a transaction before it is told CONCURRENT_TRANSACTIONS.
     pub patience_ms: i64,
-    /// The last epoch that a producer is given: the one after it is for the marker that ends its last transaction. Tests have few.
-    pub last_epoch: i16,
+    /// The epoch of a new producer id: 0, except in tests, which start near [`LAST_EPOCH`](super::state::LAST_EPOCH).
+    pub first_epoch: i16,
+    /// The most memory for all coordinators that share a [`MemoryUsage`](super::MemoryUsage). What is loaded from the log is kept even if it takes more.
+    pub memory_max: Memory,
     /// The rule that is left out, for tests of tests.
     pub planted: Planted,
 }
@@ -26,7 +29,8 @@ impl Default for TransactionConfig {
             transactional_id_expiration_ms: 7 * 24 * 3_600_000,
             expiration_check_interval_ms: 3_600_000,
             patience_ms: 1_000,
-            last_epoch: i16::MAX - 1,
+            first_epoch: 0,
+            memory_max: Memory { ids: usize::MAX, partitions: usize::MAX },
             planted: Planted::default(),
         }
     }

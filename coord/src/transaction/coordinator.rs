@@ -8,8 +8,9 @@ use storage::clock::MonotonicMs;
 
 use super::api::{Answer, Marker, Output, Partitions, Request};
 use super::config::TransactionConfig;
+use super::limits::{Memory, MemoryShare, MemoryUsage, TRANSACTIONAL_ID_BYTES_MAX};
 use super::record::TransactionRecord;
-use super::state::{Producer, Transaction, TransactionState};
+use super::state::{Transaction, TransactionState};
 use crate::coordinator::{Coordinator, Now, ReplyToken, do_due};
 use crate::metadata::names::TRANSACTION_STATE_TOPIC;
 use crate::planted::PlantedBug;
@@ -42,8 +43,8 @@ pub(super) struct Entry {
     pub unmarked: Partitions,
     /// Requests that wait until it is complete, with the time until which they do.
     pub waiting: Vec<(ReplyToken, Request, MonotonicMs)>,
-    /// The last producer that went on (KIP-360), and what it was told: the same request again is the answer that got lost.
-    pub went_on: Option<(Producer, Producer)>,
+    /// Whether a partition has seen a later epoch of the producer than the markers have.
+    pub is_superseded: bool,
 }
 
 /// All transactional ids of one partition of `__transaction_state`.
@@ -54,6 +55,7 @@ pub struct TransactionCoordinator {
     pub(super) config: Rc<TransactionConfig>,
     pub(super) ids: BTreeMap<Rc<str>, Entry>,
     pub(super) timers: Timers<Timer>,
+    pub(super) memory: MemoryShare,
     /// The time of the latest call.
     pub(super) now: Now,
     /// Whether the partition has been loaded; time-outs run from then on.
@@ -61,12 +63,13 @@ pub struct TransactionCoordinator {
 }
 
 impl TransactionCoordinator {
-    /// A coordinator without ids.
-    pub fn new(config: Rc<TransactionConfig>) -> Self {
+    /// A coordinator without ids, whose memory counts towards `usage`.
+    pub fn new(config: Rc<TransactionConfig>, usage: MemoryUsage) -> Self {
         TransactionCoordinator {
             config,
             ids: BTreeMap::new(),
             timers: Timers::default(),
+            memory: MemoryShare { total: usage, own: Memory::default() },
             now: Now::default(),
             is_loaded: false,
         }
@@ -96,6 +99,10 @@ impl TransactionCoordinator {
         now: Now,
     ) -> Output {
         self.advance_clock(now);
+        self.check_id(transactional_id);
+        if transactional_id.is_empty() || transactional_id.len() > TRANSACTIONAL_ID_BYTES_MAX {
+            return Output::reply(token, Answer::Refused(ErrorCode::INVALID_REQUEST));
+        }
         let until_ms = now.monotonic + self.config.patience_ms;
         self.serve(transactional_id, request, token, until_ms)
     }
@@ -188,7 +195,7 @@ impl TransactionCoordinator {
         TransactionRecord { transactional_id: id.to_owned(), transaction: Some(transaction) }
     }
 
-    /// An open transaction has taken too long: it is aborted, and its producer fenced.
+    /// An open transaction has taken too long: it is aborted, and its producer needs a new epoch to continue.
     fn time_out(&mut self, id: &str) -> Output {
         let Some(entry) = self.ids.get(id) else { return Output::default() };
         if entry.transaction.state != TransactionState::Ongoing {
@@ -197,7 +204,7 @@ impl TransactionCoordinator {
         if self.config.planted.has(PlantedBug::TimeoutKeepsEpoch) {
             return self.prepare(id, entry.transaction.clone(), false);
         }
-        self.fence(id)
+        self.fence(id, true)
     }
 
     /// Forgets ids that were not used for long; those that are in a transaction stay.
@@ -242,6 +249,9 @@ impl Coordinator for TransactionCoordinator {
 
     fn replay(&mut self, record: &TransactionRecord) {
         let id: Rc<str> = record.transactional_id.as_str().into();
+        let size = |transaction: &Transaction| Memory::of(&id, &transaction.partitions);
+        let before = self.transaction(&id).map(size).unwrap_or_default();
+        self.memory.replace(before, record.transaction.as_ref().map(size).unwrap_or_default());
         let Some(transaction) = &record.transaction else {
             self.ids.remove(&id);
             return;
@@ -250,8 +260,9 @@ impl Coordinator for TransactionCoordinator {
             transaction: transaction.clone(),
             unmarked: Partitions::new(),
             waiting: Vec::new(),
-            went_on: None,
+            is_superseded: false,
         });
+        entry.is_superseded = false;
         entry.transaction = transaction.clone();
         entry.unmarked = match transaction.state.prepared() {
             Some(_) => transaction.partitions.clone(),
@@ -259,6 +270,10 @@ impl Coordinator for TransactionCoordinator {
         };
         if !self.is_loaded {
             return;
+        }
+        // A transaction without partitions has no markers to wait for.
+        if self.is_marked(&id) {
+            self.timers.schedule(Timer::Completion(Rc::clone(&id)), self.now.monotonic);
         }
         match transaction.state {
             // Partitions that come later do not give it more time.
@@ -289,6 +304,7 @@ impl Coordinator for TransactionCoordinator {
                 self.timers.schedule(Timer::Completion(id), now.monotonic);
             }
         }
+        self.check();
         output
     }
 
@@ -298,6 +314,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn tick(&mut self, now: Now) -> Output {
         self.advance_clock(now);
+        self.check();
         do_due(
             self,
             |this| this.timers.pop_due(now.monotonic),
@@ -316,6 +333,9 @@ impl Coordinator for TransactionCoordinator {
         let replies = output.replies.into_iter().map(|(token, _)| (token, Answer::Refused(code)));
         let mut refused = Output { replies: replies.collect(), ..Output::default() };
         for record in &output.records {
+            if record.transaction.is_none() {
+                self.timers.schedule(Timer::Expiry, now.monotonic + REFUSED_REST_MS);
+            }
             let Some((id, _)) = self.ids.get_key_value(record.transactional_id.as_str()) else { continue };
             let (id, rested_ms) = (Rc::clone(id), now.monotonic + REFUSED_REST_MS);
             let entry = self.ids.get_mut(&id).expect("looked up above");

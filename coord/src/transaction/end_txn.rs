@@ -7,11 +7,11 @@ use protocol::ErrorCode;
 
 use super::api::{Answer, Output};
 use super::coordinator::TransactionCoordinator;
-use super::state::{NO_PRODUCER_ID, Producer, Transaction, TransactionState};
+use super::state::{
+    EPOCH_PER_TRANSACTION, LAST_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction,
+    TransactionState,
+};
 use crate::coordinator::ReplyToken;
-
-/// The version of the protocol since which each transaction has its own epoch.
-const EPOCH_PER_TRANSACTION: i16 = 2;
 
 impl TransactionCoordinator {
     pub(super) fn end(
@@ -35,9 +35,13 @@ impl TransactionCoordinator {
             }
             (None, ..) => Answer::Refused(ErrorCode::PRODUCER_FENCED),
             (Some(true), TransactionState::Ongoing, _) | (Some(true), _, false) => {
-                return self.end_with_next_epoch(id, is_commit, version, spare_producer_id, token);
+                return self.end_with_next_epoch(id, producer, is_commit, version, spare_producer_id, token);
             }
             (Some(true), _, true) => Answer::Refused(ErrorCode::INVALID_TXN_STATE),
+            // The coordinator's abort has used the epoch that is reserved for markers: the producer continues under a new id.
+            (Some(false), TransactionState::CompleteAbort, false) if stored.producer.epoch > LAST_EPOCH => {
+                return self.end_with_next_epoch(id, producer, false, version, spare_producer_id, token);
+            }
             (Some(false), TransactionState::CompleteCommit, true)
             | (Some(false), TransactionState::CompleteAbort, false) => Answer::Done(stored.producer),
             // It was aborted behind the producer's back. Kafka's INVALID_TXN_STATE would end the application.
@@ -55,8 +59,8 @@ impl TransactionCoordinator {
     /// Whether the producer is the one that is stored (true), or what it was one transaction ago (false).
     fn is_current(&self, stored: &Transaction, producer: Producer) -> Option<bool> {
         let last_of_former = producer.id == stored.previous_producer_id
-            && producer.epoch == self.config.last_epoch
-            && stored.producer.epoch == 0;
+            && producer.epoch >= LAST_EPOCH
+            && stored.producer.epoch == self.config.first_epoch;
         match stored.producer {
             current if current == producer => Some(true),
             current if current.id == producer.id && current.epoch == producer.epoch.wrapping_add(1) => {
@@ -99,6 +103,7 @@ impl TransactionCoordinator {
     fn end_with_next_epoch(
         &mut self,
         id: &str,
+        producer: Producer,
         is_commit: bool,
         version: i16,
         spare_producer_id: Option<i64>,
@@ -107,10 +112,11 @@ impl TransactionCoordinator {
         let Some(next) = self.with_next_epoch(id, version, spare_producer_id) else {
             return Output::reply(token, Answer::WantsProducerId);
         };
-        let mut output = Output::reply(token, Answer::Done(next.successor()));
+        let next = Transaction { last_producer_epoch: producer.epoch, ..next };
+        let mut output = Output::reply(token, Answer::Done(next.successor(self.config.first_epoch)));
         match next.state {
             TransactionState::Ongoing => output.extend(self.prepare(id, next, is_commit)),
-            _ => output.records.push(self.changed(id, Self::completed(next, is_commit))),
+            _ => output.records.push(self.changed(id, self.completed(next, is_commit))),
         }
         output
     }
@@ -118,7 +124,7 @@ impl TransactionCoordinator {
     /// The id's state with the next epoch, and another producer id to follow if that was the last one; none if that takes a producer id that is not there.
     fn with_next_epoch(&self, id: &str, version: i16, spare_producer_id: Option<i64>) -> Option<Transaction> {
         let stored = self.transaction(id).expect("looked up by the caller");
-        let next_producer_id = match stored.producer.epoch < self.config.last_epoch {
+        let next_producer_id = match stored.producer.epoch < LAST_EPOCH {
             // The epoch after this one may be the last: it is given to the producer all the same.
             true => NO_PRODUCER_ID,
             false => spare_producer_id?,
@@ -127,11 +133,12 @@ impl TransactionCoordinator {
         Some(Transaction { producer, next_producer_id, version, ..stored.clone() })
     }
 
-    /// Fences the producer of an open transaction and aborts that. The epoch that this takes is given to nobody.
-    pub(super) fn fence(&mut self, id: &str) -> Output {
+    /// Bumps the epoch of an open transaction and aborts it. `may_resume`: no other producer takes the id over, so this one may ask for a new epoch.
+    pub(super) fn fence(&mut self, id: &str, may_resume: bool) -> Output {
         let stored = self.transaction(id).expect("looked up by the caller");
         let producer = Producer { epoch: stored.producer.epoch.saturating_add(1), ..stored.producer };
-        let transaction = Transaction { producer, ..stored.clone() };
+        let last_producer_epoch = if may_resume { stored.producer.epoch } else { NO_PRODUCER_EPOCH };
+        let transaction = Transaction { producer, last_producer_epoch, ..stored.clone() };
         self.prepare(id, transaction, false)
     }
 

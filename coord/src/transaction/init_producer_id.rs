@@ -5,7 +5,11 @@ use storage::clock::{MonotonicMs, WallClockMs};
 
 use super::api::{Answer, Output, Partitions, Request};
 use super::coordinator::TransactionCoordinator;
-use super::state::{NO_PRODUCER_ID, Producer, Transaction, TransactionState};
+use super::limits::Memory;
+use super::state::{
+    EPOCH_PER_TRANSACTION, LAST_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction,
+    TransactionState,
+};
 use crate::coordinator::ReplyToken;
 
 impl TransactionCoordinator {
@@ -19,67 +23,71 @@ impl TransactionCoordinator {
         until_ms: MonotonicMs,
     ) -> Output {
         let refused = |code| Output::reply(token, Answer::Refused(code));
-        if id.is_empty() {
-            return refused(ErrorCode::INVALID_REQUEST);
-        }
         if timeout_ms <= 0 || timeout_ms > self.config.transaction_max_timeout_ms {
             return refused(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
         }
+        let fresh = spare_producer_id.map(|id| Producer { id, epoch: self.config.first_epoch });
         let Some((key, entry)) = self.ids.get_key_value(id) else {
-            let Some(new) = spare_producer_id else { return Output::reply(token, Answer::WantsProducerId) };
-            return self.begin(id, Producer { id: new, epoch: 0 }, NO_PRODUCER_ID, timeout_ms, token);
+            let needed = self.memory.total.get().ids + Memory::of(id, &Partitions::new()).ids;
+            if needed > self.config.memory_max.ids {
+                return refused(ErrorCode::POLICY_VIOLATION);
+            }
+            return self.begin(id, fresh, expected, timeout_ms, token);
         };
         let stored = &entry.transaction;
-        if let Some(expected) = expected {
-            if entry.went_on == Some((expected, stored.producer)) {
+        // The producer has missed the latest bump: the response was lost, or the coordinator aborted its transaction.
+        let is_behind = expected.is_some_and(|expected| expected != stored.producer);
+        if is_behind && expected != stored.last_producer() {
+            return refused(ErrorCode::PRODUCER_FENCED);
+        }
+        let next = match stored.state {
+            TransactionState::Ongoing => {
+                let key = std::rc::Rc::clone(key);
+                let mut output = self.fence(id, expected.is_some());
+                let again = Request::Init { timeout_ms, expected, spare_producer_id };
+                output.extend(self.wait(key, again, token, until_ms));
+                return output;
+            }
+            TransactionState::Empty if is_behind => {
                 return Output::reply(token, Answer::Done(stored.producer));
             }
-            // One whose epochs had run out may not know yet what it has become.
-            let is_predecessor =
-                expected.id == stored.previous_producer_id && expected.epoch >= self.config.last_epoch;
-            if expected != stored.producer && !is_predecessor {
-                return refused(ErrorCode::PRODUCER_FENCED);
-            }
-        }
-        if stored.state == TransactionState::Ongoing {
-            // The epoch that this takes is given to nobody. When the transaction is complete the producer begins, whatever it has expected.
-            let key = std::rc::Rc::clone(key);
-            let mut output = self.fence(id);
-            let again = Request::Init { timeout_ms, expected: None, spare_producer_id };
-            output.extend(self.wait(key, again, token, until_ms));
-            return output;
-        }
-        if stored.producer.epoch >= self.config.last_epoch {
-            let Some(new) = spare_producer_id else { return Output::reply(token, Answer::WantsProducerId) };
-            return self.begin(id, Producer { id: new, epoch: 0 }, stored.producer.id, timeout_ms, token);
-        }
-        let next = Producer { epoch: stored.producer.epoch + 1, ..stored.producer };
-        let previous = stored.previous_producer_id;
-        if let Some(entry) = self.ids.get_mut(id) {
-            // If the record cannot be appended, the stored producer is another one, and this counts for nothing.
-            entry.went_on = expected.map(|expected| (expected, next));
-        }
-        self.begin(id, next, previous, timeout_ms, token)
+            _ if stored.producer.epoch > LAST_EPOCH => fresh,
+            // With version 2 a transaction may use the epoch of the markers before it. With older versions a repeated marker would end it.
+            _ if is_behind && stored.version >= EPOCH_PER_TRANSACTION => Some(stored.producer),
+            _ if stored.producer.epoch == LAST_EPOCH => fresh,
+            _ => Some(Producer { epoch: stored.producer.epoch + 1, ..stored.producer }),
+        };
+        self.begin(id, next, expected, timeout_ms, token)
     }
 
+    /// Gives the id to `producer`, which is none if that takes a new producer id and the request has none. `expected` may repeat the request.
     fn begin(
         &self,
         id: &str,
-        producer: Producer,
-        previous_producer_id: i64,
+        producer: Option<Producer>,
+        expected: Option<Producer>,
         timeout_ms: i32,
         token: ReplyToken,
     ) -> Output {
+        let Some(producer) = producer else { return Output::reply(token, Answer::WantsProducerId) };
+        let stored = self.transaction(id);
+        let previous_producer_id = match stored {
+            Some(stored) if stored.producer.id == producer.id => stored.previous_producer_id,
+            Some(stored) => stored.producer.id,
+            // The id has expired.
+            None => expected.map_or(NO_PRODUCER_ID, |expected| expected.id),
+        };
         let transaction = Transaction {
             producer,
             previous_producer_id,
             next_producer_id: NO_PRODUCER_ID,
+            last_producer_epoch: expected.map_or(NO_PRODUCER_EPOCH, |expected| expected.epoch),
             timeout_ms,
             state: TransactionState::Empty,
             partitions: Partitions::new(),
             started_ms: WallClockMs(-1),
             updated_ms: WallClockMs::default(),
-            version: self.transaction(id).map_or(0, |known| known.version),
+            version: stored.map_or(0, |stored| stored.version),
         };
         let mut output = Output::reply(token, Answer::Done(producer));
         output.records.push(self.changed(id, transaction));

@@ -1,4 +1,8 @@
 //! Which partitions have yet to hear how a transaction has ended.
+//!
+//! A partition can be ahead of the coordinator: it knows the producer under an epoch that the coordinator has lost or never gave out, and refuses the
+//! markers. The producer id is then retired: abort markers with the highest epoch end whatever is open under it, and the next producer gets a new id. That
+//! is a record like any other decision, so a coordinator that has been replaced cannot do it.
 
 use std::rc::Rc;
 
@@ -6,7 +10,7 @@ use storage::clock::WallClockMs;
 
 use super::api::{Marker, Output, Partitions};
 use super::coordinator::TransactionCoordinator;
-use super::state::{NO_PRODUCER_ID, Producer, Transaction, TransactionState};
+use super::state::{LAST_EPOCH, NO_PRODUCER_ID, Producer, Transaction, TransactionState};
 use crate::coordinator::Now;
 use crate::planted::PlantedBug;
 
@@ -14,6 +18,7 @@ impl TransactionCoordinator {
     /// Partitions have the marker of this producer, or are gone with their topics. When all have it the transaction is complete.
     pub fn marked(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
         self.now = now;
+        self.check_id(id);
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
         // What is late belongs to a transaction that is complete.
         if entry.transaction.producer != producer || entry.transaction.state.prepared().is_none() {
@@ -33,6 +38,17 @@ impl TransactionCoordinator {
         self.complete(id)
     }
 
+    /// These partitions refuse the marker of this producer because they have seen a later epoch. Nothing of the transaction is open there.
+    pub fn superseded(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
+        if let Some(entry) = self.ids.get_mut(id)
+            && entry.transaction.producer == producer
+            && entry.transaction.state.prepared().is_some()
+        {
+            entry.is_superseded = true;
+        }
+        self.marked(id, producer, partitions, now)
+    }
+
     /// Whether all partitions of a transaction that ends know it.
     pub(super) fn is_marked(&self, id: &str) -> bool {
         let ends = |entry: &&super::coordinator::Entry| entry.transaction.state.prepared().is_some();
@@ -45,8 +61,12 @@ impl TransactionCoordinator {
             return Output::default();
         }
         let stored = self.ids[id].transaction.clone();
+        if self.ids[id].is_superseded && stored.producer.epoch <= LAST_EPOCH {
+            let producer = Producer { epoch: LAST_EPOCH + 1, ..stored.producer };
+            return self.prepare(id, Transaction { producer, ..stored }, false);
+        }
         let is_commit = stored.state == TransactionState::PrepareCommit;
-        let record = self.changed(id, Self::completed(stored, is_commit));
+        let record = self.changed(id, self.completed(stored, is_commit));
         // Who has waited goes on with the next look: what they are told depends on this record.
         if !self.ids[id].waiting.is_empty() {
             let id = Rc::clone(self.ids.get_key_value(id).expect("looked up above").0);
@@ -56,8 +76,8 @@ impl TransactionCoordinator {
     }
 
     /// The state after a transaction.
-    pub(super) fn completed(transaction: Transaction, is_commit: bool) -> Transaction {
-        let producer = transaction.successor();
+    pub(super) fn completed(&self, transaction: Transaction, is_commit: bool) -> Transaction {
+        let producer = transaction.successor(self.config.first_epoch);
         let has_new_id = transaction.next_producer_id != NO_PRODUCER_ID;
         Transaction {
             state: if is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort },
@@ -85,7 +105,8 @@ impl TransactionCoordinator {
             transactional_id: id.to_owned(),
             producer: transaction.producer,
             is_commit,
-            version: transaction.version,
+            // No epoch is higher than the reserved one, so its markers must also end batches of the same epoch, as those of version 0 do.
+            version: if transaction.producer.epoch > LAST_EPOCH { 0 } else { transaction.version },
             partitions,
         })
     }

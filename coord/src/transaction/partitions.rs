@@ -4,7 +4,8 @@ use protocol::ErrorCode;
 
 use super::api::{Answer, Output, Partitions};
 use super::coordinator::TransactionCoordinator;
-use super::state::{Producer, Transaction, TransactionState};
+use super::limits::{Memory, PARTITIONS_RECORD_BYTES_MAX, record_bytes};
+use super::state::{LAST_EPOCH, NO_PRODUCER_EPOCH, Producer, Transaction, TransactionState};
 use crate::coordinator::ReplyToken;
 
 impl TransactionCoordinator {
@@ -12,7 +13,7 @@ impl TransactionCoordinator {
         &mut self,
         id: &str,
         producer: Producer,
-        partitions: Partitions,
+        mut partitions: Partitions,
         version: i16,
         token: ReplyToken,
     ) -> Output {
@@ -20,16 +21,28 @@ impl TransactionCoordinator {
             Ok(stored) => stored,
             Err(code) => return Output::reply(token, Answer::Refused(code)),
         };
+        partitions.retain(|_, indexes| !indexes.is_empty());
         let done = Answer::Done(producer);
         let mut all = match stored.state {
             TransactionState::Ongoing if contains(&stored.partitions, &partitions) => {
                 return Output::reply(token, done);
             }
             TransactionState::Ongoing => stored.partitions.clone(),
+            // Earlier releases handed out the epoch that is reserved for markers.
+            _ if producer.epoch > LAST_EPOCH => {
+                return Output::reply(token, Answer::Refused(ErrorCode::PRODUCER_FENCED));
+            }
             _ => Partitions::new(),
         };
         for (topic, added) in partitions {
             all.entry(topic).or_default().extend(added);
+        }
+        let needed =
+            self.memory.total.get().replaced(Memory::of(id, &stored.partitions), Memory::of(id, &all));
+        if record_bytes(&all) > PARTITIONS_RECORD_BYTES_MAX
+            || needed.partitions > self.config.memory_max.partitions
+        {
+            return Output::reply(token, Answer::Refused(ErrorCode::POLICY_VIOLATION));
         }
         let started_ms = match stored.state {
             TransactionState::Ongoing => stored.started_ms,
@@ -39,6 +52,7 @@ impl TransactionCoordinator {
             state: TransactionState::Ongoing,
             partitions: all,
             started_ms,
+            last_producer_epoch: NO_PRODUCER_EPOCH,
             version,
             ..stored.clone()
         };
@@ -73,6 +87,6 @@ impl TransactionCoordinator {
     }
 }
 
-fn contains(all: &Partitions, some: &Partitions) -> bool {
+pub(super) fn contains(all: &Partitions, some: &Partitions) -> bool {
     some.iter().all(|(topic, partitions)| all.get(topic).is_some_and(|known| partitions.is_subset(known)))
 }

@@ -8,12 +8,15 @@ use protocol::{DecodeError, Decoder, EncodeError, Encoder, Message};
 use storage::clock::WallClockMs;
 use thiserror::Error;
 
-use super::state::{NO_PRODUCER_ID, Producer, Transaction, TransactionState};
+use super::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction, TransactionState};
 use crate::coordinator::CoordinatorRecord;
 
 const KEY_VERSION: i16 = 0;
 /// Older brokers read 0. Version 1 has what clients of protocol version 2 need, and the producer ids before and after one whose epochs run out.
 const VALUE_VERSIONS: [i16; 2] = [0, 1];
+/// The tagged field of version 1 that holds [`Transaction::last_producer_epoch`] as an int16. Kafka keeps that in memory only, and skips the tag as earlier
+/// releases do.
+const LAST_PRODUCER_EPOCH_TAG: u32 = 100;
 
 /// Why bytes are not a record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -89,7 +92,7 @@ fn encode_value(transaction: &Transaction) -> Result<Bytes, EncodeError> {
         ..PartitionsSchema::default()
     });
     let partitions: Vec<_> = partitions.collect();
-    let value = TransactionLogValue {
+    let mut value = TransactionLogValue {
         producer_id: transaction.producer.id,
         previous_producer_id: transaction.previous_producer_id,
         next_producer_id: transaction.next_producer_id,
@@ -105,7 +108,12 @@ fn encode_value(transaction: &Transaction) -> Result<Bytes, EncodeError> {
     };
     let has_other_ids =
         (transaction.previous_producer_id, transaction.next_producer_id) != (NO_PRODUCER_ID, NO_PRODUCER_ID);
-    let version = VALUE_VERSIONS[usize::from(transaction.version > 0 || has_other_ids)];
+    let has_last_epoch = transaction.last_producer_epoch != NO_PRODUCER_EPOCH;
+    if has_last_epoch {
+        let epoch = transaction.last_producer_epoch.to_be_bytes().to_vec();
+        value.unknown_tagged_fields.insert(LAST_PRODUCER_EPOCH_TAG, epoch);
+    }
+    let version = VALUE_VERSIONS[usize::from(transaction.version > 0 || has_other_ids || has_last_epoch)];
     let mut encoder = Encoder::with_capacity(64);
     encoder.int16(version);
     value.encode(&mut encoder, version)?;
@@ -123,11 +131,16 @@ fn decode_value(id: &str, value: &[u8]) -> Result<Transaction, TransactionRecord
     let value = TransactionLogValue::decode(&mut decoder, version).map_err(damaged)?;
     let state = TransactionState::from_number(value.transaction_status)
         .ok_or_else(|| unknown("status", value.transaction_status.into()))?;
+    let last_epoch =
+        value.unknown_tagged_fields.get(LAST_PRODUCER_EPOCH_TAG).and_then(|bytes| bytes.try_into().ok());
     let partitions = value.transaction_partitions.unwrap_or_default().into_iter();
+    // Earlier releases recorded topics without partitions, for which no marker is ever confirmed.
+    let partitions = partitions.filter(|topic| !topic.partition_ids.is_empty());
     Ok(Transaction {
         producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
+        last_producer_epoch: last_epoch.map_or(NO_PRODUCER_EPOCH, i16::from_be_bytes),
         timeout_ms: value.transaction_timeout_ms,
         state,
         partitions: partitions

@@ -15,6 +15,12 @@ pub struct Producer {
 
 /// No producer id.
 pub const NO_PRODUCER_ID: i64 = -1;
+/// No producer epoch.
+pub const NO_PRODUCER_EPOCH: i16 = -1;
+/// The last epoch that a producer is given. The one after it is reserved for markers.
+pub const LAST_EPOCH: i16 = i16::MAX - 1;
+/// The version of the protocol since which each transaction has its own epoch (KIP-890).
+pub const EPOCH_PER_TRANSACTION: i16 = 2;
 
 /// How far a transaction is, with Kafka's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +89,8 @@ pub struct Transaction {
     pub previous_producer_id: i64,
     /// The producer id that follows when the transaction that ends is complete, because epochs have run out; else -1.
     pub next_producer_id: i64,
+    /// The epoch before the latest bump, if its producer was not replaced by another and may resume with InitProducerId (KIP-360, KIP-588); else -1.
+    pub last_producer_epoch: i16,
     /// After so long a transaction is aborted.
     pub timeout_ms: i32,
     /// How far it is.
@@ -99,10 +107,18 @@ pub struct Transaction {
 
 impl Transaction {
     /// What the producer is once a transaction that ends is complete.
-    pub fn successor(&self) -> Producer {
+    pub fn successor(&self, first_epoch: i16) -> Producer {
         match self.next_producer_id {
             NO_PRODUCER_ID => self.producer,
-            id => Producer { id, epoch: 0 },
+            id => Producer { id, epoch: first_epoch },
         }
+    }
+
+    /// The producer that had [`Transaction::last_producer_epoch`].
+    pub fn last_producer(&self) -> Option<Producer> {
+        let epoch = self.last_producer_epoch;
+        // Epochs only go back when the producer id changes.
+        let id = if epoch < self.producer.epoch { self.producer.id } else { self.previous_producer_id };
+        (epoch != NO_PRODUCER_EPOCH).then_some(Producer { id, epoch })
     }
 }

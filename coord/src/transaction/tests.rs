@@ -8,13 +8,16 @@ use protocol::ErrorCode;
 use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 
 use super::api::{Output, Partitions};
+use super::state::LAST_EPOCH;
 use super::*;
 use crate::coordinator::{Coordinator, CoordinatorRecord, Now, ReplyToken};
+
+mod limits;
 
 const ID: &str = "payments";
 const TIMEOUT_MS: i32 = 60_000;
 /// So that every path meets the end of the epochs.
-const LAST_EPOCH: i16 = 3;
+const FIRST_EPOCH: i16 = LAST_EPOCH - 3;
 
 struct Shell {
     coordinator: TransactionCoordinator,
@@ -27,14 +30,15 @@ struct Shell {
     refuses: Option<ErrorCode>,
 }
 
-fn config() -> Rc<TransactionConfig> {
-    Rc::new(TransactionConfig { last_epoch: LAST_EPOCH, ..TransactionConfig::default() })
+fn coordinator() -> TransactionCoordinator {
+    let config = TransactionConfig { first_epoch: FIRST_EPOCH, ..TransactionConfig::default() };
+    TransactionCoordinator::new(Rc::new(config), MemoryUsage::default())
 }
 
 impl Shell {
     fn new() -> Self {
         let mut shell = Shell {
-            coordinator: TransactionCoordinator::new(config()),
+            coordinator: coordinator(),
             log: Vec::new(),
             answers: BTreeMap::new(),
             markers: Vec::new(),
@@ -68,6 +72,7 @@ impl Shell {
         }
         self.answers.extend(output.replies);
         self.markers.extend(output.messages);
+        self.coordinator.check();
     }
 
     /// Asks, with another producer id if it takes one; the answer, unless it is yet to come.
@@ -122,7 +127,7 @@ impl Shell {
 
     /// A new coordinator reads the log; nobody hears what was not said.
     fn reload(&mut self) {
-        self.coordinator = TransactionCoordinator::new(config());
+        self.coordinator = coordinator();
         for (key, value) in &self.log {
             self.coordinator.replay(&TransactionRecord::decode(key, value.as_deref()).unwrap());
         }
@@ -227,11 +232,7 @@ fn who_begins_fences_the_one_before_and_aborts_its_transaction() {
 impl Shell {
     /// Adds a partition while a transaction ends, and waits for as long as that takes.
     fn add_refusal(&mut self, producer: Producer) -> ErrorCode {
-        let mut other = Shell {
-            coordinator: TransactionCoordinator::new(config()),
-            log: self.log.clone(),
-            ..Shell::new()
-        };
+        let mut other = Shell { coordinator: coordinator(), log: self.log.clone(), ..Shell::new() };
         other.now_ms = self.now_ms;
         other.reload();
         let (token, answer) = other.ask(Request::Add { producer, partitions: partitions([1]), version: 2 });
@@ -294,7 +295,7 @@ fn epochs_run_out_and_a_new_producer_id_follows() {
     let mut shell = Shell::new();
     let mut producer = shell.init();
     let first = producer;
-    for _ in 0..=LAST_EPOCH {
+    for _ in FIRST_EPOCH..=LAST_EPOCH {
         assert_eq!(producer.id, first.id);
         shell.add(producer, 1, 2);
         let asked = producer;
@@ -306,7 +307,7 @@ fn epochs_run_out_and_a_new_producer_id_follows() {
         producer = next;
     }
     assert_ne!(producer.id, first.id);
-    assert_eq!(producer.epoch, 0);
+    assert_eq!(producer.epoch, FIRST_EPOCH);
     assert_eq!(shell.add(producer, 1, 2), Answer::Done(producer));
 }
 
@@ -358,7 +359,7 @@ fn whoever_runs_out_of_epochs_gets_another_id_whatever_version_it_speaks() {
         let mut shell = Shell::new();
         let first = shell.init();
         let mut last = first;
-        for _ in 0..2 * LAST_EPOCH {
+        for _ in 0..6 {
             last = shell.init();
             shell.add(last, 1, version);
             assert!(matches!(shell.end(last, true, version), Some(Answer::Done(_))));

@@ -23,8 +23,8 @@ pub struct Profile {
     pub(super) lowers_min_insync: bool,
     /// Whether records are deleted.
     pub(super) deletes_records: bool,
-    /// The last epoch that a transactional producer is given: with few of them it gets new ids all the time.
-    pub(super) last_epoch: i16,
+    /// The epoch of a new transactional producer id: near the last one, producers get new ids all the time.
+    pub(super) first_epoch: i16,
     /// Which kinds of fault there are, by [`Profile::allows`].
     kinds: u64,
 }
@@ -42,11 +42,11 @@ impl Profile {
             deletes_records: random.one_in(2),
             // Each kind is absent from a quarter of the runs.
             kinds: random.bits() | random.bits(),
-            last_epoch: i16::MAX - 1,
+            first_epoch: 0,
         };
         // The upper half of these bits means nothing else.
         if profile.kinds >> 60 < 12 {
-            profile.last_epoch = 3;
+            profile.first_epoch = i16::MAX - 4;
         }
         profile
     }

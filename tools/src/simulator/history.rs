@@ -6,6 +6,7 @@ use coord::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
 
 use super::cleaning::Cleaning;
+use super::client::{first_sequence, sequence_after};
 use super::shard::{Content, StoredBatch};
 
 /// A batch that a producer knows to be committed.
@@ -83,7 +84,9 @@ impl History {
         }
         let epoch = view.producer_epoch();
         let last = self.sequences.insert(view.producer_id(), (epoch, view.last_sequence()));
-        let expected = last.filter(|(known, _)| *known == epoch).map_or(0, |(_, last)| last + 1);
+        let first = if view.is_transactional() { 0 } else { first_sequence(view.producer_id()) };
+        let expected =
+            last.filter(|(known, _)| *known == epoch).map_or(first, |(_, last)| sequence_after(last, 1));
         if view.base_sequence() == expected {
             Ok(())
         } else {

@@ -13,6 +13,7 @@ use storage::{AbortedTransaction, LogOffsets, Offset, PartitionId, TopicIdPartit
 
 use super::cleaning::{Cleaning, without_marker};
 use super::history::{Acknowledged, History};
+use super::message::TRANSACTIONS_TOPIC;
 use super::shard::{Content, StoredBatch};
 use super::sharing::Sharing;
 use super::transactions::{TransactionId, Transactions};
@@ -193,6 +194,8 @@ impl Oracle {
         high_watermark: Offset,
     ) {
         let is_compacted = self.compacts && is_internal(&self.truth, id);
+        let has_states =
+            self.truth.topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *TRANSACTIONS_TOPIC);
         let has_znodes = self.znodes_partition() == Some(id);
         let history = self.histories.entry(id).or_default();
         if is_compacted && history.cleaning.is_none() {
@@ -221,6 +224,9 @@ impl Oracle {
                     .and_modify(|due| *due = (*due).min(batch.span.base_offset))
                     .or_insert(batch.span.base_offset);
                 if let Err(text) = self.transactions.committed(id, batch) {
+                    problem = Some(text);
+                }
+                if has_states && let Err(text) = self.transactions.states_committed(batch) {
                     problem = Some(text);
                 }
                 if has_znodes && let Err(text) = self.znodes.committed(batch, self.now_us) {

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coord::coordinator::CoordinatorRecord;
 use coord::group::GroupRecord;
-use coord::transaction::Producer;
+use coord::transaction::state::LAST_EPOCH;
+use coord::transaction::{Producer, Transaction, TransactionRecord, TransactionState};
 use protocol::client::isolation;
 use protocol::messages::fetch;
 use protocol::records::{EndTxnMarker, RecordIter};
@@ -141,6 +142,8 @@ pub struct Transactions {
     partitions: BTreeMap<TopicIdPartition, OfPartition>,
     fates: BTreeMap<TransactionId, Fate>,
     transactors: BTreeMap<u32, OfTransactor>,
+    /// The latest committed state of each transactional id.
+    states: BTreeMap<String, Transaction>,
 }
 
 impl Transactions {
@@ -179,6 +182,31 @@ impl Transactions {
         let first_open = partition.open.values().map(|open| open.start).min();
         partition.stable.push((end, first_open.unwrap_or(end)));
         result
+    }
+
+    /// A batch of `__transaction_state` is committed.
+    pub fn states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+        let view = batch.view();
+        for record in RecordIter::new(&view, view.payload()).flatten() {
+            let record = TransactionRecord::decode(record.key.unwrap_or_default(), record.value);
+            let TransactionRecord { transactional_id, transaction } =
+                record.map_err(|error| error.to_string())?;
+            let Some(now) = transaction else { continue };
+            if now.state <= TransactionState::Ongoing && now.producer.epoch > LAST_EPOCH {
+                return Err(format!(
+                    "{transactional_id} has the epoch that is reserved for markers: {now:?}"
+                ));
+            }
+            // Nothing is lost here, so no partition gets ahead of the coordinator, which would make that retire the producer id.
+            if let Some(before) = self.states.insert(transactional_id, now.clone())
+                && before.state.prepared().is_some()
+                && now.state.prepared().is_some()
+                && (before.producer.id, before.started_ms) == (now.producer.id, now.started_ms)
+            {
+                return Err(format!("a transaction is decided twice: {before:?}, then {now:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Coordinators of groups have written this. A transactor's group may have committed an offset outside of transactions: it takes the place of those of open ones.

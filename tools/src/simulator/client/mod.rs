@@ -31,7 +31,7 @@ pub use classic::ClassicMember;
 pub use consumer::Consumer;
 pub use keeper::Keeper;
 pub use member::Member;
-pub use producer::Producer;
+pub use producer::{Producer, first_sequence, sequence_after};
 pub use reader::Reader;
 pub use sharer::Sharer;
 pub use transactor::Transactor;

@@ -13,6 +13,16 @@ use crate::simulator::message::{Request, Response};
 /// Kafka's limit for idempotent producers.
 const IN_FLIGHT: usize = 5;
 
+/// The sequence number that an idempotent producer starts with: for odd ids it is just below the wrap to 0.
+pub fn first_sequence(producer_id: i64) -> i32 {
+    if producer_id % 2 == 1 { i32::MAX - (producer_id % 4 * 10) as i32 } else { 0 }
+}
+
+/// The sequence number `count` records later.
+pub fn sequence_after(sequence: i32, count: i32) -> i32 {
+    sequence.wrapping_add(count) & i32::MAX
+}
+
 #[derive(Debug)]
 struct Batch {
     base_sequence: i32,
@@ -48,7 +58,7 @@ impl Producer {
             index,
             partition: None,
             base: Base::default(),
-            next_sequence: 0,
+            next_sequence: first_sequence(producer_id),
             batches: VecDeque::new(),
             resend_us: None,
             pace_us,
@@ -79,14 +89,14 @@ impl Producer {
     fn make_batch(&mut self, env: &mut ClientEnv<'_>) -> Batch {
         let base_sequence = self.next_sequence;
         let records = env.random.between(1, 3) as i32;
-        self.next_sequence += records;
+        self.next_sequence = sequence_after(base_sequence, records);
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: self.producer_id,
             producer_epoch: 0,
             base_sequence,
             ..BatchOptions::default()
         });
-        for sequence in base_sequence..base_sequence + records {
+        for sequence in (0..records).map(|delta| sequence_after(base_sequence, delta)) {
             let value = [self.producer_id.to_be_bytes(), i64::from(sequence).to_be_bytes()].concat();
             builder.append(env.now_us as i64 / 1_000, None, Some(&value), &[]);
         }

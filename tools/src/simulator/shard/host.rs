@@ -58,8 +58,8 @@ pub struct Character {
     pub takes: usize,
     /// What followers are sent out of segments, at most; 0 is no limit. Bytes per second.
     pub catch_up_bytes_per_second: u64,
-    /// The last epoch that a transactional producer is given.
-    pub last_epoch: i16,
+    /// The epoch of a new transactional producer id.
+    pub first_epoch: i16,
     /// The rule that is left out.
     pub planted: Planted,
     /// Whether people want to see what happens.
@@ -104,7 +104,7 @@ impl Shard {
         spawner: LocalSpawner,
         now_us: u64,
     ) -> Rc<Self> {
-        let Character { me, seed, sizes, takes, catch_up_bytes_per_second, planted, last_epoch, traces } =
+        let Character { me, seed, sizes, takes, catch_up_bytes_per_second, planted, first_epoch, traces } =
             character;
         let events = Rc::new(EventQueue::default());
         let asking = Asking::new(now_us, Rc::clone(&events));
@@ -125,7 +125,7 @@ impl Shard {
             planted,
             append_queue: AppendQueue::default(),
             groups: Groups::new(group_config(planted)),
-            transactions: Transactions::new(transaction_config(last_epoch, planted)),
+            transactions: Transactions::new(transaction_config(first_epoch, planted)),
             znodes: Znodes::new(znode_settings(planted)),
             asking,
             last_producer_id: Cell::new(0),

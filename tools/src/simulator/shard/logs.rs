@@ -71,7 +71,7 @@ impl Logs {
             sizes,
             takes: one_of(&[6_000, 24_000, 1 << 20]),
             catch_up_bytes_per_second: one_of(&[0, 200_000]) as u64,
-            last_epoch: profile.last_epoch,
+            first_epoch: profile.first_epoch,
             planted: settings.planted,
             traces: settings.traces,
         };

@@ -23,12 +23,12 @@ use protocol::ErrorCode;
 use super::host::Shard;
 use crate::simulator::settings;
 
-/// What transactions are like here: epochs run out soon if there are few.
-pub(super) fn transaction_config(last_epoch: i16, planted: Planted) -> TransactionConfig {
+/// What transactions are like here: epochs run out soon if the first one is high.
+pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> TransactionConfig {
     TransactionConfig {
         transaction_max_timeout_ms: settings::TRANSACTION_MAX_TIMEOUT_MS,
         expiration_check_interval_ms: settings::EXPIRATION_CHECK_MS,
-        last_epoch,
+        first_epoch,
         planted,
         ..TransactionConfig::default()
     }

@@ -1,0 +1,75 @@
+//! Bounds on what clients can make a coordinator keep: the size of one transaction, and the memory of all transactional ids of a shard.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::api::Partitions;
+
+/// The longest transactional id: the key of its record is a string with a 16-bit length. Bytes.
+pub const TRANSACTIONAL_ID_BYTES_MAX: usize = i16::MAX as usize;
+
+/// The most that the partitions of one transaction take in its record. With the longest id the record then fits the default `max.message.bytes` in every
+/// state, so a transaction that could be recorded can also be ended. Bytes.
+pub const PARTITIONS_RECORD_BYTES_MAX: usize = 960 << 10;
+
+/// An upper bound on the encoded size of the partitions.
+pub(super) fn record_bytes(partitions: &Partitions) -> usize {
+    partitions.iter().map(|(topic, indexes)| topic.len() + 8 + 4 * indexes.len()).sum()
+}
+
+/// Estimated memory, in bytes. Ids and transactions are limited separately, so that known ids can run transactions when no new id is accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// Of transactional ids.
+    pub ids: usize,
+    /// Of the partitions of unfinished transactions.
+    pub partitions: usize,
+}
+
+impl Memory {
+    /// Of an id with these partitions, which are held twice while markers are written.
+    pub(super) fn of(id: &str, partitions: &Partitions) -> Self {
+        let topics = partitions.iter().map(|(topic, indexes)| 512 + topic.len() + 8 * indexes.len());
+        Memory { ids: 512 + id.len(), partitions: 2 * topics.sum::<usize>() }
+    }
+
+    /// With `after` in place of the part `before`.
+    pub(super) fn replaced(self, before: Memory, after: Memory) -> Self {
+        Memory {
+            ids: self.ids + after.ids - before.ids,
+            partitions: self.partitions + after.partitions - before.partitions,
+        }
+    }
+}
+
+/// The memory that all transaction coordinators of a shard use together.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryUsage(Rc<Cell<Memory>>);
+
+impl MemoryUsage {
+    /// The current estimate.
+    pub fn get(&self) -> Memory {
+        self.0.get()
+    }
+}
+
+/// One coordinator's part of a [`MemoryUsage`], released when it is dropped.
+#[derive(Debug)]
+pub(super) struct MemoryShare {
+    pub total: MemoryUsage,
+    pub own: Memory,
+}
+
+impl MemoryShare {
+    /// Something that took `before` now takes `after`.
+    pub fn replace(&mut self, before: Memory, after: Memory) {
+        self.own = self.own.replaced(before, after);
+        self.total.0.set(self.total.get().replaced(before, after));
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        self.replace(self.own, Memory::default());
+    }
+}
