@@ -3,24 +3,30 @@
 //!
 //! To make them for another version: two cores, small journal files, topics `orders` (4 partitions, 400 records each, `retention.ms=-1`), `latest` (compacted)
 //! and `empty`, half a minute between the first 300 records of each partition and the rest, and a group `billing` that has read 1,000 of them.
+//!
+//! `release-0.2.0-*` were written by release 0.2.0 (d5df5e2) on one core; the tests that open them say what they hold.
 
 use std::path::Path;
 use std::process::Command;
 
+use brokerctl::ctl::{Cli, run};
+use clap::Parser;
+use protocol::ErrorCode;
+
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json};
 use crate::harness::{RunningBroker, wait_until};
+use crate::transactions::producer::{Producer, Protocol, committed, ends, stable_offset, state_of};
 
 /// Starts a broker on a copy of what `name` has.
-fn start_on(name: &str) -> RunningBroker {
+fn start_on(name: &str, flags: &[&str]) -> RunningBroker {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success(), "{}", archive.display());
     // The group is as old as the archive.
-    RunningBroker::start_in(
-        dir,
-        &["--set=offsets_retention_minutes=1000000000", "--set=journal_file_bytes=1M"],
-    )
+    let settings = ["--set=offsets_retention_minutes=1000000000", "--set=journal_file_bytes=1M"];
+    RunningBroker::start_in(dir, &[&settings, flags].concat())
 }
 
 fn everything_is_there(broker: &RunningBroker) {
@@ -39,7 +45,7 @@ fn everything_is_there(broker: &RunningBroker) {
 }
 
 fn opens_whole_and_goes_on(name: &str) {
-    let broker = start_on(name);
+    let broker = start_on(name, &[]);
     // Groups are loaded after the start.
     wait_until(|| json(&broker, "group list").as_array().is_some_and(|groups| !groups.is_empty()));
     everything_is_there(&broker);
@@ -59,4 +65,77 @@ fn a_directory_of_version_1_that_was_left_by_a_crash_opens_whole_and_goes_on() {
 #[test]
 fn a_directory_of_version_1_that_was_stopped_cleanly_opens_whole_and_goes_on() {
     opens_whole_and_goes_on("version-1-stopped.tar.gz");
+}
+
+/// The broker was killed. Ids `new` and `old`, one for each transaction protocol, have each committed, aborted and left open a transaction with a record
+/// and an offset (5, 6 and 7). There are a user, two ACLs and a znode.
+#[test]
+fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
+    let flags = [
+        "--set=listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+        "--set=super.users=User:ANONYMOUS",
+        "--set=zookeeper_listen=127.0.0.1:0",
+    ];
+    let broker = start_on("release-0.2.0-killed.tar.gz", &flags);
+    let client = &mut Client::new(&broker);
+    for (protocol, id, partition) in [(Protocol::New, "new", 0), (Protocol::Old, "old", 1)] {
+        let mut producer = Producer::begin_as(client, protocol, id, 60_000);
+        assert_eq!(ends(client, partition), (6, 6), "the open transaction is aborted");
+        assert_eq!(producer.write(client, partition, "upgraded"), ErrorCode::NONE);
+        assert_eq!(producer.end(client, true), ErrorCode::NONE);
+        wait_until(|| state_of(client, id) == "CompleteCommit");
+        assert_eq!(committed(client, partition), ["committed", "upgraded"]);
+    }
+    assert_eq!(stable_offset(client), (ErrorCode::NONE, 5));
+
+    let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
+    let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
+    let zookeeper = ready["zookeeper"].as_str().expect("it listens");
+    assert_eq!(
+        brokerctl(&broker, &format!("znodes --zookeeper {zookeeper} get /app"), "").trim_end(),
+        "settings"
+    );
+
+    let properties = broker.ready_file.with_file_name("alice.properties");
+    let login = format!(
+        "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
+         sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"alice\" password=\"a password\";\n",
+        ready["listeners"][1]["address"].as_str().expect("it listens"),
+    );
+    std::fs::write(&properties, login).expect("written");
+    let as_alice = |line: &str, input: &str| {
+        let words = ["brokerctl", "--command-config", properties.to_str().expect("UTF-8")];
+        let cli = Cli::parse_from(words.into_iter().chain(line.split(' ')));
+        run(&cli, &mut input.as_bytes(), &mut Vec::new()).map_err(|error| error.to_string())
+    };
+    assert_eq!(as_alice("consume t --partition 0", ""), Ok(()), "she may do everything with the topic");
+    let denied = as_alice("produce t --partition 0", "x\n").expect_err("except write to it");
+    assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
+}
+
+/// Release 0.2.0 has acknowledged the commits of the first three ids, and never completes them.
+#[test]
+fn transactions_that_are_stuck_in_release_0_2_0_complete() {
+    let broker = start_on("release-0.2.0-stuck-transactions.tar.gz", &[]);
+    let client = &mut Client::new(&broker);
+    // A batch with an epoch that nobody was given follows the transaction's first one.
+    wait_until(|| state_of(client, "invented") == "CompleteCommit");
+    assert_eq!(committed(client, 0), ["committed", "invented"]);
+    // The producer was given epoch 32767 after a timeout.
+    wait_until(|| state_of(client, "exhausted") == "CompleteCommit");
+    assert_eq!(committed(client, 1), ["committed"]);
+    // Partition 2 has an open transaction of a later epoch, as if the coordinator had lost records. Nobody has committed that one.
+    wait_until(|| state_of(client, "behind") == "CompleteAbort");
+    assert_eq!((committed(client, 2), committed(client, 3)), (vec![], vec!["committed".to_owned()]));
+    // The open transaction of `internal` includes a partition of `__transaction_state`.
+    for (id, partition) in [("internal", 4), ("exhausted", 1), ("behind", 2)] {
+        let mut producer = Producer::begin_as(client, Protocol::New, id, 60_000);
+        assert_eq!(producer.write(client, partition, "upgraded"), ErrorCode::NONE, "{id}");
+        assert_eq!(producer.end(client, true), ErrorCode::NONE);
+        wait_until(|| committed(client, partition).last().is_some_and(|value| value == "upgraded"));
+    }
+    for partition in 0..5 {
+        let (last_stable_offset, high_watermark) = ends(client, partition);
+        assert_eq!(last_stable_offset, high_watermark, "partition {partition}");
+    }
 }
