@@ -45,7 +45,7 @@ use crate::shard::live::LiveConfig;
 use crate::shard::mesh::{MeshSeed, mesh};
 use crate::shard::placement::ShardId;
 use crate::shard::{BrokerInfo, ClientListener, Replication, Shard, replication};
-use crate::transactions::config::transaction_config;
+use crate::transactions::config::transaction_config_within;
 use crate::transactions::{Transactions, peers};
 use crate::znodes::config::settings_within;
 use crate::znodes::{Znodes, relay};
@@ -453,7 +453,7 @@ impl ShardTask {
                 info.config.replica_catch_up_bytes_per_second.0 / info.shards() as u64,
             ),
             groups: Groups::new(groups::config::group_config(&info.config)),
-            transactions: Transactions::new(transaction_config(&info.config)),
+            transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
             znodes: Znodes::new(settings_within(
                 &info.config,
                 info.shard_memory_bytes * info.shards() as u64,
