@@ -1,6 +1,5 @@
 //! The coordinator of one partition of `__consumer_offsets`: its state, its replay, its clock.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 
@@ -14,8 +13,10 @@ use super::config::GroupConfig;
 use super::consumer::ConsumerContext;
 use super::either::Group;
 use super::ids::IdGenerator;
+use super::memory::{GroupMemory, MemoryShare};
 use super::offsets::{Cleanup, Offsets, PendingOffsets};
 use super::record::GroupRecord;
+use super::table::GroupTable;
 use super::timers::Timer;
 use crate::coordinator::{Coordinator, do_due};
 use crate::metadata::names::GROUP_METADATA_TOPIC;
@@ -32,7 +33,8 @@ const REFUSED_REST_MS: i64 = 10_000;
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) config: Rc<GroupConfig>,
-    pub(super) groups: BTreeMap<Rc<str>, Group>,
+    pub(super) groups: GroupTable,
+    pub(super) memory: MemoryShare,
     pub(super) offsets: Offsets,
     pub(super) pending: PendingOffsets,
     pub(super) cleanup: Cleanup,
@@ -50,7 +52,8 @@ impl GroupCoordinator {
     pub fn new(config: Rc<GroupConfig>, seed: u64) -> Self {
         GroupCoordinator {
             config,
-            groups: BTreeMap::new(),
+            groups: GroupTable::default(),
+            memory: MemoryShare::default(),
             offsets: Offsets::default(),
             pending: PendingOffsets::default(),
             cleanup: Cleanup::default(),
@@ -60,6 +63,12 @@ impl GroupCoordinator {
             now: Now::default(),
             is_loaded: false,
         }
+    }
+
+    /// Counts this coordinator's state against limits that it shares with others. Without this call it has no limits.
+    pub fn share_memory(&mut self, memory: Rc<GroupMemory>) {
+        self.memory = MemoryShare::new(memory);
+        self.account_memory();
     }
 
     /// Changes the configs; timers that run keep their deadlines.
@@ -135,24 +144,27 @@ impl GroupCoordinator {
         group_id: &str,
         operation: impl FnOnce(&mut ClassicOperation<'_>, &mut IdGenerator),
     ) -> Output {
-        let Some(Group::Classic(group)) = self.groups.get_mut(group_id) else {
-            return Output::default();
-        };
-        let mut running = ClassicOperation {
-            group,
-            timers: &mut self.timers,
-            config: &self.config,
-            now: self.now,
-            output: Output::default(),
-        };
-        operation(&mut running, &mut self.ids);
-        running.output
+        let output = self.groups.update(group_id, |group| {
+            let Group::Classic(group) = group else { return Output::default() };
+            let mut running = ClassicOperation {
+                group,
+                timers: &mut self.timers,
+                config: &self.config,
+                now: self.now,
+                output: Output::default(),
+            };
+            operation(&mut running, &mut self.ids);
+            running.output
+        });
+        self.account_memory();
+        output.unwrap_or_default()
     }
 
     /// Removes a classic group with its timers. Requests that wait must have been answered.
     pub(super) fn remove_classic_group(&mut self, group_id: &str) {
         let _ = self.classic_operation(group_id, |operation, _| operation.cancel_timers());
         self.groups.remove(group_id);
+        self.account_memory();
     }
 
     /// Drops a group that nothing is known of any more and that no record tells of.
@@ -173,7 +185,7 @@ impl GroupCoordinator {
         group_id: &Rc<str>,
         records: &mut Vec<GroupRecord<'static>>,
     ) {
-        if let Some(Group::Consumer(group)) = self.groups.remove(group_id) {
+        if let Some((_, Group::Consumer(group))) = self.groups.remove(group_id) {
             group.tombstones(group_id, records);
             let mut classic = ClassicGroup::new(group_id.clone());
             classic.replaces = Some(group);
@@ -196,6 +208,7 @@ impl GroupCoordinator {
             let group_id: Rc<str> = (&*key.group_id).into();
             self.remove_classic_group(&group_id);
             self.groups.insert(group_id, Group::Consumer(former));
+            self.account_memory();
         }
         output
     }
@@ -220,7 +233,7 @@ impl Coordinator for GroupCoordinator {
         match record {
             GroupRecord::OffsetCommit(key, value) => self.replay_offset_commit(key, value.as_ref()),
             GroupRecord::GroupMetadata(key, Some(value)) => {
-                let group = match self.groups.remove_entry(&*key.group) {
+                let group = match self.groups.remove(&*key.group) {
                     Some((group_id, Group::Classic(group))) => (group_id, group),
                     // A consumer group that has become a classic one.
                     Some((group_id, Group::Consumer(_))) => {
@@ -255,14 +268,17 @@ impl Coordinator for GroupCoordinator {
             | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
             | GroupRecord::ConsumerGroupRegularExpression(..) => self.replay_consumer_group(record),
         }
+        self.account_memory();
     }
 
     fn replay_in_transaction(&mut self, record: &GroupRecord<'_>, producer_id: i64) {
         self.replay_pending_offset(record, producer_id);
+        self.account_memory();
     }
 
     fn replay_marker(&mut self, producer_id: i64, is_commit: bool) {
         self.end_pending_offsets(producer_id, is_commit);
+        self.account_memory();
     }
 
     fn loaded(&mut self, now: Now) -> Output {

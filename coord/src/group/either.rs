@@ -66,6 +66,14 @@ impl Group {
         }
     }
 
+    /// The estimated size of its members.
+    pub(super) fn member_bytes(&self, group_id: &str) -> usize {
+        match self {
+            Group::Classic(group) => group.member_bytes(),
+            Group::Consumer(group) => group.member_bytes(group_id),
+        }
+    }
+
     /// Whether a member has subscribed to the topic, as far as that is known.
     pub(super) fn is_subscribed_to_topic(&self, topic: &str) -> bool {
         match self {

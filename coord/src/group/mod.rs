@@ -10,6 +10,7 @@
 //! | [`classic`] | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumer`] | the consumer protocol of KIP-848 |
 //! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
+//! | [`memory`], `admission`, `table` | memory limits: sizes and pools, the checks of requests, the groups with their sizes |
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
 //! | [`timers`] | deadlines, ordered |
 //!
@@ -18,6 +19,7 @@
 //! ends) changes at once. The shell around it appends the records of each [`Output`] as one batch, replays them, and sends answers only
 //! when everything appended so far is durable; so a crash never takes back what somebody has been told.
 
+mod admission;
 pub mod api;
 pub mod classic;
 pub mod config;
@@ -27,9 +29,11 @@ pub mod either;
 #[cfg(test)]
 mod harness;
 mod ids;
+pub mod memory;
 pub mod offsets;
 pub mod queries;
 pub mod record;
+mod table;
 pub mod timers;
 
 pub use api::{GroupReply, Now, Output, ReplyToken, RequestContext};

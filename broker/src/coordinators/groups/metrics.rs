@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coord::group::GroupRecord;
+use coord::group::memory::Pool;
 
 use super::Groups;
 use crate::metrics::{Counter, Samples};
@@ -121,5 +122,30 @@ impl<H: Host> Groups<H> {
             &labels,
             self.coordinators.waiting.len() as f64,
         );
+        self.collect_memory(shard, samples);
+    }
+
+    fn collect_memory(&self, shard: &str, samples: &mut Samples) {
+        for pool in Pool::ALL {
+            let labels = [("shard", shard), ("pool", pool.name())];
+            samples.gauge(
+                "broker_group_memory_bytes",
+                "Estimated memory of group coordinators.",
+                &labels,
+                self.memory.used_bytes(pool) as f64,
+            );
+            samples.gauge(
+                "broker_group_memory_limit_bytes",
+                "The size from which a pool of group coordinators takes nothing new.",
+                &labels,
+                self.memory.limit_bytes(pool) as f64,
+            );
+            samples.counter(
+                "broker_group_memory_rejections_total",
+                "Joins, assignments and offsets rejected because a pool was full.",
+                &labels,
+                self.memory.rejections(pool),
+            );
+        }
     }
 }

@@ -11,6 +11,7 @@ pub mod metrics;
 
 use std::rc::Rc;
 
+use coord::group::memory::GroupMemory;
 use coord::group::{GroupConfig, GroupCoordinator};
 
 use super::decide;
@@ -30,6 +31,7 @@ pub struct Groups<H: Host> {
     /// What is counted.
     pub metrics: GroupMetrics,
     config: Rc<GroupConfig>,
+    memory: Rc<GroupMemory>,
 }
 
 impl<H: Host> Groups<H> {
@@ -40,12 +42,22 @@ impl<H: Host> Groups<H> {
             knowledge: Knowledge::default(),
             metrics: GroupMetrics::default(),
             config: Rc::new(config),
+            memory: Rc::default(),
         }
+    }
+
+    /// Limits what clients can create by the shard's share of the `memory` setting.
+    #[must_use]
+    pub fn with_shard_memory(self, bytes: u64) -> Self {
+        let memory = GroupMemory::new(usize::try_from(bytes).unwrap_or(usize::MAX));
+        Groups { memory: Rc::new(memory), ..self }
     }
 
     /// A coordinator without groups. The ids of its members come from `seed`, and must differ from those of an earlier start.
     pub fn new_coordinator(&self, seed: u64) -> GroupCoordinator {
-        GroupCoordinator::new(Rc::clone(&self.config), seed)
+        let mut coordinator = GroupCoordinator::new(Rc::clone(&self.config), seed);
+        coordinator.share_memory(Rc::clone(&self.memory));
+        coordinator
     }
 }
 

@@ -31,6 +31,19 @@ impl GroupCoordinator {
             let reply = join_error(context.api_version, "", code);
             return Output::reply(context.token, GroupReply::JoinGroup(reply));
         }
+        if !self.admits_join(context, request) {
+            let reply = join_error(context.api_version, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
+            let mut output = Output::reply(context.token, GroupReply::JoinGroup(reply));
+            // No rebalance is to wait for a pending member that cannot join.
+            output.extend(self.classic_operation(&request.group_id, |operation, _| {
+                if operation.group.pending_join_members.contains(&*request.member_id) {
+                    operation.drop_member(&request.member_id);
+                    operation.complete_join_if_all_joined();
+                }
+            }));
+            self.drop_group_without_content(&request.group_id);
+            return output;
+        }
         let group_id: Rc<str> = (&*request.group_id).into();
         let mut records = Vec::new();
         match self.groups.get(&group_id) {
@@ -127,7 +140,7 @@ impl<'r> Join<'r> {
                     return self.reject(operation, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
                 }
                 let member_id = ids.member_id(self.context.client_id);
-                group.pending_join_members.insert(member_id.clone());
+                group.add_pending(member_id.clone());
                 self.reject(operation, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
                 operation.schedule_session(member_id, i64::from(self.request.session_timeout_ms));
             }

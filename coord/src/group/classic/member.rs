@@ -7,6 +7,7 @@ use bytes::Bytes;
 use protocol::messages::join_group::JoinGroupRequestProtocol;
 
 use crate::group::api::ReplyToken;
+use crate::group::memory;
 
 /// A request that waits for its answer.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +61,18 @@ impl ClassicMember {
             .iter()
             .find(|candidate| &*candidate.name == protocol)
             .map_or_else(Bytes::new, |candidate| candidate.metadata.clone())
+    }
+
+    /// The estimated size of its protocols.
+    pub(in crate::group) fn protocol_bytes(&self) -> usize {
+        self.protocols.iter().map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata)).sum()
+    }
+
+    /// Its estimated size.
+    pub(super) fn bytes(&self) -> usize {
+        let instance_id = self.group_instance_id.as_deref().unwrap_or_default();
+        let names = [&*self.member_id, instance_id, &*self.client_id, &*self.client_host];
+        memory::member_bytes(names) + self.protocol_bytes() + self.assignment.len()
     }
 
     /// Whether a JoinGroup says the same about the member as the last one did.

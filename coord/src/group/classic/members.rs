@@ -9,6 +9,7 @@ use storage::clock::WallClockMs;
 use super::member::{ClassicMember, ClassicProtocol, Waiting};
 use super::state::ClassicGroupState;
 use crate::group::consumer::ConsumerGroup;
+use crate::group::memory;
 
 /// `protocol_type` of groups of consumers.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -46,12 +47,16 @@ pub struct ClassicGroup {
     /// How many members can use a protocol.
     supported_protocols: BTreeMap<Rc<str>, usize>,
     awaiting_join_count: usize,
+    /// The estimated size of members and pending members.
+    member_bytes: usize,
+    /// The estimated size of `subscribed_topics`.
+    subscription_bytes: usize,
     /// The delay before the first generation, while it runs.
     pub(super) initial_delay: Option<InitialDelay>,
     /// Whether a member has come since the delay before the first generation began or was extended.
     pub(super) new_member_added: bool,
     /// Topics of all members; `None` if that is not known, or the members are no consumers.
-    pub(super) subscribed_topics: Option<BTreeSet<String>>,
+    subscribed_topics: Option<BTreeSet<String>>,
     /// A static member that takes over from its former self as soon as that is recorded.
     pub(super) replacement: Option<Box<ClassicMember>>,
     /// The consumer group that this group takes the place of, until the tombstones of that one are recorded.
@@ -78,6 +83,8 @@ impl ClassicGroup {
             pending_sync_members: BTreeSet::new(),
             supported_protocols: BTreeMap::new(),
             awaiting_join_count: 0,
+            member_bytes: 0,
+            subscription_bytes: 0,
             initial_delay: None,
             new_member_added: false,
             subscribed_topics: None,
@@ -199,6 +206,31 @@ impl ClassicGroup {
         self.state_timestamp_ms = Some(now);
     }
 
+    /// The estimated size of all that members have brought along.
+    pub(in crate::group) fn member_bytes(&self) -> usize {
+        self.member_bytes + self.subscription_bytes + self.protocol_type.as_deref().map_or(0, str::len)
+    }
+
+    /// Remembers a member id that was handed out.
+    pub(super) fn add_pending(&mut self, member_id: Rc<str>) {
+        let bytes = memory::pending_member_bytes(&member_id);
+        if self.pending_join_members.insert(member_id) {
+            self.member_bytes += bytes;
+        }
+    }
+
+    fn remove_pending(&mut self, member_id: &str) {
+        if self.pending_join_members.remove(member_id) {
+            self.member_bytes -= memory::pending_member_bytes(member_id);
+        }
+    }
+
+    /// Recomputes the topics of all members.
+    pub(super) fn update_subscribed_topics(&mut self) {
+        self.subscribed_topics = self.compute_subscribed_topics();
+        self.subscription_bytes = memory::subscription_bytes(self.subscribed_topics.iter().flatten());
+    }
+
     /// Adds a member that joins, or one that a record tells of.
     pub(super) fn add(&mut self, member: ClassicMember, protocol_type: &str) {
         if self.members.is_empty() {
@@ -211,7 +243,7 @@ impl ClassicGroup {
             let former = self.static_members.insert(instance.clone(), member.member_id.clone());
             assert!(former.is_none(), "a static membership id of group {} is used twice", self.group_id);
         }
-        self.pending_join_members.remove(&member.member_id);
+        self.remove_pending(&member.member_id);
         self.count(&member, true);
         let former = self.members.insert(member.member_id.clone(), member);
         assert!(former.is_none(), "a member id of group {} is used twice", self.group_id);
@@ -219,7 +251,7 @@ impl ClassicGroup {
 
     /// Removes a member, or an id that was given out. The member's requests must not be waiting unless the caller answers them.
     pub(super) fn remove(&mut self, member_id: &str) -> Option<ClassicMember> {
-        self.pending_join_members.remove(member_id);
+        self.remove_pending(member_id);
         self.pending_sync_members.remove(member_id);
         let member = self.members.remove(member_id)?;
         self.count(&member, false);
@@ -275,6 +307,8 @@ impl ClassicGroup {
     }
 
     fn count(&mut self, member: &ClassicMember, add: bool) {
+        self.member_bytes =
+            if add { self.member_bytes + member.bytes() } else { self.member_bytes - member.bytes() };
         for protocol in &member.protocols {
             let count = self.supported_protocols.entry(protocol.name.clone()).or_default();
             *count = if add { *count + 1 } else { *count - 1 };

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::messages::join_group::JoinGroupResponseMember;
 use protocol::messages::{JoinGroupResponse, SyncGroupResponse};
@@ -116,7 +117,7 @@ impl ClassicOperation<'_> {
         group.generation_id = group.generation_id.checked_add(1).unwrap_or(0);
         group.pending_sync_members.clear();
         group.protocol_name = group.select_protocol();
-        group.subscribed_topics = group.compute_subscribed_topics();
+        group.update_subscribed_topics();
         if group.members.is_empty() {
             group.transition_to(ClassicGroupState::Empty, self.now.wall);
             info!(group = %group.group_id, generation = group.generation_id, "the group is now empty");
@@ -177,8 +178,8 @@ impl ClassicOperation<'_> {
     /// Answers every SyncGroup that waits with an error; assignments of the generation that has not begun are dropped.
     pub(in crate::group) fn fail_waiting_syncs(&mut self, code: ErrorCode) {
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
+            self.group.update(&member_id, |member| member.assignment = Bytes::new());
             let member = self.group.members.get_mut(&member_id).expect("nobody leaves meanwhile");
-            member.assignment.clear();
             if let Some(waiting) = member.awaiting_sync.take() {
                 let reply = SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() };
                 self.output.replies.push((waiting.token, GroupReply::SyncGroup(reply)));

@@ -113,7 +113,7 @@ impl ClassicGroup {
             if self.members.is_empty() { ClassicGroupState::Empty } else { ClassicGroupState::Stable };
         self.state_timestamp_ms =
             (value.current_state_timestamp >= 0).then_some(WallClockMs(value.current_state_timestamp));
-        self.subscribed_topics = self.compute_subscribed_topics();
+        self.update_subscribed_topics();
         changed
     }
 

@@ -21,6 +21,9 @@ impl GroupCoordinator {
         let waiting = Waiting { token: context.token, api_version: context.api_version };
         match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => sync_error(waiting, ErrorCode::INVALID_GROUP_ID),
+            Some(Group::Classic(group)) if !self.admits_assignments(group, request) => {
+                sync_error(waiting, ErrorCode::GROUP_MAX_SIZE_REACHED)
+            }
             Some(Group::Classic(group)) if !group.is_empty() => {
                 let group_id = group.group_id.clone();
                 self.classic_operation(&group_id, |operation, _| operation.sync(waiting, request))

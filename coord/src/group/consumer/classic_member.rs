@@ -7,7 +7,7 @@ use protocol::ErrorCode;
 use protocol::messages::{HeartbeatRequest, JoinGroupRequest, SyncGroupRequest};
 
 use super::consumer_protocol;
-use super::draft::Draft;
+use super::draft::{Draft, GroupSize};
 use super::group::ConsumerGroup;
 use super::heartbeat::{check_room, new_member, take_over};
 use super::member::{ClassicMember, ClassicProtocol, Member, MemberState};
@@ -46,6 +46,8 @@ pub(super) fn check_join(
 pub(super) struct Joined {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
+    /// The group's size, if the member is new or has changed.
+    pub size: Option<GroupSize>,
     /// The member's epoch, which it is told as the generation.
     pub member_epoch: i32,
     /// The first of the member's protocols, which it is told as the group's.
@@ -108,12 +110,13 @@ pub(super) fn join(
     } else {
         draft.reconcile(member_id, Some(&owned))?.member_epoch
     };
+    let size = draft.size_after_member_change();
     let downgraded = downgrades.then_some(rebalances);
     if downgrades {
         migration::downgrade(&mut draft, &[]);
     }
     let protocol_name = first.name.to_string();
-    Ok(Joined { records: draft.into_records(), member_epoch, protocol_name, downgraded })
+    Ok(Joined { records: draft.into_records(), size, member_epoch, protocol_name, downgraded })
 }
 
 fn joining_member(

@@ -57,6 +57,8 @@ impl GroupCoordinator {
         let client = (context.client_id, context.client_host);
         let joined =
             classic_member::join(draft, member_id, client, rebalance_timeout_ms, request, check_topics)?;
+        self.check_memory(group_id, joined.size)?;
+        self.cancel_timers_of_replaced(group_id, request.group_instance_id.as_deref(), member_id);
         let reply = JoinGroupResponse {
             member_id: member_id.to_string().into(),
             generation_id: joined.member_epoch,

@@ -14,7 +14,7 @@ use storage::clock::WallClockMs;
 
 use super::assignor::{AssignableMember, AssignableTopic, Assignor, GroupSpec, Subscriptions};
 use super::group::{ConsumerGroup, ResolvedRegularExpression};
-use super::member::{CurrentAssignment, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member};
+use super::member::{CurrentAssignment, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, assigned_at};
 use super::partitions::Partitions;
 use super::reconcile::Reconciliation;
 use super::records::Records;
@@ -60,6 +60,13 @@ impl Environment<'_> {
     }
 }
 
+/// How large a decision leaves a group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct GroupSize {
+    pub members: usize,
+    pub member_bytes: usize,
+}
+
 /// A group and the records of the decision so far.
 pub(super) struct Draft<'a> {
     pub env: &'a Environment<'a>,
@@ -83,6 +90,16 @@ impl<'a> Draft<'a> {
     pub fn push(&mut self, record: GroupRecord<'static>) {
         self.group.to_mut().replay(&record);
         self.records.push(record);
+    }
+
+    /// The group's size if the decision adds or changes a member. Other decisions are never rejected for lack of memory.
+    pub fn size_after_member_change(&self) -> Option<GroupSize> {
+        let changes_member =
+            |record: &GroupRecord<'_>| matches!(record, GroupRecord::ConsumerGroupMemberMetadata(_, Some(_)));
+        self.records.iter().any(changes_member).then(|| GroupSize {
+            members: self.group.members.len(),
+            member_bytes: self.group.member_bytes(self.group_id),
+        })
     }
 
     /// The decision.
@@ -127,6 +144,8 @@ impl<'a> Draft<'a> {
         let current = CurrentAssignment {
             member_epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
             pending_revocation: Partitions::default(),
+            // Its successor has a new member id and starts at epoch 0.
+            assignment_epochs: assigned_at(&member.current.assigned, 0),
             ..member.current.clone()
         };
         self.push(self.make.current(member_id, &current));

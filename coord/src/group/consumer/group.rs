@@ -10,6 +10,7 @@ use storage::types::TopicIdPartition;
 use super::member::{CurrentAssignment, LEAVE_GROUP_MEMBER_EPOCH, Member};
 use super::partitions::Partitions;
 use super::records::Records;
+use crate::group::memory;
 use crate::group::record::GroupRecord;
 
 /// The state of a consumer group, with Kafka's names.
@@ -69,6 +70,8 @@ pub struct ConsumerGroup {
     pub(super) resolved: BTreeMap<Rc<str>, ResolvedRegularExpression>,
     /// Who has a partition, assigned or pending revocation.
     owners: AHashMap<TopicIdPartition, Rc<str>>,
+    /// The estimated size of members, targets and resolved regular expressions.
+    bytes: usize,
 }
 
 impl ConsumerGroup {
@@ -143,6 +146,11 @@ impl ConsumerGroup {
         self.owners.get(&partition)
     }
 
+    /// The estimated size of all that members have brought along and been assigned. Their timers hold copies of the group id.
+    pub(in crate::group) fn member_bytes(&self, group_id: &str) -> usize {
+        self.bytes + 2 * group_id.len() * self.members.len()
+    }
+
     /// The records that end the group.
     pub(in crate::group) fn tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
         records.extend(Records { group_id }.no_group_and_members(self));
@@ -170,10 +178,10 @@ impl ConsumerGroup {
                     value.as_ref().map_or(LEAVE_GROUP_MEMBER_EPOCH, |value| value.assignment_epoch);
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember(key, Some(value)) => {
-                self.targets.insert(key.member_id.as_ref().into(), target_from_value(value));
+                self.set_target(&key.member_id, Some(target_from_value(value)));
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember(key, None) => {
-                self.targets.remove(key.member_id.as_ref());
+                self.set_target(&key.member_id, None);
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment(key, Some(value)) => {
                 let member = self.members.get(key.member_id.as_ref()).cloned().unwrap_or_default();
@@ -196,20 +204,41 @@ impl ConsumerGroup {
                     version: value.version,
                     timestamp_ms: value.timestamp,
                 };
-                self.resolved.insert(key.regular_expression.as_ref().into(), resolved);
+                self.set_resolved(&key.regular_expression, Some(resolved));
             }
             GroupRecord::ConsumerGroupRegularExpression(key, None) => {
-                self.resolved.remove(key.regular_expression.as_ref());
+                self.set_resolved(&key.regular_expression, None);
             }
             GroupRecord::OffsetCommit(..) | GroupRecord::GroupMetadata(..) | GroupRecord::Unknown { .. } => {}
         }
         true
     }
 
+    fn set_target(&mut self, member_id: &str, target: Option<Partitions>) {
+        if let Some(former) = self.targets.remove(member_id) {
+            self.bytes -= memory::assignment_bytes(former.len());
+        }
+        if let Some(target) = target {
+            self.bytes += memory::assignment_bytes(target.len());
+            self.targets.insert(member_id.into(), target);
+        }
+    }
+
+    fn set_resolved(&mut self, regex: &str, resolved: Option<ResolvedRegularExpression>) {
+        if let Some(former) = self.resolved.remove(regex) {
+            self.bytes -= memory::subscription_bytes(former.topics.iter());
+        }
+        if let Some(resolved) = resolved {
+            self.bytes += memory::subscription_bytes(resolved.topics.iter());
+            self.resolved.insert(regex.into(), resolved);
+        }
+    }
+
     fn set_member(&mut self, member_id: &str, member: Member) {
         let id =
             self.members.get_key_value(member_id).map_or_else(|| Rc::from(member_id), |(id, _)| id.clone());
-        self.forget_partitions(&id);
+        self.remove_member(&id);
+        self.bytes += member.bytes(&id);
         for partition in member.current.assigned.iter().chain(member.current.pending_revocation.iter()) {
             self.owners.insert(partition, id.clone());
         }
@@ -222,6 +251,7 @@ impl ConsumerGroup {
     fn remove_member(&mut self, member_id: &str) {
         self.forget_partitions(member_id);
         let Some(member) = self.members.remove(member_id) else { return };
+        self.bytes -= member.bytes(member_id);
         if let Some(instance_id) = &member.instance_id
             && self.static_members.get(instance_id).is_some_and(|id| id.as_ref() == member_id)
         {

@@ -8,7 +8,7 @@ use protocol::messages::consumer_group_heartbeat::{AssignedTopicPartitions, Assi
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::assignor::Assignor;
-use super::draft::{Draft, Environment};
+use super::draft::{Draft, Environment, GroupSize};
 use super::group::ConsumerGroup;
 use super::member::{
     CurrentAssignment, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
@@ -126,6 +126,8 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
 pub(super) struct Heartbeat {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
+    /// The group's size, if the member is new or has changed.
+    pub size: Option<GroupSize>,
     /// What the member owns then.
     pub current: CurrentAssignment,
     /// What it owned before.
@@ -164,6 +166,7 @@ pub(super) fn decide(
     draft.update_targets();
     let current = draft.reconcile(member_id, owned.as_ref())?;
     Ok(Heartbeat {
+        size: draft.size_after_member_change(),
         records: draft.into_records(),
         moved: current != after.current,
         current,

@@ -1,14 +1,16 @@
 //! A member of a consumer group: what it has told about itself, and what it owns.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use protocol::messages::group_log::{
     ClassicMemberMetadata, ClassicProtocol as ClassicProtocolValue,
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue, TopicPartitions,
 };
+use storage::types::{PartitionId, TopicIdPartition};
 
 use super::partitions::Partitions;
+use crate::group::memory;
 
 /// The epoch with which a member joins.
 pub const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
@@ -64,17 +66,28 @@ pub struct CurrentAssignment {
     pub assigned: Partitions,
     /// The partitions that the member has been told to give up and has not yet given up.
     pub pending_revocation: Partitions,
+    /// For each partition that is assigned or pending revocation, the member epoch at which the member got it (KIP-1251).
+    pub assignment_epochs: AssignmentEpochs,
+}
+
+/// Member epochs by partition, shared between copies of a member.
+pub type AssignmentEpochs = Rc<BTreeMap<TopicIdPartition, i32>>;
+
+/// The assignment epochs of partitions that were all assigned at `epoch`.
+pub(super) fn assigned_at(partitions: &Partitions, epoch: i32) -> AssignmentEpochs {
+    Rc::new(partitions.iter().map(|partition| (partition, epoch)).collect())
 }
 
 impl CurrentAssignment {
     /// The record's value.
     pub fn to_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue<'static> {
-        let topics = |partitions: &Partitions| {
-            let topics = partitions.by_topic().into_iter();
-            topics
-                .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() })
-                .collect()
+        let topic = |(topic_id, partitions): (_, Vec<i32>)| {
+            let epoch =
+                |index: &i32| self.assignment_epoch(TopicIdPartition::new(topic_id, PartitionId(*index)));
+            let assignment_epochs = partitions.iter().map(epoch).collect();
+            TopicPartitions { topic_id, partitions, assignment_epochs, ..Default::default() }
         };
+        let topics = |partitions: &Partitions| partitions.by_topic().into_iter().map(topic).collect();
         ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.member_epoch,
             previous_member_epoch: self.previous_member_epoch,
@@ -90,13 +103,30 @@ impl CurrentAssignment {
         let partitions = |topics: &[TopicPartitions<'_>]| {
             Partitions::from_topics(topics.iter().map(|topic| (topic.topic_id, topic.partitions.as_slice())))
         };
+        // Records from before KIP-1251 have no assignment epochs. The member epoch is the safe substitute.
+        let fallback = value.member_epoch.max(0);
+        let mut assignment_epochs = BTreeMap::new();
+        for topic in value.assigned_partitions.iter().chain(&value.partitions_pending_revocation) {
+            let epochs =
+                topic.assignment_epochs.as_ref().filter(|epochs| epochs.len() == topic.partitions.len());
+            for (position, index) in topic.partitions.iter().enumerate() {
+                let partition = TopicIdPartition::new(topic.topic_id, PartitionId(*index));
+                assignment_epochs.insert(partition, epochs.map_or(fallback, |epochs| epochs[position]));
+            }
+        }
         CurrentAssignment {
+            assignment_epochs: Rc::new(assignment_epochs),
             member_epoch: value.member_epoch,
             previous_member_epoch: value.previous_member_epoch,
             state: MemberState::from_wire(value.state),
             assigned: partitions(&value.assigned_partitions),
             pending_revocation: partitions(&value.partitions_pending_revocation),
         }
+    }
+
+    /// The member epoch at which the member got the partition; `None` if it is neither assigned nor pending revocation.
+    pub fn assignment_epoch(&self, partition: TopicIdPartition) -> Option<i32> {
+        self.assignment_epochs.get(&partition).copied()
     }
 
     /// Whether the member has arrived at the target of this epoch.
@@ -152,6 +182,20 @@ impl Member {
     /// Whether the member uses the classic protocol.
     pub fn uses_classic_protocol(&self) -> bool {
         self.classic.is_some()
+    }
+
+    /// Its estimated size, without its assignment.
+    pub(super) fn bytes(&self, member_id: &str) -> usize {
+        let optional =
+            [&self.instance_id, &self.rack_id, &self.subscribed_topic_regex, &self.server_assignor];
+        let names =
+            optional.into_iter().flatten().chain([&self.client_id, &self.client_host]).map(|name| &**name);
+        let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
+        memory::member_bytes(names.chain([member_id]))
+            + memory::subscription_bytes(self.subscribed_topic_names.iter())
+            + protocols
+                .map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata))
+                .sum::<usize>()
     }
 
     /// Whether what the member has told about itself is the same in `other`.

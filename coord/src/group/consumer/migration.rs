@@ -11,7 +11,7 @@ use tracing::info;
 use super::consumer_protocol;
 use super::draft::{Draft, Environment};
 use super::group::ConsumerGroup;
-use super::member::{ClassicMember, ClassicProtocol, CurrentAssignment, Member, MemberState};
+use super::member::{ClassicMember, ClassicProtocol, CurrentAssignment, Member, MemberState, assigned_at};
 use super::records::Records;
 use super::refusal::Refusal;
 use crate::group::classic::ClassicGroup;
@@ -157,6 +157,7 @@ pub(super) fn upgrade(
                     member_epoch: generation,
                     previous_member_epoch: generation,
                     state: MemberState::Stable,
+                    assignment_epochs: assigned_at(&assigned, generation),
                     assigned,
                     ..CurrentAssignment::default()
                 },

@@ -4,9 +4,11 @@
 //! the old owner says that it has, the new owner is told that it may use it. Meanwhile it is in exactly one member's
 //! [`CurrentAssignment`], as assigned or as pending revocation, and so it never has two owners.
 
+use std::rc::Rc;
+
 use storage::types::TopicIdPartition;
 
-use super::member::{CurrentAssignment, MemberState};
+use super::member::{AssignmentEpochs, CurrentAssignment, MemberState};
 use super::partitions::Partitions;
 
 /// What a member's next step depends on.
@@ -60,18 +62,33 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
                 state: MemberState::UnrevokedPartitions,
                 assigned: kept,
                 pending_revocation: to_revoke,
+                assignment_epochs: self.epochs_of(&self.current.assigned),
             };
         }
         let missing = self.target.difference(&kept);
         let free = missing.retain(|partition| !(self.belongs_to_another)(partition));
         let all_free = free.len() == missing.len();
+        let assigned = kept.union(&free);
         CurrentAssignment {
+            assignment_epochs: self.epochs_of(&assigned),
             member_epoch: self.target_epoch,
             previous_member_epoch: self.current.member_epoch,
             state: if all_free { MemberState::Stable } else { MemberState::UnreleasedPartitions },
-            assigned: kept.union(&free),
+            assigned,
             pending_revocation: Partitions::default(),
         }
+    }
+
+    /// Partitions that have stayed assigned keep their assignment epochs; the others get the target epoch.
+    fn epochs_of(&self, partitions: &Partitions) -> AssignmentEpochs {
+        let epoch = |partition| {
+            let kept = self
+                .current
+                .assignment_epoch(partition)
+                .filter(|_| self.current.assigned.contains(partition));
+            (partition, kept.unwrap_or(self.target_epoch))
+        };
+        Rc::new(partitions.iter().map(epoch).collect())
     }
 }
 
@@ -81,6 +98,14 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::group::consumer::member::assigned_at;
+
+    fn epochs(epochs: &[(i32, i32)]) -> AssignmentEpochs {
+        let one = |&(index, epoch): &(i32, i32)| {
+            (TopicIdPartition::new(Uuid::from_u128(1), PartitionId(index)), epoch)
+        };
+        Rc::new(epochs.iter().map(one).collect())
+    }
 
     fn set(partitions: &[i32]) -> Partitions {
         let one = |partition: &i32| TopicIdPartition::new(Uuid::from_u128(1), PartitionId(*partition));
@@ -99,6 +124,7 @@ mod tests {
             state,
             assigned: set(assigned),
             pending_revocation: set(pending_revocation),
+            assignment_epochs: assigned_at(&set(assigned).union(&set(pending_revocation)), member_epoch),
         }
     }
 
@@ -125,7 +151,11 @@ mod tests {
         let after = next(&at(10, MemberState::Stable, &[1], &[]), &[1, 2], None, &[]);
         assert_eq!(
             after,
-            CurrentAssignment { previous_member_epoch: 10, ..at(11, MemberState::Stable, &[1, 2], &[]) }
+            CurrentAssignment {
+                previous_member_epoch: 10,
+                assignment_epochs: epochs(&[(1, 10), (2, 11)]),
+                ..at(11, MemberState::Stable, &[1, 2], &[])
+            }
         );
     }
 
@@ -148,7 +178,11 @@ mod tests {
         let after = next(&before, &[2, 3], Some(&[2]), &[]);
         assert_eq!(
             after,
-            CurrentAssignment { previous_member_epoch: 10, ..at(11, MemberState::Stable, &[2, 3], &[]) }
+            CurrentAssignment {
+                previous_member_epoch: 10,
+                assignment_epochs: epochs(&[(2, 10), (3, 11)]),
+                ..at(11, MemberState::Stable, &[2, 3], &[])
+            }
         );
     }
 
@@ -166,6 +200,11 @@ mod tests {
         let before = at(10, MemberState::UnrevokedPartitions, &[2], &[1]);
         let after = next(&before, &[1, 2], Some(&[2]), &[]);
         assert_eq!((after.state, &after.assigned), (MemberState::Stable, &set(&[1, 2])));
+        assert_eq!(
+            after.assignment_epochs,
+            epochs(&[(1, 11), (2, 10)]),
+            "partition 1 was revoked in between"
+        );
     }
 
     #[test]

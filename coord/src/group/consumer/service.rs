@@ -9,7 +9,7 @@ use protocol::messages::consumer_group_describe::DescribedGroup;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tracing::info;
 
-use super::draft::{Draft, Environment};
+use super::draft::{Draft, Environment, GroupSize};
 use super::group::ConsumerGroup;
 use super::heartbeat::{self, Heartbeat};
 use super::member::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, MemberState};
@@ -22,6 +22,7 @@ use crate::group::api::{GroupReply, Now, Output, RequestContext};
 use crate::group::classic::ClassicGroup;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::either::Group;
+use crate::group::memory::{self, Growth};
 use crate::group::record::GroupRecord;
 use crate::group::timers::Timer;
 
@@ -143,6 +144,10 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest<'_>,
     ) -> Result<(Output, ConsumerGroupHeartbeatResponse<'static>), Refusal> {
         let group_id = request.group_id.as_ref();
+        let subscription_bytes = memory::subscription_bytes(request.subscribed_topic_names.iter().flatten());
+        if !self.admits_subscription(group_id, subscription_bytes) {
+            return Err(out_of_memory());
+        }
         let member_id: Rc<str> = match request.member_id.as_ref() {
             "" => self.ids.uuid().hyphenated().to_string().into(),
             own => own.into(),
@@ -154,6 +159,8 @@ impl GroupCoordinator {
         let draft = Draft::new(&env, group_id, group);
         let client = (context.client_id, context.client_host);
         let heartbeat = heartbeat::decide(draft, &member_id, client, request, check_topics)?;
+        self.check_memory(group_id, heartbeat.size)?;
+        self.cancel_timers_of_replaced(group_id, request.instance_id.as_deref(), &member_id);
 
         let overrides = self.group_overrides(group_id);
         let reply = heartbeat::response(
@@ -175,6 +182,34 @@ impl GroupCoordinator {
         records.extend(heartbeat.records);
         output.records.append(&mut records);
         Ok((output, reply))
+    }
+
+    /// Rejects a decision that makes the group larger than the memory limits allow.
+    pub(super) fn check_memory(&self, group_id: &str, after: Option<GroupSize>) -> Result<(), Refusal> {
+        let Some(after) = after else { return Ok(()) };
+        let group = self.groups.get(group_id);
+        let bytes = after.member_bytes.saturating_sub(group.map_or(0, |group| group.member_bytes(group_id)));
+        let growth = match group {
+            Some(Group::Consumer(group)) if after.members <= group.members.len() => Growth::Existing(bytes),
+            _ => Growth::New(bytes),
+        };
+        if self.admits_members(group_id, growth) { Ok(()) } else { Err(out_of_memory()) }
+    }
+
+    /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there is one.
+    pub(super) fn cancel_timers_of_replaced(
+        &mut self,
+        group_id: &str,
+        instance_id: Option<&str>,
+        member_id: &str,
+    ) {
+        let Some((Group::Consumer(group), instance_id)) = self.groups.get(group_id).zip(instance_id) else {
+            return;
+        };
+        let owner = group.static_members.get(instance_id).filter(|owner| ***owner != *member_id).cloned();
+        if let Some(replaced) = owner {
+            self.cancel_consumer_timers(&group_id.into(), &replaced);
+        }
     }
 
     /// The group that a heartbeat is for, and the records that make it one: of nothing if a member joins, or of a classic group.
@@ -290,23 +325,23 @@ impl GroupCoordinator {
     /// tombstone that ends its predecessor ([`ClassicGroup::replaces`](crate::group::classic::ClassicGroup)).
     pub(in crate::group) fn replay_consumer_group(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group_id(record) else { return };
-        if let Some(Group::Classic(classic)) = self.groups.get_mut(group_id) {
-            if matches!(record, GroupRecord::ConsumerGroupMetadata(_, None)) {
-                classic.replaces = None;
-            }
+        if let Some(Group::Classic(classic)) = self.groups.get(group_id) {
             // A group that only holds offsets gives way.
             if !classic.is_simple() || classic.replaces.is_some() || record.is_tombstone() {
+                if matches!(record, GroupRecord::ConsumerGroupMetadata(_, None)) {
+                    let _ = self.classic_operation(group_id, |operation, _| operation.group.replaces = None);
+                }
                 return;
             }
             self.remove_classic_group(group_id);
         }
-        match self.groups.get_mut(group_id) {
-            Some(Group::Consumer(group)) => {
-                if !group.replay(record) {
-                    self.forget_consumer_group(group_id);
-                }
-            }
-            Some(Group::Classic(_)) => {}
+        let still_exists = self.groups.update(group_id, |group| match group {
+            Group::Consumer(group) => group.replay(record),
+            Group::Classic(_) => true,
+        });
+        match still_exists {
+            Some(true) => {}
+            Some(false) => self.forget_consumer_group(group_id),
             None if record.is_tombstone() => {}
             None => {
                 let mut group = ConsumerGroup::default();
@@ -317,7 +352,7 @@ impl GroupCoordinator {
     }
 
     fn forget_consumer_group(&mut self, group_id: &str) {
-        let Some((group_id, Group::Consumer(group))) = self.groups.remove_entry(group_id) else { return };
+        let Some((group_id, Group::Consumer(group))) = self.groups.remove(group_id) else { return };
         self.consumer.up_to_date.remove(&group_id);
         for member_id in group.members.keys() {
             self.cancel_consumer_timers(&group_id, member_id);
@@ -402,6 +437,11 @@ impl GroupCoordinator {
         }
         Output::default()
     }
+}
+
+fn out_of_memory() -> Refusal {
+    let message = "The group coordinator has reached its memory limit for groups or members.";
+    Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message)
 }
 
 /// Whether a consumer group may take the place of the classic group without more ado.

@@ -11,6 +11,7 @@ use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use uuid::Uuid;
 
 use super::store::OffsetAndMetadata;
+use crate::group::admission::CommitClaim;
 use crate::group::api::{GroupReply, Output, RequestContext};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::coordinator::GroupCoordinator;
@@ -20,6 +21,8 @@ use crate::planted::PlantedBug;
 
 /// First version of OffsetCommit whose clients know GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-848).
 const KNOWS_GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// Records for which room is reserved before the partitions of a commit have been admitted.
+const RECORDS_RESERVED_MAX: usize = 1_024;
 
 impl GroupCoordinator {
     /// OffsetCommit, versions 2-9. That the topics exist is for the caller to check, who may also fill in their ids: offsets remember
@@ -41,9 +44,10 @@ impl GroupCoordinator {
             retention_ms if retention_ms >= 0 => (self.now.wall + retention_ms).0,
             _ => -1,
         };
-        let partition_count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut records = Vec::with_capacity(partition_count);
+        let partition_count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let mut records = Vec::with_capacity(partition_count.min(RECORDS_RESERVED_MAX));
         let mut topics = Vec::with_capacity(request.topics.len());
+        let mut claim = CommitClaim::new(false);
         for topic in &request.topics {
             let codes = topic.partitions.iter().map(|partition| {
                 let commit = PartitionCommit {
@@ -54,7 +58,7 @@ impl GroupCoordinator {
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_deref().unwrap_or_default(),
                 };
-                match self.commit_record(&request.group_id, &commit, expire_timestamp) {
+                match self.commit_record(&mut claim, &request.group_id, &commit, expire_timestamp) {
                     Ok(record) => records.push(record),
                     Err(code) => return code,
                 }
@@ -79,8 +83,16 @@ impl GroupCoordinator {
                 group.validate_offset_commit(member_id, instance, generation_or_epoch)
             }
             Some(Group::Consumer(group)) => {
-                let verdict =
-                    group.validate_offset_commit(member_id, instance, generation_or_epoch, api_version);
+                let partitions = request.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
+                });
+                let verdict = group.validate_offset_commit(
+                    member_id,
+                    generation_or_epoch,
+                    api_version,
+                    self.topics(),
+                    partitions,
+                );
                 verdict.map_err(|code| match code {
                     ErrorCode::STALE_MEMBER_EPOCH if api_version < KNOWS_GROUP_ID_NOT_FOUND_FROM => {
                         ErrorCode::UNSUPPORTED_VERSION
@@ -114,16 +126,18 @@ impl GroupCoordinator {
     }
 
     /// The record of a committed offset. `expire_timestamp` is -1 if the commit does not say when it expires.
-    pub(super) fn commit_record(
+    pub(super) fn commit_record<'a>(
         &self,
+        claim: &mut CommitClaim<'a>,
         group_id: &str,
-        commit: &PartitionCommit<'_>,
+        commit: &PartitionCommit<'a>,
         expire_timestamp: i64,
     ) -> Result<GroupRecord<'static>, ErrorCode> {
         let max_metadata = usize::try_from(self.config.offset_metadata_max_bytes).unwrap_or(0);
         if is_too_long(commit.metadata, max_metadata) {
             return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
         }
+        self.claim_offset(claim, group_id, (commit.topic, commit.partition), commit.metadata)?;
         let key = OffsetCommitKey {
             group: group_id.to_owned().into(),
             topic: commit.topic.to_owned().into(),

@@ -6,10 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::store::{ByPartition, GroupOffsets, OffsetAndMetadata, OffsetKey};
+use super::store::{ByPartition, Footprint, GroupOffsets, OffsetAndMetadata, OffsetKey};
+use crate::group::memory;
 
 /// What open transactions would commit for one partition, in the order of their records, by producer id. Each has one at most, and there is one at least.
 pub type PendingForPartition = Vec<(i64, OffsetAndMetadata)>;
+
+impl Footprint for PendingForPartition {
+    fn bytes(&self, group_id: &str, topic: &str) -> usize {
+        self.iter().map(|(_, offset)| memory::pending_offset_bytes(group_id, topic, &offset.metadata)).sum()
+    }
+}
 
 /// The offsets of all open transactions.
 #[derive(Debug, Default)]
@@ -20,6 +27,11 @@ pub struct PendingOffsets {
 }
 
 impl PendingOffsets {
+    /// Their estimated size.
+    pub(in crate::group) fn bytes(&self) -> usize {
+        self.offsets.bytes()
+    }
+
     /// Those of a group, if it has any.
     pub fn group(&self, group_id: &str) -> Option<&GroupOffsets<PendingForPartition>> {
         self.offsets.group(group_id)

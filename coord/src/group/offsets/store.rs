@@ -6,6 +6,8 @@ use std::rc::Rc;
 use protocol::messages::group_log::OffsetCommitValue;
 use uuid::Uuid;
 
+use crate::group::memory;
+
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetAndMetadata {
@@ -43,6 +45,18 @@ impl OffsetAndMetadata {
     }
 }
 
+/// A value of [`ByPartition`] whose size counts against a memory limit.
+pub trait Footprint {
+    /// The estimated size of the value when it is stored for this group and topic.
+    fn bytes(&self, group_id: &str, topic: &str) -> usize;
+}
+
+impl Footprint for OffsetAndMetadata {
+    fn bytes(&self, _group_id: &str, _topic: &str) -> usize {
+        memory::offset_bytes(&self.metadata)
+    }
+}
+
 /// Which offset: group, topic, partition.
 pub(super) type OffsetKey = (Rc<str>, Rc<str>, i32);
 
@@ -57,15 +71,21 @@ pub type Offsets = ByPartition<OffsetAndMetadata>;
 pub struct ByPartition<V> {
     groups: BTreeMap<Rc<str>, GroupOffsets<V>>,
     count: usize,
+    bytes: usize,
 }
 
 impl<V> Default for ByPartition<V> {
     fn default() -> Self {
-        ByPartition { groups: BTreeMap::new(), count: 0 }
+        ByPartition { groups: BTreeMap::new(), count: 0, bytes: 0 }
     }
 }
 
-impl<V> ByPartition<V> {
+impl<V: Footprint> ByPartition<V> {
+    /// Their estimated size.
+    pub(in crate::group) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// How many there are.
     pub fn len(&self) -> usize {
         self.count
@@ -93,7 +113,13 @@ impl<V> ByPartition<V> {
 
     pub(super) fn set(&mut self, group_id: &str, topic: &str, partition: i32, value: V) {
         let topics = entry(&mut self.groups, group_id);
-        let former = entry(topics, topic).insert(partition, value);
+        let partitions = entry(topics, topic);
+        if partitions.is_empty() {
+            self.bytes += memory::topic_bytes(topic);
+        }
+        self.bytes += value.bytes(group_id, topic);
+        let former = partitions.insert(partition, value);
+        self.bytes -= former.as_ref().map_or(0, |former| former.bytes(group_id, topic));
         self.count += usize::from(former.is_none());
     }
 
@@ -102,7 +128,9 @@ impl<V> ByPartition<V> {
         let partitions = topics.get_mut(topic)?;
         let removed = partitions.remove(&partition);
         self.count -= usize::from(removed.is_some());
+        self.bytes -= removed.as_ref().map_or(0, |removed| removed.bytes(group_id, topic));
         if partitions.is_empty() {
+            self.bytes -= memory::topic_bytes(topic);
             topics.remove(topic);
         }
         if topics.is_empty() {

@@ -10,6 +10,7 @@ use protocol::messages::txn_offset_commit::{
 
 use super::commit::PartitionCommit;
 use super::store::OffsetAndMetadata;
+use crate::group::admission::CommitClaim;
 use crate::group::api::{GroupReply, Output, RequestContext};
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::either::Group;
@@ -30,10 +31,11 @@ impl GroupCoordinator {
         self.advance_clock(context.now);
         let verdict = self.validate_txn_commit(context.api_version, request);
         let mut records = Vec::new();
+        let mut claim = CommitClaim::new(true);
         let topics = request.topics.iter().map(|topic| {
             respond(topic, |commit| {
                 verdict?;
-                records.push(self.commit_record(&request.group_id, commit, -1)?);
+                records.push(self.commit_record(&mut claim, &request.group_id, commit, -1)?);
                 Ok(())
             })
         });
@@ -59,7 +61,18 @@ impl GroupCoordinator {
             Some(Group::Classic(group)) => {
                 group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)
             }
-            Some(Group::Consumer(group)) => group.validate_txn_offset_commit(member_id, generation_or_epoch),
+            Some(Group::Consumer(group)) => {
+                let partitions = request.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
+                });
+                group.validate_txn_offset_commit(
+                    member_id,
+                    instance,
+                    generation_or_epoch,
+                    self.topics(),
+                    partitions,
+                )
+            }
             // Somebody who only keeps offsets here.
             None if generation_or_epoch < 0 => Ok(()),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
@@ -86,9 +99,9 @@ impl GroupCoordinator {
 }
 
 /// The answer for a topic; `commit` says what becomes of each partition.
-fn respond(
-    topic: &TxnOffsetCommitRequestTopic<'_>,
-    mut commit: impl FnMut(&PartitionCommit<'_>) -> Result<(), ErrorCode>,
+fn respond<'a>(
+    topic: &'a TxnOffsetCommitRequestTopic<'_>,
+    mut commit: impl FnMut(&PartitionCommit<'a>) -> Result<(), ErrorCode>,
 ) -> TxnOffsetCommitResponseTopic<'static> {
     let partitions = topic.partitions.iter().map(|partition| {
         let outcome = commit(&PartitionCommit {

@@ -301,22 +301,28 @@ fn only_members_in_their_epoch_commit_and_fetch_offsets() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     let group = shell.group();
-    assert_eq!(group.validate_offset_commit("a", None, 1, 9), Ok(()));
-    assert_eq!(group.validate_offset_commit("a", None, 0, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
-    assert_eq!(group.validate_offset_commit("a", None, 2, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
-    assert_eq!(group.validate_offset_commit("a", None, 1, 8), Err(ErrorCode::UNSUPPORTED_VERSION));
-    assert_eq!(group.validate_offset_commit("b", None, 1, 9), Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(group.validate_offset_commit("", None, -1, 9), Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(group.validate_txn_offset_commit("a", 1), Ok(()));
-    assert_eq!(group.validate_txn_offset_commit("a", 2), Err(ErrorCode::ILLEGAL_GENERATION));
-    assert_eq!(group.validate_txn_offset_commit("b", 1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(group.validate_txn_offset_commit("", -1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
+    let topics = shell.topics_view();
+    let partitions = || std::iter::once(("foo", 0));
+    let commit = |member_id, epoch, version| {
+        group.validate_offset_commit(member_id, epoch, version, &topics, partitions())
+    };
+    assert_eq!(commit("a", 1, 9), Ok(()));
+    assert_eq!(commit("a", 0, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
+    assert_eq!(commit("a", 2, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
+    assert_eq!(commit("a", 1, 8), Err(ErrorCode::UNSUPPORTED_VERSION));
+    assert_eq!(commit("b", 1, 9), Err(ErrorCode::UNKNOWN_MEMBER_ID));
+    assert_eq!(commit("", -1, 9), Err(ErrorCode::UNKNOWN_MEMBER_ID));
+    let txn_commit =
+        |member_id, epoch| group.validate_txn_offset_commit(member_id, None, epoch, &topics, partitions());
+    assert_eq!(txn_commit("a", 1), Ok(()));
+    assert_eq!(txn_commit("a", 2), Err(ErrorCode::ILLEGAL_GENERATION));
+    assert_eq!(txn_commit("b", 1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
     assert_eq!(group.validate_offset_fetch(Some("a"), 1), Ok(()));
     assert_eq!(group.validate_offset_fetch(Some("a"), 2), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(group.validate_offset_fetch(Some("b"), 1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
     assert_eq!(group.validate_offset_fetch(None, -1), Ok(()));
     shell.beat("a", -1, None);
-    assert_eq!(shell.group().validate_offset_commit("", None, -1, 9), Ok(()));
+    assert_eq!(shell.group().validate_offset_commit("", -1, 9, &topics, partitions()), Ok(()));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Consumer groups as a shell and clients see them, with a clock that tests move.
 
 mod classic;
+mod commits;
+mod limits;
 mod members;
 mod migration;
 mod model;

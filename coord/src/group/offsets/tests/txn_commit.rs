@@ -113,7 +113,7 @@ fn members_of_a_consumer_group_commit_in_their_epoch() {
     assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
     let stale = Commit { generation_id: member.generation_id + 1, ..member.clone() };
     assert_eq!(harness.commit_in_transaction(7, &stale), ErrorCode::ILLEGAL_GENERATION);
-    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE, "it names no member");
     assert_eq!(harness.commit_in_transaction(7, &Commit { version: 2, ..commit(6) }), ErrorCode::NONE);
     assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)]);
     harness.end_transaction(7, true);
