@@ -185,3 +185,59 @@ fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
     brokerctl(&broker, "produce orders --idempotent", "mine\n");
     assert_eq!(brokerctl(&broker, "consume orders", ""), "v\nv\nmine\n");
 }
+
+fn effective(broker: &RunningBroker, topic: &str, config: &str) -> serde_json::Value {
+    json(broker, &format!("config get topic {topic} {config}"))[0]["value"].clone()
+}
+
+#[test]
+fn a_copy_gets_the_effective_configs_of_its_original_also_where_they_are_defaults() {
+    let old = RunningBroker::start(&[]);
+    let new =
+        RunningBroker::start(&["--set", "log.retention.ms=60000", "--set", "log.cleanup.policy=compact"]);
+    for topic in ["adopted", "created"] {
+        brokerctl(&old, &format!("topic create {topic}"), "");
+        brokerctl(&old, &format!("produce {topic}"), "kept\n");
+    }
+    brokerctl(&new, "topic create adopted --config retention.bytes=1", "");
+    let migrate = format!("migrate --from {}", old.kafka);
+    let plan = json(&new, &format!("{migrate} --dry-run --into-empty"));
+    let retention = &plan[1]["configs"][1];
+    assert_eq!(
+        [&retention["name"], &retention["value"], &retention["replaces"], &retention["todo"]],
+        ["retention.ms", "604800000", "60000", "set"],
+        "{plan}"
+    );
+    let table = brokerctl(&new, &format!("{migrate} --dry-run --into-empty"), "");
+    let is_row = |line: &str| line.split_whitespace().eq(["adopted", "retention.bytes", "-1", "1", "set"]);
+    assert!(table.lines().any(is_row), "{table}");
+    assert_eq!(effective(&new, "adopted", "retention.bytes"), "1");
+
+    brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
+    brokerctl(&old, "config set topic created retention.ms=-1", "");
+    let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0"), "");
+    assert!(finished.contains("created: retention.ms changed from 604800000 to -1"), "{finished}");
+    for topic in ["adopted", "created"] {
+        for config in ["cleanup.policy", "retention.bytes", "retention.ms"] {
+            assert_eq!(effective(&new, topic, config), effective(&old, topic, config), "{topic}: {config}");
+        }
+    }
+}
+
+#[test]
+fn a_topic_that_was_not_copied_fails_the_migration_unless_it_is_excluded() {
+    let old = RunningBroker::start(&[]);
+    let new = RunningBroker::start(&[]);
+    for topic in ["orders", "payments"] {
+        brokerctl(&old, &format!("topic create {topic}"), "");
+        brokerctl(&old, &format!("produce {topic}"), "record\n");
+    }
+    brokerctl(&new, "topic create payments", "");
+    let migrate = format!("migrate --from {}", old.kafka);
+    for step in ["--once", "finish --quiet 0"] {
+        let (code, message) = try_brokerctl(&new, &format!("{migrate} {step}"), "").expect_err(step);
+        assert!(code == 1 && message.contains("records of payments that are not copied"), "{message}");
+    }
+    let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic payments"), "");
+    assert!(finished.starts_with("switched 1 topic"), "{finished}");
+}

@@ -12,7 +12,7 @@ use super::board::Copying;
 use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
-use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
+use super::plan::{self, MIGRATION_SOURCE, Planned, TopicState};
 use super::{PrepareArgs, failed};
 use crate::client::{OffsetSpec, Topic, TopicPartition};
 use crate::ctl::CtlError;
@@ -57,15 +57,19 @@ pub fn run(
             names_text(&uncopied, "topic has not been copied", "topics have not been copied")
         )));
     }
+    plan::check_nothing_left_behind(planned.iter(), "nothing has been switched")?;
     let is_switched = |topic: &Planned| matches!(topic.state, TopicState::Own | TopicState::Empty);
     let copies: Vec<Planned> = planned.into_iter().filter(|topic| !is_switched(topic)).collect();
     if copies.is_empty() {
         return Err(CtlError::NotFound("no topic is being copied: all have been switched".to_owned()));
     }
-    migration.prepare(&copies, &PrepareArgs::default())?;
+    let remarks = migration.prepare(&copies, &PrepareArgs::default())?;
     migration.board.check_new_only();
     migration.board.begin_checks();
     let mut telling = Telling::new(out, is_json);
+    for remark in remarks {
+        telling.event(&remark, "remark", json!({ "text": remark }))?;
+    }
     migration.copy_while(|migration| {
         let quiet_since = wait_until_still(migration, args, &mut telling)?;
         switch(migration, &copies, quiet_since, &mut telling)
@@ -83,6 +87,9 @@ fn wait_until_still(
     // While nobody uses the old topics any more and the copies grow, nobody has to be waited for.
     let (mut waits_since, mut copied) = (begun, 0);
     loop {
+        if migration.is_interrupted() {
+            return Err(CtlError::Refused("interrupted: nothing has been switched".to_owned()));
+        }
         let failures = migration.failures();
         failed(&failures, failures.len() as u64)?;
         let counts = migration.board.counts().clone();
@@ -190,13 +197,16 @@ fn check_still_the_same(
     copies: &[Planned],
     then: &str,
 ) -> Result<(), CtlError> {
-    let topics = || copies.iter().map(|topic| &topic.old);
+    // The originals may have got partitions since the plan was made.
+    let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
+    let originals = migration.old.topics_named(&names)?;
+    let topics = || copies.iter().map(|topic| originals.get(&topic.old.name).unwrap_or(&topic.old));
     let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
     let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
     migration.old.check_led(topics(), &partitions, &ends)?;
     let board = migration.board.partitions();
     let late = ends.iter().filter_map(|(partition, end)| {
-        let copied = board.get(partition)?.copied?;
+        let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;
         (copied != *end).then(|| format!("{partition} from offset {copied} on"))
     });
     let late: Vec<String> = late.collect();

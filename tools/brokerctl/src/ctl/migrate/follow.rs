@@ -9,14 +9,15 @@ use protocol::client::text::printable;
 use serde_json::{Value, json};
 
 use super::board::{Copying, Ended};
+use super::configs::CarriedConfig;
 use super::groups::GroupState;
 use super::migration::Migration;
 use super::pace::{Pace, time_text};
-use super::plan::{Planned, TopicState};
+use super::plan::{self, Planned, TopicState};
 use super::{PrepareArgs, RunArgs, failed};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
-use crate::ctl::table::{bytes_text, count_text, write_table};
+use crate::ctl::table::{bytes_text, cell, count_text, write_table};
 
 /// Between two looks at the board.
 const LOOK: Duration = Duration::from_millis(200);
@@ -95,22 +96,33 @@ pub fn dry_run(
 ) -> Result<(), CtlError> {
     let planned = migration.plan()?;
     let sizes = migration.sizes(&planned.iter().collect::<Vec<_>>());
-    let rows = planned.iter().map(|topic| {
+    let mut rows = Vec::new();
+    for topic in &planned {
         let bytes: u64 = topic.old.topic_partitions().filter_map(|partition| sizes.get(&partition)).sum();
         let replicas = args.prepare.replication_factor.unwrap_or_else(|| migration.replicas_of(&topic.old));
-        (topic, bytes, replicas)
-    });
-    let rows: Vec<_> = rows.collect();
+        let configs = match is_copied(topic, &args.prepare) {
+            true => plan::configs_to_carry(&mut migration.old, &mut migration.new, topic, replicas)?,
+            false => Vec::new(),
+        };
+        rows.push((topic, bytes, replicas, configs));
+    }
     if is_json {
-        let rows = rows.iter().map(|(topic, bytes, replicas)| {
+        let config_json = |config: &CarriedConfig| {
+            json!({
+                "name": config.name, "value": config.value, "source": config.source,
+                "replaces": config.replaces, "todo": config.action(),
+            })
+        };
+        let rows = rows.iter().map(|(topic, bytes, replicas, configs)| {
             json!({
                 "topic": topic.old.name, "partitions": topic.old.partitions.len(), "bytes": bytes,
                 "replication_factor": replicas, "todo": todo(topic, &args.prepare),
+                "configs": configs.iter().map(config_json).collect::<Value>(),
             })
         });
         return writeln!(out, "{}", Value::from_iter(rows)).map_err(CtlError::stdout);
     }
-    let cells = rows.iter().map(|(topic, bytes, replicas)| {
+    let cells = rows.iter().map(|(topic, bytes, replicas, _)| {
         let partitions = topic.old.partitions.len().to_string();
         vec![
             topic.old.name.clone(),
@@ -122,7 +134,26 @@ pub fn dry_run(
     });
     let header = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "TO DO"];
     write_table(out, &header, &cells.collect::<Vec<_>>()).map_err(CtlError::stdout)?;
+    let configs = rows.iter().flat_map(|(topic, _, _, configs)| {
+        configs.iter().map(|config| {
+            let (name, value) = (config.name.clone(), config.value.clone());
+            vec![topic.old.name.clone(), name, value, cell(config.replaces.as_ref()), config.action()]
+        })
+    });
+    let configs: Vec<Vec<String>> = configs.collect();
+    if !configs.is_empty() {
+        let header = ["TOPIC", "CONFIG", "OLD CLUSTER", "NEW CLUSTER", "TO DO"];
+        writeln!(out).and_then(|()| write_table(out, &header, &configs)).map_err(CtlError::stdout)?;
+    }
     writeln!(out, "Nothing has been changed.").map_err(CtlError::stdout)
+}
+
+fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
+    match topic.state {
+        TopicState::Missing | TopicState::Copy => true,
+        TopicState::Empty => args.into_empty,
+        TopicState::Own | TopicState::Other(_) => false,
+    }
 }
 
 fn todo(topic: &Planned, args: &PrepareArgs) -> &'static str {
@@ -171,7 +202,9 @@ pub fn run(
         "begun",
         json!({ "topics": topics.len(), "partitions": partitions, "bytes": bytes as u64 }),
     )?;
-    migration.copy_while(|migration| Watch::new(args, telling).run(migration))
+    migration.copy_while(|migration| Watch::new(args, telling).run(migration))?;
+    let skipped = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
+    plan::check_nothing_left_behind(skipped, "only the other topics have been copied")
 }
 
 /// About how many bytes so many offsets stand for.
@@ -218,7 +251,11 @@ impl<'w> Watch<'w> {
             sleep(LOOK);
             if migration.is_interrupted() {
                 let line = "stopped: the same command goes on from here";
-                return self.telling.event(line, "stopped", json!({}));
+                self.telling.event(line, "stopped", json!({}))?;
+                return match self.args.once {
+                    true => Err(CtlError::Refused("interrupted: the copies are incomplete".to_owned())),
+                    false => Ok(()),
+                };
             }
             self.tell_trouble(migration)?;
             if !migration.board.partitions().values().any(Copying::is_going_on) {
@@ -231,7 +268,8 @@ impl<'w> Watch<'w> {
                 self.look_for_topics(migration)?;
             }
             if self.advance(migration)? {
-                self.look_at_groups(migration)?;
+                // There is no later attempt, so a failure here is the command's.
+                self.groups = migration.sync_groups()?;
                 return self.end(migration);
             }
             let line = self.line(migration);

@@ -93,10 +93,10 @@ impl<'a> Migration<'a> {
         let mut copied = Vec::new();
         for topic in planned {
             let name = &topic.old.name;
+            let replicas = args.replication_factor.unwrap_or_else(|| self.replicas_of(&topic.old));
             match &topic.state {
                 TopicState::Missing => {
-                    let replicas = args.replication_factor.unwrap_or_else(|| self.replicas_of(&topic.old));
-                    remarks.extend(plan::create(&mut self.old, &mut self.new, topic, replicas)?);
+                    remarks.extend(plan::configure(&mut self.old, &mut self.new, topic, replicas)?);
                 }
                 TopicState::Empty if !args.into_empty => {
                     remarks.push(format!(
@@ -105,8 +105,13 @@ impl<'a> Migration<'a> {
                     continue;
                 }
                 TopicState::Empty | TopicState::Copy => {
-                    if topic.state == TopicState::Empty {
-                        plan::adopt(&mut self.new, topic)?;
+                    remarks.extend(plan::configure(&mut self.old, &mut self.new, topic, replicas)?);
+                    if topic.new_partitions > topic.old.partitions.len() {
+                        remarks.push(format!(
+                            "{name}: it has {} partitions in the new cluster and {} in the old one, so keys will map to other partitions after the switch",
+                            topic.new_partitions,
+                            topic.old.partitions.len()
+                        ));
                     }
                     if topic.new_partitions < topic.old.partitions.len() {
                         let count = i32::try_from(topic.old.partitions.len()).unwrap_or(i32::MAX);

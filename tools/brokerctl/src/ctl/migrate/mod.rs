@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `sides`, `selection` | the two clusters, and what is moved |
 //! | `plan` | what has become of each topic, and how a copy is made |
+//! | `configs` | which topic configs a copy gets |
 //! | `migration` | what all steps have in common |
 //! | `board` | how far each partition is |
 //! | `copier` | a worker, of which there are some |
@@ -18,6 +19,7 @@
 mod batches;
 mod board;
 mod compare;
+mod configs;
 mod copier;
 mod finish;
 mod follow;

@@ -7,6 +7,7 @@ use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, Cr
 use protocol::messages::{CopyRecordsRequest, CreateTopicsRequest};
 use protocol::uuid_text;
 
+use super::configs::{self, CarriedConfig, Current};
 use super::selection::SelectionArgs;
 use crate::client::{
     Client, ClientError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, OffsetSpec,
@@ -16,9 +17,6 @@ use crate::ctl::CtlError;
 
 /// The config that marks a copy, and names its original.
 pub const MIGRATION_SOURCE: &str = coord::config::MIGRATION_SOURCE;
-/// They name brokers of the old cluster.
-const NOT_COPIED: [&str; 2] =
-    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// What there is of a topic in the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +44,8 @@ pub struct Planned {
     pub state: TopicState,
     /// How many partitions that has.
     pub new_partitions: usize,
+    /// Whether the original has records beyond the ends of a topic that is no copy: no migration brings them over.
+    pub has_records_left_behind: bool,
 }
 
 /// Fails unless all brokers of the new cluster take copies.
@@ -81,18 +81,58 @@ pub fn plan(
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     let there = new.topics_named(&names)?;
     let mut planned = Vec::new();
-    for old in topics {
-        let id = if old.id.is_nil() { old.name.clone() } else { uuid_text(old.id) };
+    for original in topics {
+        let id = if original.id.is_nil() { original.name.clone() } else { uuid_text(original.id) };
         let source = format!("{old_cluster}/{id}");
-        let copy = there.get(&old.name);
+        let copy = there.get(&original.name);
         let state = match copy {
             None => TopicState::Missing,
             Some(copy) => state_of(new, copy, &source)?,
         };
         let new_partitions = copy.map_or(0, |copy| copy.partitions.len());
-        planned.push(Planned { old, source, state, new_partitions });
+        let has_records_left_behind = match (copy, &state) {
+            (Some(copy), TopicState::Empty | TopicState::Own) => {
+                has_records_beyond(old, &original, new, copy)?
+            }
+            _ => false,
+        };
+        planned.push(Planned { old: original, source, state, new_partitions, has_records_left_behind });
     }
     Ok(planned)
+}
+
+/// Whether `original` has records at offsets that `namesake` has not reached.
+fn has_records_beyond(
+    old: &mut Client,
+    original: &Topic,
+    new: &mut Client,
+    namesake: &Topic,
+) -> Result<bool, ClientError> {
+    let partitions: Vec<_> = original.topic_partitions().collect();
+    let starts = old.offsets([original], &partitions, OffsetSpec::Earliest)?;
+    let ends = old.offsets([original], &partitions, OffsetSpec::Latest)?;
+    let reached = new.offsets([namesake], &partitions, OffsetSpec::Latest)?;
+    let at = |offsets: &BTreeMap<_, i64>, partition| offsets.get(partition).copied().unwrap_or(0);
+    Ok(partitions
+        .iter()
+        .any(|partition| at(&ends, partition) > at(&starts, partition).max(at(&reached, partition))))
+}
+
+/// Fails if some of these topics have records that are left behind; `outcome` says what has been done.
+pub fn check_nothing_left_behind<'p>(
+    planned: impl Iterator<Item = &'p Planned>,
+    outcome: &str,
+) -> Result<(), CtlError> {
+    let left = planned.filter(|topic| topic.has_records_left_behind);
+    let names: Vec<&str> = left.map(|topic| topic.old.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(CtlError::Refused(format!(
+        "{outcome}: the old cluster has records of {} that are not copied, because the new cluster has a topic of that name that is \
+         not a copy. Copy into an empty one with --into-empty, or leave it out with --exclude-topic",
+        names.join(", ")
+    )))
 }
 
 fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {
@@ -110,47 +150,104 @@ fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, 
     Ok(if ends.values().all(|end| *end == 0) { TopicState::Empty } else { TopicState::Own })
 }
 
-/// Makes the copy of a topic, without records. Answers what could not be taken over.
-pub fn create(
+/// The configs that the copy of a topic has to be given, whether it exists or not. Changes nothing.
+pub fn configs_to_carry(
+    old: &mut Client,
+    new: &mut Client,
+    planned: &Planned,
+    replication_factor: i16,
+) -> Result<Vec<CarriedConfig>, ClientError> {
+    let resource = resource(planned);
+    let current = match planned.state {
+        TopicState::Missing => {
+            let defaults = write_configs(new, planned, replication_factor, &[], true)?.into_iter();
+            defaults.map(|(name, value)| (name, Current { value, is_own: false })).collect()
+        }
+        _ => {
+            let current = |config: ConfigEntry| {
+                Some((config.name, Current { value: config.value?, is_own: config.is_own }))
+            };
+            new.describe_configs(&resource, false)?.into_iter().filter_map(current).collect()
+        }
+    };
+    let mut carried = configs::to_carry(&old.describe_configs(&resource, false)?, &current);
+    let mut rejection =
+        |configs: &[CarriedConfig]| match write_configs(new, planned, replication_factor, configs, true) {
+            Err(ClientError::Refused { code: ErrorCode::INVALID_CONFIG, message, .. }) => {
+                Ok(Some(message.unwrap_or_default()))
+            }
+            outcome => outcome.map(|_| None),
+        };
+    if rejection(&carried)?.is_some() {
+        for config in &mut carried {
+            config.rejection = rejection(std::slice::from_ref(config))?;
+        }
+    }
+    Ok(carried)
+}
+
+/// Creates the copy of a topic, or makes an empty topic a copy, or updates a copy: in each case with the original's configs. Returns remarks.
+pub fn configure(
     old: &mut Client,
     new: &mut Client,
     planned: &Planned,
     replication_factor: i16,
 ) -> Result<Vec<String>, CtlError> {
-    let name = &planned.old.name;
-    let mark = (MIGRATION_SOURCE.to_owned(), planned.source.clone());
-    let count = i32::try_from(planned.old.partitions.len()).unwrap_or(i32::MAX);
-    let mut ask = |configs: &[(String, String)], validate_only: bool| {
-        create_topic(new, name, (count, replication_factor), configs, validate_only)
-    };
-    // What the new cluster would do with a topic that says nothing itself.
-    let defaults = ask(std::slice::from_ref(&mark), true)?;
-    let resource = ConfigResource { kind: ResourceKind::Topic, name: name.clone() };
-    let mut wanted: Vec<(String, String)> = old
-        .describe_configs(&resource, false)?
-        .into_iter()
-        .filter(ConfigEntry::is_set)
-        .filter(|config| !NOT_COPIED.contains(&config.name.as_str()))
-        .filter_map(|config| Some((config.name, config.value?)))
-        .filter(|(name, value)| defaults.get(name) != Some(value))
-        .collect();
-    wanted.push(mark);
-    let mut left_out = Vec::new();
-    match ask(&wanted, true) {
-        Err(error) if error.code() == Some(ErrorCode::INVALID_CONFIG) => {
-            wanted.retain(|(config, value)| match ask(&[(config.clone(), value.clone())], true) {
-                Err(ClientError::Refused { message, .. }) => {
-                    let why = message.unwrap_or_default();
-                    left_out.push(format!("{name}: {config}={value} is left out: {why}"));
-                    false
+    let topic = &planned.old.name;
+    let (mut remarks, mut accepted) = (Vec::new(), Vec::new());
+    for config in configs_to_carry(old, new, planned, replication_factor)? {
+        let CarriedConfig { name, value, .. } = &config;
+        match &config.rejection {
+            Some(reason) if config.is_required() => {
+                return Err(CtlError::Refused(format!(
+                    "{topic}: the new cluster rejects {name}={value} ({reason}), and without it records could be lost or changed. \
+                     Change it in the old cluster, or leave the topic out with --exclude-topic"
+                )));
+            }
+            Some(reason) => remarks.push(format!("{topic}: {name}={value} is left out: {reason}")),
+            None => {
+                let replaced = config.replaces.as_ref().filter(|replaced| *replaced != value);
+                if let Some(replaced) = replaced.filter(|_| planned.state != TopicState::Missing) {
+                    remarks.push(format!(
+                        "{topic}: {name} changed from {replaced} to {value}, as in the old cluster"
+                    ));
                 }
-                _ => true,
-            });
+                accepted.push(config);
+            }
         }
-        outcome => drop(outcome?),
     }
-    ask(&wanted, false)?;
-    Ok(left_out)
+    write_configs(new, planned, replication_factor, &accepted, false)?;
+    Ok(remarks)
+}
+
+fn resource(planned: &Planned) -> ConfigResource {
+    ConfigResource { kind: ResourceKind::Topic, name: planned.old.name.clone() }
+}
+
+/// Gives the copy these configs and its mark, creating it if it is missing. Returns all configs of a topic that is created.
+fn write_configs(
+    new: &mut Client,
+    planned: &Planned,
+    replication_factor: i16,
+    configs: &[CarriedConfig],
+    validate_only: bool,
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let mut configs: Vec<_> =
+        configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+    // A copy has its mark; setting it again could undo a concurrent switch.
+    if planned.state != TopicState::Copy {
+        configs.push((MIGRATION_SOURCE.to_owned(), planned.source.clone()));
+    }
+    if planned.state == TopicState::Missing {
+        let count = i32::try_from(planned.old.partitions.len()).unwrap_or(i32::MAX);
+        return create_topic(new, &planned.old.name, (count, replication_factor), &configs, validate_only);
+    }
+    if !configs.is_empty() {
+        let set = |(name, value)| ConfigChange { name, operation: ConfigOperation::Set, value };
+        let changes: Vec<_> = configs.into_iter().map(set).collect();
+        new.alter_configs(&resource(planned), &changes, validate_only)?;
+    }
+    Ok(BTreeMap::new())
 }
 
 /// Creates a topic; the configs that it has, or would have.
@@ -187,12 +284,4 @@ fn create_topic(
     Ok(configs
         .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())))
         .collect())
-}
-
-/// Makes a copy of a topic that is there and has no records.
-pub fn adopt(new: &mut Client, planned: &Planned) -> Result<(), ClientError> {
-    let resource = ConfigResource { kind: ResourceKind::Topic, name: planned.old.name.clone() };
-    let operation = ConfigOperation::Set;
-    let change = ConfigChange { name: MIGRATION_SOURCE.to_owned(), operation, value: planned.source.clone() };
-    new.alter_configs(&resource, &[change], false)
 }

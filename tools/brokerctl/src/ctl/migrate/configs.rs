@@ -1,0 +1,158 @@
+//! Which topic configs a copy needs in order to behave like its original.
+//!
+//! Effective values are compared, whatever their source: Kafka reports `retention.ms` as a default when `log.retention.hours` sets it, and
+//! the defaults of two clusters may differ.
+
+use std::collections::BTreeMap;
+
+use coord::config::MIGRATION_SOURCE;
+
+use crate::client::ConfigEntry;
+
+/// They name brokers of the old cluster, or another migration.
+const NOT_COPIED: [&str; 3] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas", MIGRATION_SOURCE];
+
+/// Configs that decide which records are deleted and which timestamps they have. A topic is not copied without them.
+const REQUIRED: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// A config's effective value in the new cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Current {
+    /// The value.
+    pub value: String,
+    /// Whether it is set on the topic itself.
+    pub is_own: bool,
+}
+
+/// A config to set on a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CarriedConfig {
+    /// Its name.
+    pub name: String,
+    /// Its effective value in the old cluster.
+    pub value: String,
+    /// Where the old cluster says that value comes from.
+    pub source: &'static str,
+    /// The value that the copy would have otherwise; `None` if the new cluster does not know the config.
+    pub replaces: Option<String>,
+    /// Why the new cluster rejects it, if it does.
+    pub rejection: Option<String>,
+}
+
+impl CarriedConfig {
+    /// Whether records could be lost or changed without it.
+    pub fn is_required(&self) -> bool {
+        REQUIRED.contains(&self.name.as_str())
+    }
+
+    /// What the migration does with it.
+    pub fn action(&self) -> String {
+        match &self.rejection {
+            None => "set".to_owned(),
+            Some(reason) if self.is_required() => format!("refuse the topic: {reason}"),
+            Some(reason) => format!("leave out: {reason}"),
+        }
+    }
+}
+
+/// The configs of `original` to set on a copy that has, or would have, the `current` ones.
+pub fn to_carry(original: &[ConfigEntry], current: &BTreeMap<String, Current>) -> Vec<CarriedConfig> {
+    let carried = original.iter().filter(|config| !NOT_COPIED.contains(&config.name.as_str()));
+    let carried = carried.filter_map(|config| {
+        let (name, value) = (config.name.as_str(), config.value.as_deref()?);
+        let current = current.get(name);
+        let is_needed = match current {
+            None => config.is_set(),
+            // An operator's choice for the copy stays, unless it would delete records that the original keeps.
+            Some(current) if current.is_own => deletes_sooner(name, &current.value, value),
+            // An override must also survive later changes of the new cluster's defaults.
+            Some(_) if config.is_own => true,
+            Some(current) => current.value != value && !is_more_durable(name, &current.value, value),
+        };
+        is_needed.then(|| CarriedConfig {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            source: config.source,
+            replaces: current.map(|current| current.value.clone()),
+            rejection: None,
+        })
+    });
+    carried.collect()
+}
+
+/// Whether the value `new` deletes records that `old` keeps.
+fn deletes_sooner(name: &str, new: &str, old: &str) -> bool {
+    // Negative limits mean unlimited.
+    let limit = |value: &str| value.trim().parse::<u64>().unwrap_or(u64::MAX);
+    match name {
+        "retention.ms" | "retention.bytes" | "delete.retention.ms" | "min.compaction.lag.ms" => {
+            limit(new) < limit(old)
+        }
+        "cleanup.policy" => {
+            ["compact", "delete"].iter().any(|policy| new.contains(policy) && !old.contains(policy))
+        }
+        _ => false,
+    }
+}
+
+/// Whether the value `new` protects acknowledged records better than `old`.
+fn is_more_durable(name: &str, new: &str, old: &str) -> bool {
+    let numbers = new.parse::<i64>().ok().zip(old.parse::<i64>().ok());
+    match name {
+        "min.insync.replicas" => numbers.is_some_and(|(new, old)| new > old),
+        "flush.messages" | "flush.ms" => numbers.is_some_and(|(new, old)| new < old),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_carried(name: &str, (value, source): (&str, &'static str), current: Option<(&str, bool)>) -> bool {
+        let original = ConfigEntry {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            source,
+            is_own: source == "topic",
+            is_read_only: false,
+            is_sensitive: false,
+            kind: "unknown",
+            synonyms: Vec::new(),
+            documentation: None,
+        };
+        let current =
+            current.map(|(value, is_own)| (name.to_owned(), Current { value: value.to_owned(), is_own }));
+        !to_carry(&[original], &current.into_iter().collect()).is_empty()
+    }
+
+    #[test]
+    fn effective_values_are_carried_over_unless_the_copy_is_as_safe_without() {
+        for (name, original, current, expected) in [
+            ("retention.ms", ("7776000000", "default"), Some(("604800000", false)), true),
+            ("retention.ms", ("604800000", "default"), Some(("604800000", false)), false),
+            ("retention.ms", ("604800000", "topic"), Some(("604800000", false)), true),
+            ("retention.ms", ("-1", "default"), Some(("1000", true)), true),
+            ("retention.ms", ("1000", "topic"), Some(("-1", true)), false),
+            ("cleanup.policy", ("compact", "topic"), Some(("compact,delete", true)), true),
+            ("cleanup.policy", ("compact,delete", "topic"), Some(("compact", true)), false),
+            ("message.timestamp.type", ("CreateTime", "default"), Some(("LogAppendTime", false)), true),
+            ("min.insync.replicas", ("1", "default"), Some(("2", false)), false),
+            ("min.insync.replicas", ("2", "broker file"), Some(("1", false)), true),
+            ("flush.ms", ("9223372036854775807", "default"), Some(("1000", false)), false),
+            ("message.format.version", ("3.0-IV1", "default"), None, false),
+            ("message.format.version", ("2.0", "topic"), None, true),
+            (MIGRATION_SOURCE, ("older/1", "topic"), Some(("", false)), false),
+        ] {
+            assert_eq!(is_carried(name, original, current), expected, "{name}: {original:?} to {current:?}");
+        }
+    }
+}
