@@ -1,7 +1,12 @@
 //! `brokerctl` against the real broker: what an operator types, and what comes out.
 
-use crate::harness::RunningBroker;
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
+use crate::harness::{RunningBroker, wait_until};
+use protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest};
+use protocol::records::{BatchBuilder, BatchOptions};
+use protocol::wire::{Few, Records};
 use serde_json::Value;
 
 #[test]
@@ -51,6 +56,8 @@ fn several_topics_are_chosen_by_a_pattern() {
     brokerctl(&broker, "topic delete nothing-* --if-exists", "");
     brokerctl(&broker, "topic delete orders-* --yes", "");
     assert_eq!(names("topic list"), ["payments"]);
+    brokerctl(&broker, "topic delete nothing-* payments --if-exists", "");
+    assert!(names("topic list").is_empty(), "a pattern without a match does not spare the others");
 }
 
 #[test]
@@ -86,7 +93,7 @@ fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
     // Ports come in a row: with luck nobody has them.
     let mut tries = crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 15_000);
     let start = format!("start --nodes 2 --memory 256M --broker {}", env!("CARGO_BIN_EXE_broker"));
-    crate::harness::wait_until(|| {
+    wait_until(|| {
         let port = tries.next().expect("some ports are free");
         let started = dev(&format!("{start} --port {port}"));
         if started.is_err() {
@@ -210,7 +217,7 @@ fn a_group_with_members_is_not_moved_from_under_them() {
             }
             Err(_) => None,
         };
-        crate::harness::wait_until(|| members() == Some(1));
+        wait_until(|| members() == Some(1));
         let reset = "group reset billing --topic orders --to-earliest";
         let (code, message) = try_brokerctl(&broker, &format!("{reset} --execute"), "").expect_err("active");
         assert!(code == 1 && message.contains("has 1 member (brokerctl at 127.0.0.1)"), "{message}");
@@ -278,4 +285,91 @@ fn the_cluster_shows_its_broker_and_its_log_folder() {
     assert_eq!(cluster["brokers"][0]["address"], broker.kafka.to_string());
     assert!(cluster["log_dirs"][0]["path"].as_str().is_some_and(|path| path.contains("data")), "{cluster}");
     assert!(brokerctl(&broker, "cluster", "").contains("LOG FOLDER"));
+}
+
+#[test]
+fn json_records_keep_their_numbers_key_order_and_nulls() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "topic create a", "");
+    brokerctl(&broker, "topic create b", "");
+    let value = r#"{"z":12345678901234567890123,"a":0.10000000000000000001,"z":1e999}"#;
+    let lines = format!("{{\"b\":1,\"a\":2}}|{value}\nnull|null\n1|NULL\n");
+    let types = "--key-type json --value-type json";
+    brokerctl(&broker, &format!("produce a -K | --null NULL {types}"), &lines);
+    let saved = brokerctl(&broker, &format!("--json consume a {types}"), "");
+    assert!(saved.contains(value), "{saved}");
+    brokerctl(&broker, &format!("produce b --json-input {types}"), &saved);
+    assert_eq!(brokerctl(&broker, r"consume b --format %k|%s\n --null NULL", ""), lines);
+}
+
+#[test]
+fn json_input_keeps_long_numbers_header_order_and_binary_header_names() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "topic create a", "");
+    let input = r#"{"value":12345678901234567890123,"headers":{"z":"1","a":"2","z":"3"}}"#;
+    brokerctl(&broker, "produce a --json-input", input);
+    assert_eq!(brokerctl(&broker, "consume a --format %s/%h", ""), "12345678901234567890123/z=1,a=2,z=3");
+    brokerctl(&broker, "produce a --json-input", r#"{"value":"v","headers":[[{"hex":"ff"},"1"]]}"#);
+    assert_eq!(json(&broker, "consume a --from 1")["headers"], serde_json::json!([[{ "hex": "ff" }, "1"]]));
+}
+
+/// Opens a transaction with one record in partition 0 of the topic.
+fn begin_transaction(broker: &RunningBroker, id: &str, topic: &str) {
+    let mut client = Client::new(broker);
+    let find =
+        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id.into()], ..Default::default() };
+    wait_until(|| client.call(&find, 4, |response| response.coordinators[0].error_code) == 0);
+    let init = InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: 600_000,
+        ..Default::default()
+    };
+    let mut options = BatchOptions { base_sequence: 0, is_transactional: true, ..BatchOptions::default() };
+    wait_until(|| {
+        client.call(&init, 5, |response| {
+            (options.producer_id, options.producer_epoch) = (response.producer_id, response.producer_epoch);
+            response.error_code == 0
+        })
+    });
+    let mut batch = BatchBuilder::new(options);
+    batch.append(1_700_000_000_000, None, Some(b"open"), &[]);
+    let batch = batch.build().expect("not compressed");
+    let data = PartitionProduceData { records: Some(Records::Borrowed(&batch)), ..Default::default() };
+    let request = ProduceRequest {
+        transactional_id: Some(id.into()),
+        acks: -1,
+        timeout_ms: 10_000,
+        topic_data: Few::one(TopicProduceData {
+            name: topic.into(),
+            partition_data: Few::one(data),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    assert_eq!(
+        client.call(&request, 12, |response| response.responses[0].partition_responses[0].error_code),
+        0
+    );
+}
+
+#[test]
+fn a_live_transaction_is_aborted_only_by_force() {
+    let broker = RunningBroker::start(&[]);
+    for topic in ["live", "hanging"] {
+        brokerctl(&broker, &format!("topic create {topic}"), "");
+        begin_transaction(&broker, &format!("{topic}-id"), topic);
+    }
+    let end = |topic: &str| {
+        json(&broker, &format!("topic describe {topic}"))["partitions"][0]["log_end_offset"].clone()
+    };
+    let (code, message) = try_brokerctl(&broker, "txn abort live 0 0 --execute", "").expect_err("it is live");
+    assert!(code == 1 && message.contains("'live-id'") && message.contains("--force"), "{message}");
+    assert_eq!(json(&broker, "txn abort live 0 0")["live_transactional_id"], "live-id");
+    assert_eq!(end("live"), 1, "no marker was written");
+    brokerctl(&broker, "txn abort live 0 0 --execute --force", "");
+    assert_eq!(end("live"), 2);
+
+    brokerctl(&broker, "topic delete __transaction_state", "");
+    brokerctl(&broker, "txn abort hanging 0 0 --execute", "");
+    assert_eq!(end("hanging"), 2);
 }

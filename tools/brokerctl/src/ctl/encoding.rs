@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde_json::{Value, json};
 
+use super::raw_json::RawJson;
+
 /// What the bytes of a key or value mean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Encoding {
@@ -26,27 +28,31 @@ impl Encoding {
         match self {
             Encoding::String => Ok(bytes.into()),
             Encoding::Hex => Ok(hex(bytes).into_bytes().into()),
-            Encoding::Json => {
-                parse_json(bytes)?;
-                Ok(on_one_line(bytes).into())
-            }
+            Encoding::Json => Ok(parse_json(bytes)?.compact().into_bytes().into()),
             Encoding::Int32 => Ok(fixed(bytes).map(i32::from_be_bytes)?.to_string().into_bytes().into()),
             Encoding::Int64 => Ok(fixed(bytes).map(i64::from_be_bytes)?.to_string().into_bytes().into()),
         }
     }
 
-    /// A record's bytes as JSON. Bytes that should be text and are none become `{"hex": …}`.
+    /// A record's bytes as JSON text on one line. Numbers keep their digits and objects the order of their keys.
+    pub fn to_json_text(self, bytes: Option<&[u8]>) -> Result<String, String> {
+        match (self, bytes) {
+            (Encoding::Json, Some(bytes)) => Ok(parse_json(bytes)?.compact()),
+            _ => Ok(self.to_json(bytes)?.to_string()),
+        }
+    }
+
+    /// Bytes as a JSON scalar, or as `{"hex": …}` if they should be text and are not. Embedded JSON becomes a string; see [`Encoding::to_json_text`].
     pub fn to_json(self, bytes: Option<&[u8]>) -> Result<Value, String> {
         let Some(bytes) = bytes else {
             return Ok(Value::Null);
         };
         match self {
-            Encoding::String => Ok(match std::str::from_utf8(bytes) {
+            Encoding::String | Encoding::Json => Ok(match std::str::from_utf8(bytes) {
                 Ok(text) => Value::from(text),
                 Err(_) => json!({ "hex": hex(bytes) }),
             }),
             Encoding::Hex => Ok(json!({ "hex": hex(bytes) })),
-            Encoding::Json => parse_json(bytes),
             Encoding::Int32 => Ok(fixed(bytes).map(i32::from_be_bytes)?.into()),
             Encoding::Int64 => Ok(fixed(bytes).map(i64::from_be_bytes)?.into()),
         }
@@ -66,39 +72,32 @@ impl Encoding {
         }
     }
 
-    /// The bytes that a JSON value stands for: what [`Encoding::to_json`] has made of them.
-    pub fn read_json(self, value: &Value) -> Result<Option<Vec<u8>>, String> {
-        if let (Some(digits), true) = (hex_object(value), self != Encoding::Json) {
+    /// The bytes that a JSON value stands for: the inverse of [`Encoding::to_json_text`].
+    pub fn read_json(self, value: RawJson<'_>) -> Result<Option<Vec<u8>>, String> {
+        if value.is_null() {
+            return Ok(None);
+        }
+        if self == Encoding::Json {
+            return Ok(Some(value.compact().into_bytes()));
+        }
+        if let Some(digits) = hex_object(value) {
             return unhex(digits.as_bytes()).map(Some);
         }
-        match (self, value) {
-            (Encoding::Json, value) => Ok(Some(value.to_string().into_bytes())),
-            (_, Value::Null) => Ok(None),
-            (_, Value::String(text)) => Ok(Some(self.read(text.as_bytes())?.into_owned())),
-            (_, Value::Number(number)) => Ok(Some(self.read(number.to_string().as_bytes())?.into_owned())),
-            (_, other) => Err(format!("{other} is neither text nor a number nor {{\"hex\": …}}")),
-        }
+        let text = value.number().map(str::to_owned).or_else(|| value.get());
+        let text = text.ok_or_else(|| format!("{value} is neither text nor a number nor {{\"hex\": …}}"))?;
+        Ok(Some(self.read(text.as_bytes())?.into_owned()))
     }
 }
 
-fn hex_object(value: &Value) -> Option<&str> {
-    let object = value.as_object().filter(|object| object.len() == 1)?;
-    object.get("hex")?.as_str()
+fn hex_object(value: RawJson<'_>) -> Option<String> {
+    match value.members()?.as_slice() {
+        [(name, digits)] if name == "hex" => digits.get(),
+        _ => None,
+    }
 }
 
-fn parse_json(bytes: &[u8]) -> Result<Value, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("it is no JSON: {error}"))
-}
-
-/// JSON without the blanks between its parts; names keep their order, and numbers their digits.
-fn on_one_line(json: &[u8]) -> Vec<u8> {
-    let (mut is_text, mut is_escaped) = (false, false);
-    let mut is_kept = |byte: &u8| {
-        is_text ^= *byte == b'"' && !is_escaped;
-        is_escaped = is_text && *byte == b'\\' && !is_escaped;
-        is_text || !byte.is_ascii_whitespace()
-    };
-    json.iter().copied().filter(|byte| is_kept(byte)).collect()
+fn parse_json(bytes: &[u8]) -> Result<RawJson<'_>, String> {
+    RawJson::parse(bytes).map_err(|error| format!("it is no JSON: {error}"))
 }
 
 fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
@@ -141,8 +140,9 @@ mod tests {
         ] {
             assert_eq!(encoding.show(bytes).expect("shown").as_ref(), text.as_bytes(), "{encoding:?}");
             assert_eq!(encoding.read(text.as_bytes()).expect("read").as_ref(), bytes, "{encoding:?}");
-            let value = encoding.to_json(Some(bytes)).expect("JSON");
-            assert_eq!(encoding.read_json(&value).expect("read").as_deref(), Some(bytes), "{encoding:?}");
+            let json = encoding.to_json_text(Some(bytes)).expect("JSON");
+            let value = RawJson::parse(json.as_bytes()).expect("JSON");
+            assert_eq!(encoding.read_json(value).expect("read").as_deref(), Some(bytes), "{encoding:?}");
         }
     }
 

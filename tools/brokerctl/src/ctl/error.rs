@@ -8,6 +8,8 @@ use protocol::error::ErrorCode;
 use crate::client::ClientError;
 use crate::log_dump::LogDumpError;
 
+const STDOUT: &str = "standard output";
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CtlError {
@@ -59,7 +61,12 @@ impl From<SettingsError> for CtlError {
 impl CtlError {
     /// Standard output could not be written.
     pub fn stdout(source: io::Error) -> CtlError {
-        CtlError::Io { what: "standard output".to_owned(), source }
+        CtlError::Io { what: STDOUT.to_owned(), source }
+    }
+
+    /// Whether the reader of standard output has closed it.
+    pub fn is_stdout_closed(&self) -> bool {
+        matches!(self, CtlError::Io { what, source } if what == STDOUT && source.kind() == io::ErrorKind::BrokenPipe)
     }
 
     /// The exit code, as `--help` documents it.

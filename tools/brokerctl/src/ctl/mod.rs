@@ -7,7 +7,7 @@
 //! | `profile` | connections that are written down |
 //! | `produce/` | lines to records |
 //! | `consume/` | records to lines, alone or in a group |
-//! | `format`, `encoding` | the verbs of `consume --format`; bytes as text |
+//! | `format`, `encoding`, `raw_json` | the verbs of `consume --format`; bytes as text; JSON kept as it is written |
 //! | `migrate/` | topics and groups from another cluster |
 //! | `pattern` | names as people choose them |
 //! | `time` | points in time as people write them |
@@ -41,6 +41,7 @@ mod produce;
 mod profile;
 mod progress;
 mod quorum;
+mod raw_json;
 mod records;
 mod security;
 mod table;
@@ -185,6 +186,21 @@ enum Command {
     },
 }
 
+impl Command {
+    /// Whether a closed standard output can end the command before all its changes are made.
+    fn works_while_printing(&self) -> bool {
+        use topic::TopicCommand::{Alter, Delete};
+        matches!(
+            self,
+            Command::Migrate(_)
+                | Command::Broker(_)
+                | Command::Partition(partition::PartitionCommand::Move(_))
+                | Command::Group(group::GroupCommand::Delete(_))
+                | Command::Topic(Alter(_) | Delete { .. })
+        )
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum LogCommand {
     /// Show what segment and index files hold, and check it
@@ -204,7 +220,7 @@ pub fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // Whoever read our output has enough: 'brokerctl consume … | head' is no failure.
-        Err(CtlError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        Err(error) if error.is_stdout_closed() && !cli.command.works_while_printing() => ExitCode::SUCCESS,
         Err(error) => {
             // What was read before the failure is shown all the same.
             let _ = out.flush();

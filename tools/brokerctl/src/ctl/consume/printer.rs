@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::ConsumeArgs;
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
+use crate::ctl::encoding::Encoding;
 use crate::ctl::format::Shown;
 
 /// Writes records as the command line asks for.
@@ -38,22 +39,9 @@ impl<'a> Printer<'a> {
         };
         let (keys, values) = (self.args.key_type, self.args.value_type);
         if self.json {
-            let headers: Vec<Value> = record
-                .headers
-                .clone()
-                .map(|header| {
-                    let value = crate::ctl::encoding::Encoding::String.to_json(header.value);
-                    json!([String::from_utf8_lossy(header.key), value.unwrap_or_default()])
-                })
-                .collect();
-            let value = json!({
-                "topic": partition.topic, "partition": partition.partition, "offset": record.offset,
-                "timestamp": record.timestamp,
-                "key": keys.to_json(record.key).map_err(|reason| unreadable("key", reason))?,
-                "value": values.to_json(record.value).map_err(|reason| unreadable("value", reason))?,
-                "headers": headers,
-            });
-            return writeln!(out, "{value}").map_err(CtlError::stdout);
+            let key = keys.to_json_text(record.key).map_err(|reason| unreadable("key", reason))?;
+            let value = values.to_json_text(record.value).map_err(|reason| unreadable("value", reason))?;
+            return write_json(partition, record, &key, &value, out).map_err(CtlError::stdout);
         }
         let shown = Shown {
             topic: &partition.topic,
@@ -74,4 +62,31 @@ impl<'a> Printer<'a> {
         };
         self.args.format.write(&shown, out).map_err(CtlError::stdout)
     }
+}
+
+/// Writes a record as a JSON object; `key` and `value` are JSON text.
+fn write_json(
+    partition: &TopicPartition,
+    record: &Record<'_>,
+    key: &str,
+    value: &str,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let text = |bytes| Encoding::String.to_json(bytes).unwrap_or_default();
+    let headers: Value =
+        record.headers.clone().map(|header| json!([text(Some(header.key)), text(header.value)])).collect();
+    write!(out, r#"{{"headers":{headers},"#)?;
+    // The JSON text `null` is data; without this field it would read as a tombstone.
+    let parts = [("key", record.key, key), ("value", record.value, value)].into_iter();
+    let nulls: Vec<&str> =
+        parts.filter(|(_, bytes, json)| bytes.is_some() && *json == "null").map(|(name, ..)| name).collect();
+    if !nulls.is_empty() {
+        write!(out, r#""json_null":{},"#, json!(nulls))?;
+    }
+    let (offset, index, timestamp, topic) =
+        (record.offset, partition.partition, record.timestamp, json!(partition.topic));
+    writeln!(
+        out,
+        r#""key":{key},"offset":{offset},"partition":{index},"timestamp":{timestamp},"topic":{topic},"value":{value}}}"#
+    )
 }

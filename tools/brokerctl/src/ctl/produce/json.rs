@@ -1,13 +1,18 @@
 //! JSON objects as records: those of `consume --json`, and those of `kcat -J`.
 
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
 use super::ProduceArgs;
 use super::input::{Header, Input};
 use crate::ctl::encoding::Encoding;
+use crate::ctl::raw_json::RawJson;
+
+type Object<'a> = BTreeMap<String, RawJson<'a>>;
 
 /// Fields of `consume --json`.
-const FIELDS: [&str; 7] = ["topic", "partition", "offset", "timestamp", "key", "value", "headers"];
+const FIELDS: [&str; 8] = ["topic", "partition", "offset", "timestamp", "key", "value", "headers", JSON_NULL];
+/// Lists the fields whose `null` is the JSON text `null`, not a missing key or value.
+const JSON_NULL: &str = "json_null";
 /// What kcat calls the value, and its other fields.
 const PAYLOAD: &str = "payload";
 const KCAT_FIELDS: [&str; 4] = ["tstype", "ts", "broker", PAYLOAD];
@@ -16,9 +21,9 @@ const SHORTEST_MISSPELT: usize = 5;
 
 /// Reads an object. All fields but the value may be left out; unknown ones are passed over, unless they look like a known one that is missing.
 pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
-    let object = match serde_json::from_slice(text) {
-        Ok(Value::Object(object)) => object,
-        Ok(_) => return Err("it is no JSON object with a field 'value'".to_owned()),
+    let object: Object<'_> = match RawJson::parse(text).map(RawJson::members) {
+        Ok(Some(members)) => members.into_iter().collect(),
+        Ok(None) => return Err("it is no JSON object with a field 'value'".to_owned()),
         Err(_) if text.contains(&0) => {
             return Err(
                 "it has bytes that are zero: convert it if it is UTF-16 ('iconv -f UTF-16 -t UTF-8')"
@@ -38,31 +43,36 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
             return Err(format!("it has a field '{meant}': is '{name}' meant?"));
         }
     }
-    let number = |name: &str| match object.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => value.as_i64().map(Some).ok_or_else(|| format!("{name}: {value} is no whole number")),
+    let field = |name: &str| object.get(name).copied().filter(|value| !value.is_null());
+    let number = |name: &str| {
+        let number = |value: RawJson<'_>| {
+            value.get::<i64>().ok_or_else(|| format!("{name}: {value} is no whole number"))
+        };
+        field(name).map(number).transpose()
     };
-    let bytes = |name: &str, encoding: Encoding| match object.get(name) {
-        None | Some(Value::Null) => Ok(None),
+    let json_nulls: Vec<String> = field(JSON_NULL).and_then(RawJson::get).unwrap_or_default();
+    let bytes = |name: &str, encoding: Encoding| match field(name) {
+        None => Ok(json_nulls.iter().any(|listed| listed == name).then(|| b"null".to_vec())),
         Some(value) => encoding.read_json(value).map_err(|reason| format!("{name}: {reason}")),
     };
     let partition = number("partition")?;
     let partition = partition
         .map(|partition| i32::try_from(partition).map_err(|_| format!("there is no partition {partition}")));
     // kcat says "unknown" where there is no time.
-    let has_kcat_time = matches!(object.get("tstype").and_then(Value::as_str), Some("create" | "logappend"));
+    let has_kcat_time =
+        matches!(field("tstype").and_then(RawJson::get::<String>).as_deref(), Some("create" | "logappend"));
     let timestamp = if has_kcat_time && !object.contains_key("timestamp") { "ts" } else { "timestamp" };
     Ok(Input {
         key: bytes("key", args.key_type)?,
         value: bytes(value, args.value_type)?,
-        headers: headers(object.get("headers"))?,
+        headers: headers(field("headers"))?,
         partition: partition.transpose()?,
         timestamp: number(timestamp)?,
     })
 }
 
 /// The field that has the value. One that is only left out would make the record a deletion.
-fn value_name(object: &Map<String, Value>) -> Result<&'static str, String> {
+fn value_name(object: &Object<'_>) -> Result<&'static str, String> {
     if object.contains_key("value") {
         return Ok("value");
     }
@@ -76,7 +86,7 @@ fn value_name(object: &Map<String, Value>) -> Result<&'static str, String> {
 }
 
 /// The unknown field that looks like `name`, if `name` is missing.
-fn misspelt<'o>(object: &'o Map<String, Value>, name: &str) -> Option<&'o str> {
+fn misspelt<'o>(object: &'o Object<'_>, name: &str) -> Option<&'o str> {
     if object.contains_key(name) {
         return None;
     }
@@ -90,36 +100,35 @@ fn misspelt<'o>(object: &'o Map<String, Value>, name: &str) -> Option<&'o str> {
 }
 
 /// `[["name", "value"], …]`, `{"name": "value", …}`, or kcat's `["name", "value", …]` and `{"name": ["value", …], …}`.
-fn headers(headers: Option<&Value>) -> Result<Vec<Header>, String> {
-    let header = |name: &str, value: &Value| -> Result<Header, String> {
-        let value = Encoding::String.read_json(value).map_err(|reason| format!("header {name}: {reason}"))?;
-        Ok((name.as_bytes().to_vec(), value))
+fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
+    let Some(headers) = headers else { return Ok(Vec::new()) };
+    let header = |name: Vec<u8>, value: RawJson<'_>| match Encoding::String.read_json(value) {
+        Ok(value) => Ok((name, value)),
+        Err(reason) => Err(format!("header {}: {reason}", String::from_utf8_lossy(&name))),
     };
     let mut found = Vec::new();
-    match headers {
-        None | Some(Value::Null) => {}
-        Some(Value::Object(headers)) => {
-            for (name, value) in headers {
-                let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-                found.extend(values.iter().map(|value| header(name, value)).collect::<Result<Vec<_>, _>>()?);
+    if let Some(members) = headers.members() {
+        for (name, values) in members {
+            for value in values.elements().unwrap_or_else(|| vec![values]) {
+                found.push(header(name.clone().into_bytes(), value)?);
             }
         }
-        Some(Value::Array(headers)) => {
-            let mut items = headers.iter();
-            while let Some(item) = items.next() {
-                let pair = match item {
-                    Value::String(name) => items.next().map(|value| (name, value)),
-                    item => match item.as_array().map(Vec::as_slice) {
-                        Some([Value::String(name), value]) => Some((name, value)),
-                        _ => None,
-                    },
-                };
-                let (name, value) =
-                    pair.ok_or_else(|| format!("{item} is no header: write [\"name\", \"value\"]"))?;
-                found.push(header(name, value)?);
+        return Ok(found);
+    }
+    let items =
+        headers.elements().ok_or_else(|| format!("headers: {headers} is neither a list nor an object"))?;
+    let mut items = items.into_iter();
+    while let Some(item) = items.next() {
+        let pair = match item.elements().as_deref() {
+            Some([name, value]) if name.number().is_none() => {
+                Encoding::String.read_json(*name).ok().flatten().zip(Some(*value))
             }
-        }
-        Some(other) => return Err(format!("headers: {other} is neither a list nor an object")),
+            Some(_) => None,
+            None => item.get::<String>().map(String::into_bytes).zip(items.next()),
+        };
+        let (name, value) =
+            pair.ok_or_else(|| format!("{item} is no header: write [\"name\", \"value\"]"))?;
+        found.push(header(name, value)?);
     }
     Ok(found)
 }

@@ -56,6 +56,15 @@ pub enum TopicCommand {
 
 /// The names that patterns stand for, each once. A name stands for itself, whether or not there is such a topic.
 fn chosen(client: &mut Client, patterns: &[Pattern]) -> Result<Vec<String>, CtlError> {
+    chosen_or_missing(client, patterns, false)
+}
+
+/// As [`chosen`]; with `may_be_missing` a pattern need not match anything.
+fn chosen_or_missing(
+    client: &mut Client,
+    patterns: &[Pattern],
+    may_be_missing: bool,
+) -> Result<Vec<String>, CtlError> {
     let mut topics: Option<Vec<Topic>> = None;
     let mut names: Vec<String> = Vec::new();
     for pattern in patterns {
@@ -69,7 +78,7 @@ fn chosen(client: &mut Client, patterns: &[Pattern]) -> Result<Vec<String>, CtlE
                 known.filter(|topic| pattern.matches(&topic.name)).map(|topic| topic.name.clone()).collect()
             }
         };
-        if found.is_empty() {
+        if found.is_empty() && !may_be_missing {
             return Err(CtlError::NotFound(format!("no topic matches '{pattern}'")));
         }
         names.extend(found);
@@ -97,10 +106,10 @@ pub fn run(
         }
         TopicCommand::Alter(args) => change::alter(&mut client, args, global.json, out),
         TopicCommand::Delete { names, if_exists, yes } => {
-            let names = match chosen(&mut client, names) {
-                Err(CtlError::NotFound(_)) if *if_exists => return Ok(()),
-                outcome => outcome?,
-            };
+            let names = chosen_or_missing(&mut client, names, *if_exists)?;
+            if names.is_empty() {
+                return Ok(());
+            }
             if global.is_conversation && !yes && !ask::agrees(input, &change::question(&mut client, &names)?)?
             {
                 return Err(CtlError::Refused("nothing has been deleted".to_owned()));

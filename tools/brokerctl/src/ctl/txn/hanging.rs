@@ -5,6 +5,7 @@ use std::io::Write;
 
 use clap::Args;
 use coord::metadata::names::TRANSACTION_STATE_TOPIC;
+use protocol::client::text::printable;
 use serde_json::{Value, json};
 
 use crate::client::{Client, OffsetSpec, PartitionProducer, Topic, TopicPartition, choose};
@@ -18,7 +19,9 @@ const MAX_TIMEOUT_SECONDS: u64 = 15 * 60;
 
 const NOTES: &str = "\
 Nothing is changed without --execute: what would be aborted is shown, with what consumers that read only committed records wait for.
-'brokerctl txn hanging' shows the partitions and offsets. A transaction that its coordinator knows ends by itself after its time-out.";
+'brokerctl txn hanging' shows the partitions and offsets. A transaction that its coordinator knows ends by itself after its time-out.
+Aborting such a live transaction needs --force: only this partition hears of the abort, so its producer can still commit the records
+in the others. Coordinators list only the transactional ids that you may describe.";
 
 /// Options of `txn hanging`.
 #[derive(Debug, Args)]
@@ -44,6 +47,9 @@ pub struct AbortArgs {
     /// Do it
     #[arg(long)]
     execute: bool,
+    /// Abort also if a coordinator has the transaction or cannot be asked; its commit then succeeds without this partition's records
+    #[arg(long)]
+    force: bool,
 }
 
 /// An open transaction in a partition.
@@ -68,7 +74,9 @@ pub fn find(
             open.extend(open_in(&TopicPartition::new(topic.name.as_str(), partition), producers, before_ms));
         }
     }
-    let hanging = unknown_to_coordinators(client, open)?;
+    let ids = transactional_ids(client, &open)?;
+    let hanging: Vec<Open> =
+        open.into_iter().zip(ids).filter(|(_, id)| id.is_none()).map(|(open, _)| open).collect();
     if json {
         let rows = hanging.iter().map(|found| {
             let (producer_id, producer_epoch) = found.producer.producer;
@@ -119,7 +127,33 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
     };
     let end = client.offsets([&topic], std::slice::from_ref(&partition), OffsetSpec::Latest)?;
     let waiting = end.get(&partition).map_or(0, |end| (end - args.start_offset).max(0));
+    let open = Open { partition: partition.clone(), producer: producer.clone(), start: args.start_offset };
+    let live_id = match transactional_ids(client, &[open]) {
+        Ok(mut ids) => ids.pop().flatten(),
+        Err(_) if args.force => None,
+        Err(error) => return Err(error),
+    };
+    let objection = live_id.as_ref().filter(|_| !args.force).map(|id| {
+        format!(
+            "the transaction at offset {} of {partition} is live: the coordinator of transactional id '{}' has it, and ends it after \
+             its timeout at the latest. Aborting it in one partition would let the rest commit; --force does so anyway",
+            args.start_offset,
+            printable(id)
+        )
+    });
     if args.execute {
+        if let Some(objection) = objection {
+            return Err(CtlError::Refused(objection));
+        }
+        // If it ended before the coordinator was asked, the marker would hit the producer's next transaction.
+        let producers =
+            client.producers(&topic, &[args.partition])?.remove(&args.partition).unwrap_or_default();
+        if producers.iter().all(|now| now.transaction_start != producer.transaction_start) {
+            return Err(CtlError::NotFound(format!(
+                "the transaction at offset {} of {partition} has ended meanwhile",
+                args.start_offset
+            )));
+        }
         client.abort_in_partition(&topic, args.partition, &producer)?;
     }
     let (producer_id, producer_epoch) = producer.producer;
@@ -127,14 +161,15 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
         let value = json!({
             "topic": args.topic, "partition": args.partition, "start_offset": args.start_offset,
             "producer_id": producer_id, "producer_epoch": producer_epoch, "offsets_held_back": waiting,
-            "aborted": args.execute,
+            "aborted": args.execute, "live_transactional_id": live_id,
         });
         return writeln!(out, "{value}").map_err(CtlError::stdout);
     }
     let transaction = format!("the transaction of producer {producer_id} from offset {}", args.start_offset);
-    match args.execute {
-        true => writeln!(out, "{partition}: {transaction} is aborted"),
-        false => writeln!(
+    match (args.execute, objection) {
+        (true, _) => writeln!(out, "{partition}: {transaction} is aborted"),
+        (false, Some(objection)) => writeln!(out, "{objection}. Nothing was changed"),
+        (false, None) => writeln!(
             out,
             "{partition}: {transaction} would be aborted; it holds back {waiting} offsets from consumers that read only committed \
              records. Nothing was changed: add --execute"
@@ -178,13 +213,13 @@ fn open_in(
     )
 }
 
-/// Those that no coordinator has among its ongoing ones, or not with this partition.
-fn unknown_to_coordinators(client: &mut Client, open: Vec<Open>) -> Result<Vec<Open>, CtlError> {
+/// For each open transaction, the id under which a coordinator has it with this partition; `None` if it hangs.
+fn transactional_ids(client: &mut Client, open: &[Open]) -> Result<Vec<Option<String>>, CtlError> {
     let mut producers: Vec<i64> = open.iter().map(|open| open.producer.producer.0).collect();
     producers.sort_unstable();
     producers.dedup();
     if producers.is_empty() {
-        return Ok(open);
+        return Ok(Vec::new());
     }
     // Those of a partition without a leader are nobody's only for now.
     for topic in client.topics_named(&[TRANSACTION_STATE_TOPIC])?.values() {
@@ -192,17 +227,17 @@ fn unknown_to_coordinators(client: &mut Client, open: Vec<Open>) -> Result<Vec<O
             return Err(client.no_leader(topic, partition.index).into());
         }
     }
-    let mut known: BTreeMap<i64, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
+    let mut known = BTreeMap::new();
     for listing in client.list_transactions(&[], &producers)? {
         let described = client.describe_transaction(&listing.id)?;
-        known.insert(described.producer.0, described.partitions);
+        known.insert(described.producer.0, described);
     }
-    let is_known = |open: &Open| {
-        let partitions =
-            known.get(&open.producer.producer.0).and_then(|topics| topics.get(&open.partition.topic));
-        partitions.is_some_and(|partitions| partitions.contains(&open.partition.partition))
+    let id_of = |open: &Open| {
+        let described = known.get(&open.producer.producer.0)?;
+        let partitions = described.partitions.get(&open.partition.topic)?;
+        partitions.contains(&open.partition.partition).then(|| described.id.clone())
     };
-    Ok(open.into_iter().filter(|open| !is_known(open)).collect())
+    Ok(open.iter().map(id_of).collect())
 }
 
 #[cfg(test)]
