@@ -54,7 +54,10 @@ impl ConsumerGroup {
             subscribed_topic_regex: Some(
                 member.subscribed_topic_regex.as_deref().unwrap_or_default().to_owned().into(),
             ),
-            assignment: describe_partitions(topics, &member.current.assigned),
+            assignment: describe_partitions(
+                topics,
+                &member.current.assigned.union(&member.current.pending_revocation),
+            ),
             target_assignment: describe_partitions(topics, &self.target(member_id)),
             member_type: if member.uses_classic_protocol() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
             ..DescribedMember::default()

@@ -136,6 +136,10 @@ impl<'a> Draft<'a> {
         }
         self.drop_unused_regexes();
         self.push(self.make.epoch(self.group.group_epoch + 1, self.metadata_hash()));
+        if self.group.is_empty() {
+            // No heartbeat will come to do this.
+            self.update_targets();
+        }
     }
 
     /// A static member leaves for a while: it keeps its partitions, which whoever comes back with its instance id takes over.

@@ -157,9 +157,13 @@ pub(super) fn decide(
         }
     };
     let after = with_request(&before, client, request);
+    let former_assignor =
+        (before.server_assignor != after.server_assignor).then(|| draft.preferred_assignor());
     let names_changed = draft.update_member(member_id, &before, &after);
+    let assignor_changed = former_assignor.is_some_and(|former| former != draft.preferred_assignor());
     let regexes_changed = draft.update_regexes(&before, &after)?;
-    let subscriptions_changed = names_changed || regexes_changed || draft.group().group_epoch == 0;
+    let subscriptions_changed =
+        names_changed || regexes_changed || assignor_changed || draft.group().group_epoch == 0;
     if subscriptions_changed || check_topics {
         draft.update_epoch(subscriptions_changed);
     }

@@ -57,6 +57,7 @@ impl GroupCoordinator {
         let (member_id, generation_or_epoch) = (&*request.member_id, request.generation_id);
         let instance = request.group_instance_id.as_deref();
         match self.groups.get(&*request.group_id) {
+            _ if request.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
             Some(_) if api_version < NAMES_MEMBER_FROM => Ok(()),
             Some(Group::Classic(group)) => {
                 group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)

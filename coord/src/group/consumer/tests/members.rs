@@ -389,3 +389,28 @@ fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_ne
         assert!(target.len() == 4 && owned[id.as_str()].1.is_subset(&target));
     }
 }
+
+#[test]
+fn a_change_of_the_preferred_assignor_starts_a_new_epoch() {
+    let mut shell = shell(2);
+    shell.join("a", &["foo"]);
+    let mut wish = |assignor: &'static str, epoch| {
+        let request =
+            ConsumerGroupHeartbeatRequest { server_assignor: Some(assignor.into()), ..heartbeat("a", epoch) };
+        shell.send(1, &request).member_epoch
+    };
+    assert_eq!([wish("uniform", 1), wish("range", 1), wish("range", 2)], [1, 2, 2]);
+}
+
+#[test]
+fn a_description_includes_partitions_pending_revocation_and_the_epoch_of_an_empty_group() {
+    let mut shell = shell(2);
+    shell.join("a", &["foo"]);
+    shell.join("b", &["foo"]);
+    assert_eq!(assigned(&shell.beat("a", 1, None)).map(|partitions| partitions.len()), Some(1));
+    let describe = |shell: &Shell| shell.coordinator.consumer_group_describe(&[GROUP.into()]).remove(0);
+    assert_eq!(describe(&shell).members[0].assignment.topic_partitions[0].partitions, [0, 1]);
+    shell.beat("a", -1, None);
+    shell.beat("b", -1, None);
+    assert_eq!((describe(&shell).group_epoch, describe(&shell).assignment_epoch), (4, 4));
+}

@@ -164,3 +164,13 @@ fn deletes_take_what_is_pending_along() {
     harness.end_transaction(7, true);
     assert_eq!((harness.fetch("topic", 0), harness.fetch("other", 0)), (-1, 6));
 }
+
+#[test]
+fn a_transaction_cannot_commit_for_an_empty_group_id() {
+    let mut harness = Harness::new();
+    assert_eq!(
+        harness.commit_in_transaction(7, &Commit { group_id: "", ..commit(5) }),
+        ErrorCode::INVALID_GROUP_ID
+    );
+    assert_eq!(harness.coordinator.group_count(), 0);
+}
