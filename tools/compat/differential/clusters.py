@@ -35,6 +35,7 @@ SETTINGS = {
     # On a busy machine, nothing may expire unless a case asks for it.
     "group.consumer.session.timeout.ms": 600_000,
     "group.consumer.max.session.timeout.ms": 600_000,
+    "auto.leader.rebalance.enable": "false",
     "broker.session.timeout.ms": 120_000,
     "replica.lag.time.max.ms": 120_000,
 }
@@ -47,16 +48,27 @@ KAFKA_SETTINGS = {
     "group.consumer.assignor.offload.enable": "false",
     "replica.fetch.wait.max.ms": 100,
     "replica.fetch.backoff.ms": 50,
+    # Timeouts that a busy machine could reach.
+    "initial.broker.registration.timeout.ms": START_SECONDS * 1000,
     "offsets.commit.timeout.ms": 60_000,
     "controller.quorum.fetch.timeout.ms": 60_000,
     "controller.quorum.request.timeout.ms": 60_000,
+    # Less memory and disk.
     "log.cleaner.dedupe.buffer.size": 2 << 20,
     "log.index.size.max.bytes": 1 << 16,
 }
 JAVA = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 
-# Given a node and its properties file with the common settings, adds its own and returns the command that starts the node.
-Launcher = Callable[[int, Path], list[str]]
+
+@dataclass
+class Node:
+    node_id: int
+    properties: Path
+    internal_port: int
+
+
+# Adds settings to the node's properties, and returns the command that starts it.
+Launcher = Callable[[Node], list[str]]
 
 
 @dataclass
@@ -71,24 +83,24 @@ def append_settings(properties: Path, settings: dict[str, object]) -> None:
         file.writelines(f"{name}={value}\n" for name, value in settings.items())
 
 
-def launch_broker(node: int, properties: Path) -> list[str]:
-    secret = properties.with_name("secret")
+def launch_broker(node: Node) -> list[str]:
+    secret = node.properties.with_name("secret")
     if not secret.exists():
         secret.touch(0o600)
         secret.write_text(secrets.token_hex(32))
     # One shard: with more, a byte rate may take effect one request late.
     cpus = sorted(os.sched_getaffinity(0))
-    append_settings(properties, BROKER_SETTINGS | {"cores": cpus[node % len(cpus)], "cluster.secret.file": secret, "admin": "127.0.0.1:0"})
-    if node != 1:
-        append_settings(properties, {"cluster.listen": f"127.0.0.1:{ports.free()}"})
-    return [os.environ["BROKER_BIN"], "--config", str(properties)]
+    append_settings(node.properties, BROKER_SETTINGS | {"cores": cpus[node.node_id % len(cpus)], "cluster.secret.file": secret, "admin": "127.0.0.1:0"})
+    if node.node_id != 1:
+        append_settings(node.properties, {"cluster.listen": f"127.0.0.1:{node.internal_port}"})
+    return [os.environ["BROKER_BIN"], "--config", str(node.properties)]
 
 
-def launch_kafka(jars: Path, _node: int, properties: Path) -> list[str]:
-    append_settings(properties, KAFKA_SETTINGS)
+def launch_kafka(jars: Path, node: Node) -> list[str]:
+    append_settings(node.properties, KAFKA_SETTINGS)
     java = [*JAVA, "-cp", f"{jars}/*"]
     script = '"$@" kafka.tools.StorageTool format --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --config "$0" && exec "$@" kafka.Kafka "$0"'
-    return ["sh", "-c", script, str(properties), *java]
+    return ["sh", "-c", script, str(node.properties), *java]
 
 
 @contextmanager
@@ -111,8 +123,9 @@ def running(name: str, folder: Path, launch: Launcher) -> Iterator[Cluster]:
                 "listeners": listeners + (f",CONTROLLER://127.0.0.1:{internal[1]}" if node == 1 else ""),
                 "log.dirs": folder / f"data-{node}",
             })
+            command = launch(Node(node, properties, internal[node]))
             with (folder / f"{node}.log").open("wb") as log:
-                process = subprocess.Popen(launch(node, properties), env=broker.environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                process = subprocess.Popen(command, env=broker.environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             processes[node] = stack.enter_context(process)
             stack.callback(process.kill)
 

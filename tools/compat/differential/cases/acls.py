@@ -156,6 +156,7 @@ def permissions(grants: list[Grant], s: Session) -> None:
             check(kind, Request(api, version, {"resources": [resource], "validate_only": True}))
     check("automatic creation", messages.metadata([s.name("automatic")], allow_auto_topic_creation=True), ignore="partitions topic_id")
     check("new topic", messages.create_topics({s.name("new"): 1}), other_node=True)
+    s.await_metadata()
     check("unknown topic", messages.delete_topics([s.name("unknown"), UNKNOWN_ID]))
     check("by id", messages.delete_topics([s.topic_ids[topic]]), other_node=True)
     check("by name", messages.delete_topics([s.name("new")], 5))

@@ -303,18 +303,18 @@ def administration(s: Session) -> None:
 
 def markers(s: Session) -> None:
     """WriteTxnMarkers, with which an operator aborts a hanging transaction."""
-    topic = s.create_topic()
     for label, delta in {"previous epoch": -1, "current epoch": 0, "next epoch": 1}.items():
+        topic = s.create_topic(label.split()[0])
         producer = enter(s, "ongoing", PROTOCOLS["3.8"], s.scenario(label), topic)
         marker = producer.with_epoch(producer.epoch + delta).write_marker
         s.check("at the follower", marker({topic: [0]}), other_node=True)
         s.check("", marker({topic: [0]}, coordinator_epoch=5))
         s.check("again", marker({topic: [0]}, coordinator_epoch=5))
         s.check("stale coordinator epoch", marker({topic: [0]}, coordinator_epoch=4))
+        s.check("after", messages.describe_producers({topic: [0]}))
     s.scenario("")
     s.check("missing partitions", producer.write_marker({topic: [1], s.name("unknown"): [0]}))
     s.check("unknown producer", replace(producer, producer_id=10**9).write_marker({topic: [0]}))
-    s.check("after", messages.describe_producers({topic: [0]}))
 
 
 def deleted_topic(protocol: Protocol, s: Session) -> None:
