@@ -452,7 +452,8 @@ impl ShardTask {
             replication: Replication::new(
                 info.config.replica_catch_up_bytes_per_second.0 / info.shards() as u64,
             ),
-            groups: Groups::new(groups::config::group_config(&info.config)),
+            groups: Groups::new(groups::config::group_config(&info.config))
+                .with_shard_memory(info.shard_memory_bytes),
             transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
             znodes: Znodes::new(settings_within(
                 &info.config,
