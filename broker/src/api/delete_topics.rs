@@ -162,9 +162,7 @@ fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i To
 }
 
 fn is_super_user(call: &Call) -> bool {
-    call.ask(|authority| {
-        authority.rules.is_some_and(|rules| rules.super_users.contains(&call.session.principal))
-    })
+    call.ask(|authority| authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal)))
 }
 
 /// What is to be deleted, and the answers about topics that are not named as they have to be.

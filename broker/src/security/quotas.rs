@@ -77,11 +77,9 @@ impl MutationQuota {
     /// The client's quota, if it has one.
     pub fn find(shard: &Shard, session: &Session, client_id: &str, is_strict: bool) -> Option<MutationQuota> {
         let image = shard.image();
-        let (entity, partitions_per_second) = image.security().quotas.find(
-            session.principal.name(),
-            client_id,
-            QuotaKey::ControllerMutationRate,
-        )?;
+        let quotas = &image.security().quotas;
+        let (entity, partitions_per_second) =
+            quotas.find(quotas.user_of(&session.principal), client_id, QuotaKey::ControllerMutationRate)?;
         Some(MutationQuota { entity, partitions_per_second, is_strict })
     }
 
@@ -104,7 +102,9 @@ pub fn charge(shard: &Rc<Shard>, session: &Session, client_id: &str, key: QuotaK
     if session.is_node || quotas.is_empty() {
         return 0;
     }
-    let Some((entity, quota)) = quotas.find(session.principal.name(), client_id, key) else { return 0 };
+    let Some((entity, quota)) = quotas.find(quotas.user_of(&session.principal), client_id, key) else {
+        return 0;
+    };
     let limited = (entity, key);
     let home = home_of(&limited, shard.count());
     let mut wait_ms = shard.quotas.record(&limited, quota, amount);
@@ -148,7 +148,7 @@ pub fn note_request(
     let key = QuotaKey::RequestPercentage;
     let image = shard.image();
     let quotas = &image.security().quotas;
-    if quotas.is_empty() || quotas.find(session.principal.name(), client_id, key).is_none() {
+    if quotas.is_empty() || quotas.find(quotas.user_of(&session.principal), client_id, key).is_none() {
         return 0;
     }
     let percent_ms = connection.take_busy().as_secs_f64() * 100.0;
@@ -164,6 +164,6 @@ pub fn most_at_once(shard: &Shard, session: &Session, client_id: &str) -> usize 
     if quotas.is_empty() {
         return usize::MAX;
     }
-    let quota = quotas.find(session.principal.name(), client_id, QuotaKey::ConsumerByteRate);
+    let quota = quotas.find(quotas.user_of(&session.principal), client_id, QuotaKey::ConsumerByteRate);
     quota.map_or(usize::MAX, |(_, quota)| (quota * WINDOW_MS as f64 / 1000.0).max(1.0) as usize)
 }

@@ -172,6 +172,17 @@ impl Quotas {
         self.0.is_empty()
     }
 
+    /// The name under which a principal's quotas are stored: its own, unless only an alias has quotas.
+    pub fn user_of<'p>(&self, principal: &'p super::Principal) -> &'p str {
+        if principal.aliases().is_empty() {
+            return principal.name();
+        }
+        let has_quotas = |name: &&str| {
+            self.0.keys().any(|entity| matches!(&entity.user, Some(EntityName::Named(user)) if user == name))
+        };
+        principal.names().find(has_quotas).unwrap_or(principal.name())
+    }
+
     /// Sets a quota, or removes it.
     pub fn set(&mut self, entity: &QuotaEntity, key: QuotaKey, value: Option<QuotaValue>) {
         match value {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use coord::config::ConfigResourceType;
+use coord::metadata::decide::SECURITY_VERSION;
 use coord::metadata::{BrokerRegistration, Decision, MetadataImage};
 use coord::security::{Rules, UserLine};
 use coord::types::BrokerId;
@@ -27,7 +28,6 @@ use crate::net::frames::LENGTH_BYTES;
 use crate::runtime;
 use crate::shard::{BrokerInfo, Shard};
 
-const SECURITY_VERSION: &str = "security.version";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
