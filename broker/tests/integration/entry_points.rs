@@ -37,6 +37,7 @@ fn entry_points() -> Vec<EntryPoint> {
         row("admin HTTP without a token", Node::ControllerOnly, &[Anonymous], clients::http),
         row("PLAINTEXT", Node::UnconfiguredBroker, &[Anonymous], clients::plaintext),
         row("admin HTTP without a token", Node::UnconfiguredBroker, &[Anonymous], clients::http),
+        row("ZooKeeper", Node::UnconfiguredBroker, &[Anonymous], clients::zookeeper),
     ];
     // The broker of the cluster forwards to the controller-only node; the standalone one decides itself.
     for node in [Node::Standalone, Node::SecuredBroker] {
@@ -45,6 +46,14 @@ fn entry_points() -> Vec<EntryPoint> {
             row("SASL_PLAINTEXT", node, ALL, clients::sasl_plaintext),
             row("SASL_SSL", node, ALL, clients::sasl_ssl),
             row("SSL", node, ALL, clients::ssl),
+            row("SSL, resumed", node, &[User, SuperUser], clients::ssl_resumed),
+            row(
+                "SSL, with another listener's ticket",
+                node,
+                &[Anonymous, WrongSecret],
+                clients::ssl_foreign_ticket,
+            ),
+            row("ZooKeeper", node, SHARED_SECRET, clients::zookeeper),
             row("admin HTTP", node, SHARED_SECRET, clients::http),
         ]);
     }
@@ -154,4 +163,15 @@ fn a_controller_only_node_enforces_acls_after_a_restart_without_brokers() {
     };
     assert_eq!(delete("closed"), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     wait_until(|| delete("open") == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+}
+
+#[test]
+fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_sasl_without_acls() {
+    let deployment =
+        Deployment::start_cluster_with(&["authorizer.class.name=", "listeners=SASL_PLAINTEXT://127.0.0.1:0"]);
+    let set_password = &ACTIONS[0];
+    let mut alice = clients::sasl_plaintext(&deployment, Node::SecuredBroker, User);
+    assert_eq!(set_password.attempt(&mut alice, "bob"), Outcome::Allowed);
+    let mut anonymous = clients::plaintext(&deployment, Node::ControllerOnly, Anonymous);
+    assert_eq!(set_password.attempt(&mut anonymous, "admin"), Outcome::Denied);
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::client::Client;
+use crate::harness::cluster::RunningCluster;
 use crate::harness::http::http;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use broker::api::authorize::refusal;
@@ -30,6 +31,11 @@ fn start() -> (RunningBroker, Operator) {
 
 /// The same with further settings.
 fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
+    start_by(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
+}
+
+/// The same; `start` is given the broker's directory and flags.
+fn start_by(start: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker) -> (RunningBroker, Operator) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
     let mechanism = Mechanism::Sha256;
     let keys = mechanism.keys(&mechanism.salt_password(PASSWORD, b"salt", ITERATIONS_MIN));
@@ -55,7 +61,7 @@ fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
         "--set",
         &key,
     ];
-    let broker = RunningBroker::start_in(dir, &[&settings, flags].concat());
+    let broker = start(dir, &settings);
     let operator = log_in(&broker, "SCRAM-SHA-256", PASSWORD);
     (broker, operator)
 }
@@ -448,7 +454,23 @@ fn refusals(answer: &str) -> Vec<i16> {
 
 #[test]
 fn each_request_works_with_its_rights_and_not_without_any_one_of_them() {
-    let (broker, mut operator) = start();
+    let (broker, operator) = start();
+    check_each_request(broker, operator);
+}
+
+#[test]
+fn each_request_needs_the_same_rights_when_a_controller_only_node_decides() {
+    let cluster = RunningCluster::start_controllers(1, &["journal_file_bytes=4MiB"]);
+    let (broker, mut operator) = start_by(|dir, flags| {
+        let settings: Vec<&str> = flags.iter().copied().filter(|flag| *flag != "--set").collect();
+        cluster.join_in(dir, 2, &settings)
+    });
+    // The users of the broker's file are created shortly after its registration.
+    wait_until(|| operator.scram_users().is_ok());
+    check_each_request(broker, operator);
+}
+
+fn check_each_request(broker: RunningBroker, mut operator: Operator) {
     create_topic(&broker, &mut operator);
     let cases = cases();
     for served in SERVED.iter().filter(|served| !served.needs.is_empty() && !OTHERS.contains(&served.key)) {

@@ -1,15 +1,17 @@
 //! The privileged actions, in each protocol that offers them. Every attempt has a resource name of its own.
 
-use protocol::ErrorCode;
+use brokerctl::zookeeper::Zookeeper;
 use protocol::messages::*;
 use protocol::records::{BatchBuilder, BatchOptions};
 use protocol::wire::{Few, Records};
+use protocol::{ErrorCode, zookeeper};
 use serde_json::{Value, json};
 
 use super::clients::{Client, Kafka};
-use super::deployment::Node;
+use super::deployment::{Node, SECURED_BROKER_ID};
 use crate::harness::RunningBroker;
 use crate::harness::http::{JSON, get, http};
+use crate::znodes::{create, told};
 
 const RETENTION_MS: &str = "987654321";
 
@@ -25,6 +27,8 @@ pub enum Outcome {
 /// Method, path and body.
 type HttpRequest = (&'static str, String, Value);
 
+type ZookeeperAction = fn(&mut Zookeeper, &str) -> Result<(), zookeeper::ErrorCode>;
+
 pub struct Action {
     pub name: &'static str,
     /// Whether a topic with the resource's name has to exist.
@@ -34,6 +38,8 @@ pub struct Action {
     /// Returns the error code; none if the connection was closed.
     kafka: fn(&mut Kafka, &str) -> Option<i16>,
     http: fn(&str) -> HttpRequest,
+    /// None if the ZooKeeper port does not offer it.
+    zookeeper: Option<ZookeeperAction>,
     /// None if it changes nothing.
     pub took_effect: Option<fn(&RunningBroker, &str) -> bool>,
 }
@@ -44,7 +50,7 @@ impl Action {
     }
 
     pub fn is_offered_to(&self, client: &Client<'_>) -> bool {
-        matches!(client, Client::Kafka(_) | Client::Http { .. })
+        self.zookeeper.is_some() || !matches!(client, Client::Zookeeper(_))
     }
 
     pub fn attempt(&self, client: &mut Client<'_>, resource: &str) -> Outcome {
@@ -56,6 +62,11 @@ impl Action {
                     Outcome::Denied
                 }
                 Some(error) => Outcome::Failed(error.name().to_owned()),
+            },
+            Client::Zookeeper(session) => match self.zookeeper.expect("it is offered")(session, resource) {
+                Ok(()) => Outcome::Allowed,
+                Err(zookeeper::ErrorCode::NO_AUTH) => Outcome::Denied,
+                Err(error) => Outcome::Failed(format!("{error:?}")),
             },
             Client::Http { node, token } => {
                 let (method, path, body) = (self.http)(resource);
@@ -79,6 +90,7 @@ pub static ACTIONS: &[Action] = &[
         needs_broker: false,
         kafka: set_password,
         http: |name| ("POST", "/v1/users".to_owned(), json!({ "name": name, "password": "chosen" })),
+        zookeeper: None,
         took_effect: Some(|broker, name| shows(broker, &format!("/v1/users?search={name}"), name)),
     },
     Action {
@@ -93,6 +105,7 @@ pub static ACTIONS: &[Action] = &[
             });
             ("POST", "/v1/acls".to_owned(), acl)
         },
+        zookeeper: None,
         took_effect: Some(|broker, name| shows(broker, &format!("/v1/acls?search={name}"), name)),
     },
     Action {
@@ -104,6 +117,7 @@ pub static ACTIONS: &[Action] = &[
             let quota = json!({ "entity": { "user": name }, "quotas": { "producer_byte_rate": 1 } });
             ("POST", "/v1/quotas".to_owned(), quota)
         },
+        zookeeper: None,
         took_effect: Some(|broker, name| shows(broker, "/v1/quotas?limit=500", name)),
     },
     Action {
@@ -115,6 +129,10 @@ pub static ACTIONS: &[Action] = &[
             kafka.call(&request, 7, |response| response.topics[0].error_code)
         },
         http: |name| ("POST", "/v1/topics".to_owned(), json!({ "name": name, "partitions": 1 })),
+        zookeeper: Some(|session, name| {
+            let assignment = json!({ "version": 1, "partitions": { "0": [SECURED_BROKER_ID] } }).to_string();
+            create(session, &format!("/brokers/topics/{name}"), &assignment, 0).map(drop)
+        }),
         took_effect: Some(topic_exists),
     },
     Action {
@@ -126,6 +144,9 @@ pub static ACTIONS: &[Action] = &[
             kafka.call(&request, 5, |response| response.responses[0].error_code)
         },
         http: |name| ("DELETE", format!("/v1/topics/{name}"), Value::Null),
+        zookeeper: Some(|session, name| {
+            create(session, &format!("/admin/delete_topics/{name}"), "", 0).map(drop)
+        }),
         took_effect: Some(|broker, name| !topic_exists(broker, name)),
     },
     Action {
@@ -140,6 +161,7 @@ pub static ACTIONS: &[Action] = &[
             kafka.call(&request, 1, |response| response.responses[0].error_code)
         },
         http: |name| ("POST", format!("/v1/topics/{name}/configs"), json!({ "retention.ms": RETENTION_MS })),
+        zookeeper: Some(set_retention_znode),
         took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/configs"), RETENTION_MS)),
     },
     Action {
@@ -148,6 +170,7 @@ pub static ACTIONS: &[Action] = &[
         needs_broker: true,
         kafka: produce,
         http: |name| ("POST", format!("/v1/topics/{name}/records"), json!({ "value": "injected" })),
+        zookeeper: None,
         took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/records"), "injected")),
     },
     Action {
@@ -156,6 +179,7 @@ pub static ACTIONS: &[Action] = &[
         needs_broker: true,
         kafka: fetch,
         http: |name| ("GET", format!("/v1/topics/{name}/records"), Value::Null),
+        zookeeper: None,
         took_effect: None,
     },
 ];
@@ -242,6 +266,13 @@ fn set_quota(kafka: &mut Kafka, user: &str) -> Option<i16> {
     };
     let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
     kafka.call(&request, 1, |response| response.entries[0].error_code)
+}
+
+fn set_retention_znode(session: &mut Zookeeper, topic: &str) -> Result<(), zookeeper::ErrorCode> {
+    let path = format!("/config/topics/{topic}");
+    let configs = json!({ "version": 1, "config": { "retention.ms": RETENTION_MS } }).to_string();
+    let set = zookeeper::Op::SetData { path: &path, data: Some(configs.as_bytes()), version: -1 };
+    told(session.ask(&zookeeper::Request::Op(set), |_| ()))
 }
 
 fn produce(kafka: &mut Kafka, topic: &str) -> Option<i16> {

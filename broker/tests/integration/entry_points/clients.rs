@@ -4,16 +4,18 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
+use brokerctl::zookeeper::Zookeeper;
 use protocol::Request;
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::plain;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
-use super::deployment::{Ca, Deployment, Node, PASSWORD, issue};
+use super::deployment::{Deployment, Node, PASSWORD, issue};
 use crate::harness::http::TOKEN;
 use crate::harness::{DEADLINE, RunningBroker};
+use crate::identities::resumption::{self, handshake};
+use crate::tls::Authority;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Identity {
@@ -29,6 +31,7 @@ pub enum Identity {
 
 pub enum Client<'d> {
     Kafka(Kafka),
+    Zookeeper(Box<Zookeeper>),
     Http { node: &'d RunningBroker, token: &'static str },
 }
 
@@ -85,19 +88,12 @@ fn tls(address: SocketAddr, config: &Arc<ClientConfig>) -> StreamOwned<ClientCon
 }
 
 /// `certificate` is the issuer and the common name of the client's own.
-fn tls_config(deployment: &Deployment, certificate: Option<(&Ca, &str)>) -> Arc<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    roots.add(deployment.ca.der().clone()).expect("a CA");
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.expect("versions").with_root_certificates(roots);
-    let Some((ca, name)) = certificate else { return Arc::new(builder.with_no_client_auth()) };
-    let (certificate, key) = issue(ca, name);
-    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    Arc::new(builder.with_client_auth_cert(vec![certificate.der().clone()], key).expect("a matching key"))
+fn tls_config(deployment: &Deployment, certificate: Option<(&Authority, &str)>) -> Arc<ClientConfig> {
+    let pem = certificate.map(|(ca, name)| issue(ca, name));
+    resumption::client(&rustls::version::TLS13, &deployment.ca, pem.as_deref())
 }
 
-fn certificate_of(deployment: &Deployment, identity: Identity) -> Option<(&Ca, &'static str)> {
+fn certificate_of(deployment: &Deployment, identity: Identity) -> Option<(&Authority, &'static str)> {
     match identity {
         Identity::Anonymous => None,
         Identity::WrongSecret => Some((&deployment.partner_ca, "admin")),
@@ -122,6 +118,37 @@ pub fn sasl_ssl(deployment: &Deployment, node: Node, identity: Identity) -> Clie
 pub fn ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let config = tls_config(deployment, certificate_of(deployment, identity));
     Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
+}
+
+/// The second connection of a client, which resumes the session of its first.
+pub fn ssl_resumed(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let config = tls_config(deployment, certificate_of(deployment, identity));
+    let address = deployment.listener(node, "SSL");
+    assert_eq!(handshake(&config, address), Some(HandshakeKind::Full));
+    let mut stream = tls(address, &config);
+    stream.conn.complete_io(&mut stream.sock).expect("a handshake");
+    assert_eq!(stream.conn.handshake_kind(), Some(HandshakeKind::Resumed));
+    Client::Kafka(Kafka(Box::new(stream)))
+}
+
+/// Offers the SSL listener a session ticket of the listener that accepts the identity's handshake.
+pub fn ssl_foreign_ticket(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let config = tls_config(deployment, certificate_of(deployment, identity));
+    let issuer = if identity == Identity::Anonymous { "SASL_SSL" } else { "PARTNER" };
+    assert_eq!(handshake(&config, deployment.listener(node, issuer)), Some(HandshakeKind::Full));
+    Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
+}
+
+pub fn zookeeper(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+    let mut session = crate::znodes::connect(deployment.node(node));
+    let credentials: &[u8] = match identity {
+        Identity::Anonymous => return Client::Zookeeper(Box::new(session)),
+        Identity::WrongSecret | Identity::User => b"super:a guess",
+        Identity::SuperUser => b"super:admin",
+    };
+    let request = protocol::zookeeper::Request::Auth { scheme: "digest", credentials };
+    session.ask(&request, |_| ()).expect("any digest is accepted");
+    Client::Zookeeper(Box::new(session))
 }
 
 pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {

@@ -9,16 +9,20 @@ use coord::security::{ScramCredential, UserLine};
 use protocol::messages::CreateTopicsRequest;
 use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
-use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{CertificateParams, DnType, KeyPair};
 
 use super::clients::{self, Identity};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{TOKEN, get, http};
 use crate::harness::{RunningBroker, wait_until};
+use crate::tls::{Authority, authority};
 
 /// Of every user.
 pub const PASSWORD: &str = "a password";
-const SECURED_BROKER_ID: i32 = 2;
+pub const SECURED_BROKER_ID: i32 = 2;
+const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
+/// For the credentials `super:admin`. Every broker needs it, because the one that leads the tree checks it.
+const ZOOKEEPER_SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
 const SMALL: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
 
 /// A node of the deployment.
@@ -30,17 +34,15 @@ pub enum Node {
     SecuredBroker,
     /// The cluster's only voter, set up as in docs/cluster.md: without any security setting.
     ControllerOnly,
-    /// A broker of the cluster without any security setting.
+    /// A broker of the cluster without authentication or an authorizer.
     UnconfiguredBroker,
 }
 
-pub type Ca = CertifiedIssuer<'static, KeyPair>;
-
 pub struct Deployment {
     /// Trusted by the SSL listener, and by clients.
-    pub ca: Ca,
+    pub ca: Authority,
     /// Trusted by the PARTNER listener only.
-    pub partner_ca: Ca,
+    pub partner_ca: Authority,
     standalone: Option<RunningBroker>,
     secured: Option<RunningBroker>,
     unconfigured: Option<RunningBroker>,
@@ -57,15 +59,21 @@ impl Deployment {
         settings.push(format!("node_id={SECURED_BROKER_ID}"));
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
         deployment.standalone = Some(RunningBroker::start(&flags));
-        deployment.unconfigured = Some(deployment.cluster.join(3, &[]));
+        deployment.unconfigured =
+            Some(deployment.cluster.join(3, &[ZOOKEEPER_LISTEN, ZOOKEEPER_SUPER_DIGEST]));
         deployment
     }
 
     /// Starts the controller-only node and the secured broker.
     pub fn start_cluster() -> Deployment {
+        Deployment::start_cluster_with(&[])
+    }
+
+    /// The same, with settings that replace the broker's. With other `listeners`, the settings of single listeners are left out.
+    pub fn start_cluster_with(changes: &[&str]) -> Deployment {
         let mut deployment = Deployment {
-            ca: ca("cluster"),
-            partner_ca: ca("partner"),
+            ca: authority("cluster"),
+            partner_ca: authority("partner"),
             standalone: None,
             secured: None,
             unconfigured: None,
@@ -73,7 +81,10 @@ impl Deployment {
             dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
         };
         let settings = deployment.security_settings();
-        let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+        let has_other_listeners = changes.iter().any(|change| change.starts_with("listeners="));
+        let kept =
+            settings.iter().filter(|setting| !(has_other_listeners && setting.starts_with("listener")));
+        let settings: Vec<&str> = kept.map(String::as_str).chain(changes.iter().copied()).collect();
         let secured = deployment.cluster.join(SECURED_BROKER_ID, &settings);
         // The users reach the cluster through the broker, shortly after its registration.
         wait_until(|| {
@@ -92,7 +103,6 @@ impl Deployment {
 
     fn security_settings(&self) -> Vec<String> {
         let file = |name: &str, text: &str| write_private(&self.dir.path().join(name), text);
-        let (certificate, key) = issue(&self.ca, "broker");
         vec![
             "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0,\
              SSL://127.0.0.1:0,PARTNER://127.0.0.1:0"
@@ -104,10 +114,7 @@ impl Deployment {
             "sasl_plain_without_tls=true".to_owned(),
             "listener.name.ssl.ssl.client.auth=required".to_owned(),
             "listener.name.partner.ssl.client.auth=required".to_owned(),
-            format!(
-                "ssl.keystore.location={}",
-                file("broker.pem", &(certificate.pem() + &key.serialize_pem()))
-            ),
+            format!("ssl.keystore.location={}", file("broker.pem", &issue(&self.ca, "broker"))),
             format!("ssl.truststore.location={}", file("ca.pem", &self.ca.pem())),
             format!(
                 "listener.name.partner.ssl.truststore.location={}",
@@ -118,7 +125,8 @@ impl Deployment {
                 file("users", &format!("{}\n{}\n", user("admin"), user("alice")))
             ),
             format!("admin_token_file={}", file("token", TOKEN)),
-            "zookeeper_listen=127.0.0.1:0".to_owned(),
+            ZOOKEEPER_LISTEN.to_owned(),
+            ZOOKEEPER_SUPER_DIGEST.to_owned(),
         ]
     }
 
@@ -148,7 +156,7 @@ impl Deployment {
         listener["address"].as_str().expect("text").parse().expect("an address")
     }
 
-    pub fn ready_file(&self, node: Node) -> serde_json::Value {
+    fn ready_file(&self, node: Node) -> serde_json::Value {
         let text = std::fs::read_to_string(&self.node(node).ready_file).expect("readable");
         serde_json::from_str(&text).expect("JSON")
     }
@@ -174,19 +182,12 @@ fn secured_broker_of(node: Node) -> Node {
     if node == Node::Standalone { node } else { Node::SecuredBroker }
 }
 
-fn ca(name: &str) -> Ca {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
-}
-
-/// A certificate for `CN=name` at localhost, and its key.
-pub fn issue(ca: &Ca, name: &str) -> (Certificate, KeyPair) {
+/// A certificate for `CN=name` at localhost, and its key, in PEM.
+pub fn issue(ca: &Authority, name: &str) -> String {
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a valid name");
     params.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().expect("a key");
-    (params.signed_by(&key, ca).expect("signed"), key)
+    params.signed_by(&key, ca).expect("signed").pem() + &key.serialize_pem()
 }
 
 fn user(name: &str) -> UserLine {
