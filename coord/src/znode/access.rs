@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
@@ -200,7 +200,7 @@ const LIST_OVERHEAD_BYTES: usize = 128;
 /// The distinct ACLs of the tree, each with the number of nodes that have it.
 #[derive(Debug, Default)]
 pub struct SharedLists {
-    known: HashMap<AclList, Cell<usize>>,
+    known: BTreeMap<AclList, Cell<usize>>,
     bytes: usize,
 }
 
@@ -232,8 +232,8 @@ impl SharedLists {
     }
 
     /// Panics unless these are the ACLs and their numbers of nodes.
-    pub(super) fn check(&self, in_tree: &HashMap<AclList, usize>) {
-        let known: HashMap<AclList, usize> =
+    pub(super) fn check(&self, in_tree: &BTreeMap<AclList, usize>) {
+        let known: BTreeMap<AclList, usize> =
             self.known.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
         assert_eq!(&known, in_tree, "shared ACLs, and those in the tree");
         assert_eq!(

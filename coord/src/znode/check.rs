@@ -1,6 +1,6 @@
 //! The invariants of the coordinator: indexes and counters agree with the tree, and nothing refers to what is gone.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::coordinator::{Timer, ZnodeCoordinator, index_bytes};
 use super::kafka::staged_bytes;
@@ -24,7 +24,7 @@ impl ZnodeCoordinator {
     fn check_nodes(&self) {
         let mut ephemeral: BTreeMap<i64, BTreeSet<String>> = BTreeMap::new();
         let mut expiring = BTreeSet::new();
-        let mut lists: HashMap<AclList, usize> = HashMap::new();
+        let mut lists: BTreeMap<AclList, usize> = BTreeMap::new();
         let (mut indexed_bytes, last_zxid) = (0, self.last_zxid());
         self.tree.walk("/", &mut |path, node| {
             let state = &node.state;
