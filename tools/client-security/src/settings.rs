@@ -126,7 +126,8 @@ impl Settings {
             authorities: path(&["ssl.truststore.location", "ssl.ca.location"]),
             certificate: path(&["ssl.keystore.location", "ssl.certificate.location"]),
             key: path(&["ssl.key.location"]),
-            checks_name: name_check.eq_ignore_ascii_case("https"),
+            // Java's and librdkafka's values for "off". A typo must not turn the check off.
+            checks_name: !(name_check.is_empty() || name_check.eq_ignore_ascii_case("none")),
         });
         let credentials = if has_sasl { Some(credentials(&get)?) } else { None };
         Ok(Settings {
@@ -257,6 +258,15 @@ mod tests {
         assert!(error.contains("https://login.example.com is not asked here"), "{error}");
         let nothing = Settings::parse(b"acks=all\n").unwrap().security;
         assert!(nothing.tls.is_none() && nothing.credentials.is_none());
+    }
+
+    #[test]
+    fn the_host_name_is_checked_unless_that_is_turned_off() {
+        for (value, is_checked) in [("HTTPS", true), ("htps", true), ("", false), ("none", false)] {
+            let text = format!("security.protocol=SSL\nssl.endpoint.identification.algorithm={value}");
+            let tls = Settings::parse(text.as_bytes()).unwrap().security.tls.unwrap();
+            assert_eq!(tls.checks_name, is_checked, "{value}");
+        }
     }
 
     #[test]
