@@ -2,7 +2,7 @@
 //!
 //! Source: `KafkaApis.handleDescribeTokensRequest`, `DelegationTokenManager.filterToken`.
 
-use coord::security::{DelegationToken, Operation, ResourceType};
+use coord::security::{DelegationToken, Operation, Principal, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribedDelegationToken,
@@ -30,11 +30,17 @@ pub async fn handle(call: Call) -> Answer {
         Ok(owners) => owners,
         Err(error) => return call.respond(&refused(error)),
     };
+    let may_describe = |owner: &Principal| match owner.aliases() {
+        [] => call.shows(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
+        _ => call.ask(|authority| {
+            authority.rights().is_none_or(|rights| rights.include_user(Operation::DescribeTokens, owner))
+        }),
+    };
     let is_shown = |token: &&DelegationToken| {
         owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| token.is_of(owner)))
             && (token.is_of(&call.session.principal)
                 || call.shows(Operation::Describe, ResourceType::DelegationToken, &token.id)
-                || call.shows(Operation::DescribeTokens, ResourceType::User, token.owner.as_str()))
+                || may_describe(&token.owner))
     };
     let image = call.shard.image();
     let shown: Vec<(&DelegationToken, Vec<u8>)> = image

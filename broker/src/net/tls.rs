@@ -116,9 +116,12 @@ fn problem_of(problem: &CertificateError) -> String {
         }
         other => {
             let problem = format!("{other:?}");
-            let advice = match problem.contains("UnsupportedCertVersion") {
-                true => "; it is of X.509 version 1: openssl x509 -req makes version 3 with -extfile",
-                false => "",
+            let advice = if problem.contains("UnsupportedCertVersion") {
+                "; it is of X.509 version 1: openssl x509 -req makes version 3 with -extfile"
+            } else if problem.contains("CaUsedAsEndEntity") {
+                "; it has CA:TRUE, so it is trusted only if it is itself in ssl.truststore.location"
+            } else {
+                ""
             };
             return problem + advice;
         }

@@ -57,6 +57,16 @@ impl Rights<'_> {
     pub fn include(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         decide(self.acls, self.rules, self.asker, Question { operation, resource_type, name }).is_allowed()
     }
+
+    /// The same for a `User` resource, which entries may name by any of the user's aliases.
+    pub fn include_user(&self, operation: Operation, user: &Principal) -> bool {
+        let question = |name| Question { operation, resource_type: ResourceType::User, name };
+        let verdicts = std::iter::once(user).chain(user.aliases());
+        let verdicts = verdicts.map(|one| decide(self.acls, self.rules, self.asker, question(one.as_str())));
+        let (by_entry, others): (Vec<_>, Vec<_>) = verdicts.partition(|one| matches!(one, Verdict::Entry(_)));
+        let deciding = if by_entry.is_empty() { others } else { by_entry };
+        deciding.iter().all(Verdict::is_allowed)
+    }
 }
 
 /// What somebody wants to do.
@@ -247,6 +257,22 @@ mod tests {
         assert!(!any(&["ALLOW WRITE TOPIC PREFIXED topic", "DENY ALL TOPIC PREFIXED to"]));
         assert!(!any(&["ALLOW WRITE TOPIC LITERAL t", "DENY WRITE TOPIC LITERAL *"]));
         assert!(!any(&["ALLOW READ TOPIC LITERAL *"]) && !any(&[]));
+    }
+
+    #[test]
+    fn entries_about_a_user_apply_under_each_alias() {
+        let user = Principal::user_with_aliases(["new", "old"]).unwrap();
+        let is_allowed = |entries: &[&str], allow_everyone_if_no_acl_found| {
+            let (acls, principal) = (acls(entries), Principal::user("p"));
+            let rules = Rules { allow_everyone_if_no_acl_found, ..Rules::default() };
+            let rights =
+                Rights { acls: &acls, rules: &rules, asker: Asker { principal: &principal, host: HOST } };
+            rights.include_user(Operation::DescribeTokens, &user)
+        };
+        assert!(is_allowed(&["ALLOW ALL USER LITERAL User:old"], false));
+        assert!(!is_allowed(&["ALLOW ALL USER LITERAL *", "DENY ALL USER LITERAL User:old"], false));
+        assert!(!is_allowed(&["ALLOW CREATE_TOKENS USER LITERAL User:old"], true));
+        assert!(is_allowed(&[], true) && !is_allowed(&[], false));
     }
 
     /// The rules once more, over a plain list of entries.
