@@ -13,7 +13,6 @@ use std::time::{Duration, SystemTime};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::ProducesTickets;
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 use sha2::{Digest, Sha256};
 
@@ -42,34 +41,6 @@ pub struct ListenerTls {
 
 /// A hash of the content of files. Modification times are not enough: `cp -p` and image layers preserve them.
 type Fingerprint = [u8; 32];
-
-/// Unused: each listener makes its own ticket key.
-///
-/// # Errors
-/// There is no randomness.
-pub fn tickets() -> Result<Arc<dyn ProducesTickets>, String> {
-    aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())
-}
-
-/// See [`load`].
-///
-/// # Errors
-/// Which setting or file is wrong, and why.
-pub fn of_listener(
-    config: &Config,
-    listener: &Listener,
-    _: &Arc<dyn ProducesTickets>,
-) -> Result<Option<ListenerTls>, String> {
-    load(config, listener)
-}
-
-/// See [`reload_on_change`].
-pub async fn watch(shard: Rc<Shard>, _: Arc<dyn ProducesTickets>) {
-    let config = shard.config();
-    let listeners = config.client_listeners().unwrap_or_default();
-    let loaded = listeners.iter().map(|listener| load(config, listener).ok().flatten()).collect();
-    reload_on_change(shard, loaded).await;
-}
 
 /// Reads what a listener needs; none if it has no TLS.
 ///
