@@ -114,6 +114,10 @@ pub(crate) struct LogFields {
     pub swaps: u64,
     /// How often the log was truncated.
     pub truncations: u64,
+    /// How many of its segments retention has deleted.
+    pub deleted_segments: u64,
+    /// How many files of those were recycled.
+    pub recycled_files: u64,
     /// Why compaction leaves this log alone until the next start, if it does.
     pub uncleanable: Option<Rc<str>>,
     /// What may have been written and not synced.
@@ -545,6 +549,7 @@ impl LogState {
     /// The oldest segment, all of which lies before the log start, is no longer part of the log.
     pub fn first_segment_deleted(&mut self) -> SegmentMeta {
         let segment = self.log.segments.remove(0);
+        self.log.deleted_segments += 1;
         let first = self.first_batch_offset();
         self.log.leader_epochs.truncate_front(first);
         self.log.check();

@@ -4,7 +4,10 @@ use crate::{harness::*, keyed::*};
 use futures::{channel::oneshot, task::LocalSpawnExt};
 use std::{cell::RefCell, rc::Rc};
 use storage::clock::ProvenWallClockMs;
-use storage::{Offset, PartitionLog, disk::SimDisk};
+use storage::{
+    LogConfig, Offset, PartitionLog,
+    disk::{Disk, DiskFile, OpenMode, SimDisk},
+};
 
 /// Reads the log from the start to where it ends when it gets there; compares what it saw with what was there when it began.
 async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, random: &mut Random) {
@@ -120,5 +123,47 @@ fn look_ups_by_timestamp_agree_with_the_log_whatever_is_exchanged_under_them() {
             looking,
         ));
         cleaned.unwrap().unwrap();
+    }
+}
+
+#[test]
+fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
+    let mut overtaken = 0;
+    for polls in (1..).step_by(3) {
+        let disk = SimDisk::new(1);
+        let mut run = open_compacted(&disk, LogConfig { cleanup_delete: true, ..compacted() });
+        let (log, mut model, mut random) = (only_log(&run), Keyed::default(), Random(1));
+        while log.size_bytes() < 16 << 10 {
+            model.append(&log, &mut random, 20).unwrap();
+            run.settle();
+        }
+        let (pool, store, config) = (&mut run.pool, &run.store, cleaner_config());
+        pool.run_until(store.flush()).unwrap();
+        let mut cleaning = Box::pin(store.clean_next(&InlineHost, &config, ProvenWallClockMs(NOW)));
+        if (0..polls).any(|_| pool.run_until(async { futures::poll!(cleaning.as_mut()) }).is_ready()) {
+            assert!(overtaken > 2, "it was overtaken at several points");
+            break;
+        }
+        pool.run_until(log.delete_records(Offset(model.end() * 3 / 4))).unwrap();
+        let segments = disk.files().into_iter().filter(|path| {
+            path.starts_with("/data/topics") && path.extension().is_some_and(|extension| extension == "log")
+        });
+        let segments: Vec<_> =
+            segments.map(|path| (pool.run_until(disk.open(&path, OpenMode::WRITE)).unwrap(), path)).collect();
+        let mut retention = Box::pin(store.enforce_retention(ProvenWallClockMs(NOW)));
+        let is_retained = (0..1000).any(|_| {
+            pool.run_until_stalled();
+            pool.run_until(async { futures::poll!(retention.as_mut()) }).is_ready()
+        });
+        if !is_retained {
+            // The pass holds the lock at this step.
+            continue;
+        }
+        // The real disk shortens deleted files before it closes them.
+        let deleted: Vec<_> = segments.iter().filter(|(_, path)| disk.content(path).is_none()).collect();
+        deleted.iter().for_each(|(file, _)| pool.run_until(file.truncate(100)).unwrap());
+        overtaken += usize::from(!deleted.is_empty());
+        pool.run_until(cleaning).unwrap();
+        assert_eq!(store.stats().uncleanable_partitions, 0, "after {polls} steps");
     }
 }

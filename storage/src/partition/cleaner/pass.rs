@@ -89,14 +89,22 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
     config: &CleanerConfig,
     now_ms: i64,
 ) -> Result<Option<CleanReport>, StorageError> {
-    let truncations = log.state.borrow().truncations;
-    let pass = Pass { store, log, host, config, now_ms, truncations, progress: RefCell::default() };
+    let (truncations, recycled_files, deleted_segments) = {
+        let state = log.state.borrow();
+        (state.truncations, state.recycled_files, state.deleted_segments)
+    };
+    let pass =
+        Pass { store, log, host, config, now_ms, truncations, recycled_files, progress: RefCell::default() };
+    let has_lost_files = || {
+        let state = log.state.borrow();
+        pass.is_outdated() || !state.is_online() || state.deleted_segments != deleted_segments
+    };
     match pass.run().await {
         Ok(report) => Ok(Some(report)),
         Err(Stop::Abandoned) => Ok(None),
-        // It has come upon the place where the log was truncated.
-        Err(Stop::Uncleanable(_)) if pass.is_outdated() => Ok(None),
-        Err(Stop::Storage(error)) if pass.is_outdated() && is_of_this_log(&error) => Ok(None),
+        // It has come upon the place where the log was truncated, or upon a deleted segment. Real damage stops the next pass too.
+        Err(Stop::Uncleanable(_)) if has_lost_files() => Ok(None),
+        Err(Stop::Storage(error)) if has_lost_files() && is_of_this_log(&error) => Ok(None),
         Err(Stop::Uncleanable(why)) => {
             log.give_up(why);
             Ok(None)
@@ -231,6 +239,8 @@ struct Pass<'a, D: Disk, H> {
     now_ms: i64,
     /// How often the log had been truncated when the pass began.
     truncations: u64,
+    /// How many of its files had been recycled by then.
+    recycled_files: u64,
     /// Transactions that the second half has come upon.
     progress: RefCell<Progress>,
 }
@@ -305,8 +315,10 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     }
 
     /// Whether the log was truncated meanwhile, after an unclean election: what the pass knows may be of records that are gone, not of those that came after them.
+    /// Or a file was recycled, after a change of `cleanup.policy`: the pass may have read another segment's bytes from it.
     fn is_outdated(&self) -> bool {
-        self.log.state.borrow().truncations != self.truncations
+        let state = self.log.state.borrow();
+        state.truncations != self.truncations || state.recycled_files != self.recycled_files
     }
 
     /// Whether the pass still makes sense.

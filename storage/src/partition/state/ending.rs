@@ -11,6 +11,7 @@ impl LogState {
     /// The file of a deleted segment is about to be written again: whoever still reads it must not believe what comes.
     pub fn file_recycled(&mut self) {
         self.log.swaps += 1;
+        self.log.recycled_files += 1;
     }
 
     /// Nothing is appended from now on, until the log is truncated.
