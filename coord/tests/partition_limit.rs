@@ -1,0 +1,62 @@
+//! Clients cannot create partitions without limit.
+
+use coord::CoordError;
+use coord::metadata::decide::{
+    CreatePartitions, CreateTopicsOptions, NewTopic, RegisterBroker, create_partitions, create_topics,
+    register_broker,
+};
+use coord::metadata::names::GROUP_METADATA_TOPIC;
+use coord::metadata::{DecideContext, MetadataImage};
+use coord::types::BrokerId;
+use uuid::Uuid;
+
+fn add_broker(image: &mut MetadataImage, id: i32) {
+    let broker = RegisterBroker {
+        id: BrokerId(id),
+        incarnation_id: Uuid::from_u128(1),
+        rack: None,
+        endpoints: Vec::new(),
+        fenced: false,
+    };
+    let registered = register_broker(image, broker, false).unwrap();
+    image.replay_all(&registered.records).unwrap();
+}
+
+/// Creates topics in one request; whether each was refused by the limit.
+fn refusals(image: &mut MetadataImage, context: &mut DecideContext<'_>, topics: &[(&str, i32)]) -> Vec<bool> {
+    let topic = |&(name, num_partitions): &(&str, i32)| NewTopic {
+        name: name.to_owned(),
+        num_partitions,
+        replication_factor: 1,
+        ..NewTopic::default()
+    };
+    let topics: Vec<NewTopic> = topics.iter().map(topic).collect();
+    let options =
+        CreateTopicsOptions { validate_only: false, default_partitions: 1, default_replication_factor: 1 };
+    let created = create_topics(image, &topics, options, context).unwrap();
+    image.replay_all(&created.records).unwrap();
+    created.reply.iter().map(|(_, outcome)| matches!(outcome, Err(CoordError::PolicyViolation(_)))).collect()
+}
+
+#[test]
+fn a_cluster_has_at_most_100_000_partitions_per_broker_besides_internal_topics() {
+    let mut bits = 0u64;
+    let mut random = || {
+        bits += 1;
+        bits
+    };
+    let (context, image) = (&mut DecideContext { random: &mut random }, &mut MetadataImage::new());
+    add_broker(image, 1);
+    for number in 0..10 {
+        assert_eq!(refusals(image, context, &[(&format!("large-{number}"), 9_999)]), [false]);
+    }
+    assert_eq!(refusals(image, context, &[("a", 6), ("b", 5), ("c", 4)]), [false, true, false]);
+    assert_eq!(image.partition_count(), 100_000);
+
+    let more = CreatePartitions { topic: "a".to_owned(), count: 7, assignments: None };
+    let grown = create_partitions(image, &[more], false, context);
+    assert!(grown.records.is_empty() && matches!(grown.reply[0].1, Err(CoordError::PolicyViolation(_))));
+    assert_eq!(refusals(image, context, &[(GROUP_METADATA_TOPIC, 50)]), [false]);
+    add_broker(image, 2);
+    assert_eq!(refusals(image, context, &[("b", 5)]), [false]);
+}
