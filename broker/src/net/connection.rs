@@ -94,8 +94,6 @@ pub struct Connection {
     pub allowed: RefCell<Allowed>,
     /// Set by ApiVersions.
     pub software: OnceCell<ClientSoftware>,
-    /// The subject of the client's certificate, if it has shown one (RFC 2253).
-    pub certificate: OnceCell<String>,
     /// The fetch session that was last told to the client; 0: none.
     pub fetch_session: Cell<i32>,
     conversions: OnceCell<Arc<Mutex<()>>>,
@@ -125,7 +123,6 @@ impl Connection {
             local,
             listener,
             login: RefCell::default(),
-            certificate: OnceCell::new(),
             allowed: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
@@ -276,7 +273,6 @@ pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
     let state = Rc::get_mut(&mut connection).expect("nobody else knows it yet");
     state.login = moved.login;
-    state.certificate = moved.certificate;
     state.is_let_in = Cell::new(moved.is_let_in);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
@@ -381,7 +377,6 @@ impl Driver {
             peer: connection.peer,
             listener: connection.listener,
             login: RefCell::new(connection.login.take()),
-            certificate: connection.certificate.clone(),
             is_let_in: connection.is_let_in.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),

@@ -24,7 +24,6 @@ pub struct MovedConnection {
     pub(super) peer: SocketAddr,
     pub(super) listener: ListenerId,
     pub(super) login: RefCell<Login>,
-    pub(super) certificate: OnceCell<String>,
     pub(super) is_let_in: bool,
     pub(super) software: OnceCell<ClientSoftware>,
     pub(super) fetch_session: i32,

@@ -41,7 +41,6 @@ mod turns;
 pub mod uring;
 
 use std::future::Future;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -90,16 +89,6 @@ pub fn random_bits() -> u64 {
     // The six fixed bits of a version 4 UUID meet random ones.
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high.rotate_left(20) ^ low
-}
-
-/// The addresses of a host. Names are looked up on a helper thread, because the system's resolver blocks.
-pub async fn resolve(host: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
-    if let Ok(address) = host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(address, port)]);
-    }
-    let host = host.to_owned();
-    let look_up = move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect);
-    with_glommio(glommio::executor().spawn_blocking(look_up)).await
 }
 
 /// The future's output, or `None` if it took longer than `limit`. Dropping the future must be harmless.
