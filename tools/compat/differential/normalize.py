@@ -63,7 +63,8 @@ class Normalizer:
 
     def is_of_other_case(self, element: Any) -> bool:
         names = [value for value in element.values() if isinstance(value, str)] if isinstance(element, dict) else []
-        return any(name.startswith(CASE_PREFIX) and not name.startswith(self.prefix) for name in names)
+        # One case tries a blank group id, which cannot have a prefix.
+        return any(name.isspace() or (name.startswith(CASE_PREFIX) and not name.startswith(self.prefix)) for name in names)
 
 
 def sort_key(element: Any) -> str:
