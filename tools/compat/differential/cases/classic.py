@@ -191,7 +191,9 @@ def offsets(s: Session) -> None:
         group = s.scenario(label)
         s.check("", messages.offset_commit(group, **{"partitions": {topic: [0]}} | arguments))
         s.check("", messages.offset_fetch(group, None))
-        s.check("", messages.describe_groups(group))
+        # Kafka creates this group without a record, and shows it once any other record has been committed.
+        if label != "metadata 4097":
+            s.check("", messages.describe_groups(group))
     for leader_epoch in (-2, 0, 99):
         group = s.scenario(f"leader epoch {leader_epoch}")
         topics = messages.partition_list({topic: [0]}, committed_leader_epoch=leader_epoch)

@@ -9,7 +9,7 @@ import records
 from client import Request
 from codec import Message
 from messages import QuotaEntity
-from session import Case, Session, first, has
+from session import Case, Session, first, has, values_of
 
 from cases.acls import CLUSTER, GROUP, OPERATIONS, PREFIXED, TOPIC, TRANSACTIONAL_ID, acl, create_acls
 from cases.members import ClassicMember, ConsumerMember
@@ -78,14 +78,19 @@ def mutations(s: Session) -> None:
     """The first mutation is admitted and empties the bucket. Newer versions refuse what follows; older ones only delay it."""
     quota = {"controller_mutation_rate": 0.001}
     check = partial(s.check, ignore="configs")
+
+    def check_several(step: str, request: Request, suffix: str) -> str:
+        """Kafka takes the topics of a request in an order of its own, so it does not matter which one is admitted."""
+        user = limited_user(s, quota, suffix)
+        response = s.call(request, user=user)
+        s.record(step, request, {"outcomes": list(values_of(response, "error_code")), "throttle_time_ms": response["throttle_time_ms"]})
+        return user
+
     for strict in (True, False):
         names = [s.scenario("strict" if strict else "permissive") for _ in range(3)]
         create, grow, delete = (7, 3, 6) if strict else (5, 2, 4)
-        user = limited_user(s, quota, f"creator-{strict}")
-        check("validate only", messages.create_topics(dict.fromkeys(names, 2), create, validate_only=True), user=user)
-        user = limited_user(s, quota, f"second-creator-{strict}")
-        # Kafka takes the topics of a request in an order of its own.
-        s.check("three topics", messages.create_topics(dict.fromkeys(names, 2), create), user=user, ignore="configs name topic_id")
+        check_several("validate only", messages.create_topics(dict.fromkeys(names, 2), create, validate_only=True), f"validator-{strict}")
+        user = check_several("three topics", messages.create_topics(dict.fromkeys(names, 2), create), f"creator-{strict}")
         topics = [s.create_topic(f"{suffix}-{strict}") for suffix in ("a", "b")]
         check("exhausted", messages.create_topics({s.name(f"late-{strict}"): 1}, create), user=user)
         check("exhausted, through another node", messages.create_topics({s.name(f"forwarded-{strict}"): 1}, create), user=user, other_node=True)
@@ -95,8 +100,8 @@ def mutations(s: Session) -> None:
         check("exhausted, unknown topic", messages.delete_topics([s.name("unknown")], delete), user=user)
         check("exhausted", messages.delete_topics([topics[0]], delete), user=user)
         topics = [s.create_topic(f"{suffix}-{strict}") for suffix in ("c", "d")]
-        s.check("two topics", messages.create_partitions(dict.fromkeys(topics, 3), grow), user=limited_user(s, quota, f"grower-{strict}"), ignore="name")
-        s.check("two topics", messages.delete_topics([*topics], delete), user=limited_user(s, quota, f"deleter-{strict}"), ignore="name topic_id")
+        check_several("two topics", messages.create_partitions(dict.fromkeys(topics, 3), grow), f"grower-{strict}")
+        check_several("two topics", messages.delete_topics([*topics], delete), f"deleter-{strict}")
 
 
 def request_time(s: Session) -> None:
