@@ -189,7 +189,8 @@ def offsets(s: Session) -> None:
     }
     for label, arguments in commits.items():
         group = s.scenario(label)
-        s.check("", messages.offset_commit(group, **{"partitions": {topic: [0]}} | arguments))
+        arguments.setdefault("partitions", {topic: [0]})
+        s.check("", messages.offset_commit(group, **arguments))
         s.check("", messages.offset_fetch(group, None))
         # Kafka creates this group without a record, and shows it once any other record has been committed.
         if label != "metadata 4097":

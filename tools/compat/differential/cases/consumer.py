@@ -201,7 +201,8 @@ def migration(s: Session) -> None:
     s.check("downgraded", messages.describe_groups(classic.group))
     s.check("downgraded", classic.heartbeat())
 
-    for label, fields in {"connect": {"protocol_type": "connect"}, "unreadable subscription": {"protocols": [{"name": "range", "metadata": b"x"}]}}.items():
+    joins: dict[str, Message] = {"connect": {"protocol_type": "connect"}, "unreadable subscription": {"protocols": [{"name": "range", "metadata": b"x"}]}}
+    for label, fields in joins.items():
         classic = join_alone(s, ClassicMember(s.scenario(label), topic), **fields)
         s.require(classic.sync(3))
         s.check("", ConsumerMember(classic.group, topic).join())
