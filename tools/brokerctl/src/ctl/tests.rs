@@ -316,3 +316,20 @@ fn completions_name_the_subcommands() {
     let script = brokerctl(&broker, "completions bash", "").expect("printed");
     assert!(script.contains("describe") && script.contains("--follow"));
 }
+
+#[test]
+fn a_closed_pipe_is_a_failure_where_it_can_cut_changes_short() {
+    let closed = || std::io::Error::from(std::io::ErrorKind::BrokenPipe);
+    assert!(super::CtlError::stdout(closed()).is_stdout_closed());
+    assert!(!super::CtlError::Io { what: "a socket".to_owned(), source: closed() }.is_stdout_closed());
+    for (line, is_failure) in [
+        ("consume t", false),
+        ("topic list", false),
+        ("migrate --from old:9092", true),
+        ("broker decommission 1 --execute", true),
+        ("partition move t --to 1", true),
+    ] {
+        let cli = Cli::parse_from(["brokerctl"].into_iter().chain(line.split(' ')));
+        assert_eq!(cli.command.works_while_printing(), is_failure, "{line}");
+    }
+}
