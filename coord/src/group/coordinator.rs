@@ -233,7 +233,7 @@ impl Coordinator for GroupCoordinator {
         match record {
             GroupRecord::OffsetCommit(key, value) => self.replay_offset_commit(key, value.as_ref()),
             GroupRecord::GroupMetadata(key, Some(value)) => {
-                let group = match self.groups.remove(&*key.group) {
+                let group = match self.groups.remove(&key.group) {
                     Some((group_id, Group::Classic(group))) => (group_id, group),
                     // A consumer group that has become a classic one.
                     Some((group_id, Group::Consumer(_))) => {
