@@ -54,6 +54,12 @@ pub async fn handle(call: Call) -> Answer {
                 false
             }
         });
+        // Topics over the quota stay unknown, so the client asks again. Its connection carries records too, and is not paused.
+        if let Some(quota) = call.mutation_quota(0) {
+            let partitions = call.shard.config().num_partitions.unsigned_abs() as usize;
+            let admission = quota.charge(&call.shard, vec![partitions; missing.len()]).await;
+            missing.truncate(admission.admitted);
+        }
         if !missing.is_empty() {
             failures.extend(controller::auto_create(&call.shard, missing).await);
         }

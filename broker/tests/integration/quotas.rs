@@ -101,6 +101,25 @@ fn the_mutation_quota_is_checked_for_each_topic_that_is_deleted() {
     });
 }
 
+#[test]
+fn the_mutation_quota_limits_topics_that_are_created_automatically() {
+    on_each_broker(|broker| {
+        brokerctl(broker, MUTATION_QUOTA, "");
+        let topic = |name: &'static str| metadata::MetadataRequestTopic {
+            name: Some(name.into()),
+            ..Default::default()
+        };
+        let topics = Some(["a", "b", "c"].map(topic).into());
+        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        let errors: Vec<_> = Client::new(broker).call(&request, 12, |response| {
+            response.topics.iter().map(|topic| ErrorCode(topic.error_code)).collect()
+        });
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        assert_eq!(errors, [OK, unknown, unknown]);
+        assert_eq!(topic_count(broker), 1);
+    });
+}
+
 /// Repeats the request on a new connection until its response reports a throttle time.
 fn expect_throttle<'a, Q: Request<'a>>(broker: &RunningBroker, request: &Q, version: i16) {
     let mut client = Client::new(broker);
