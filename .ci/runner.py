@@ -6,11 +6,10 @@ import signal
 import subprocess
 import sys
 import time
+import tomllib
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-
-import tomllib
 
 LOGS = Path("target/ci")
 # How many jobs of each kind run at once. Suites mostly wait; one build keeps all cores busy.
