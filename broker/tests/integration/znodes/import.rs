@@ -164,3 +164,35 @@ fn a_dump_of_an_earlier_release_is_imported_and_a_damaged_one_is_not() {
     assert_eq!(create(&mut new, "/q/n-", "", 2), Ok("/q/n-0000000008".to_owned()));
     assert_eq!(get(&mut new, "/elsewhere", false), Err(ErrorCode::NO_NODE));
 }
+
+#[test]
+fn a_node_that_the_target_created_itself_is_not_replaced_unasked() {
+    let target = RunningBroker::start(&LISTENS);
+    znodes(&target, "set /app own", "").expect("set");
+    let dump = |created_ms: i64| {
+        json!({
+            "path": "/app", "data": "other", "acl": [[31, "world", "anyone"]], "version": 5, "acl_version": 0,
+            "sequence": 0, "created_ms": created_ms, "modified_ms": i64::MAX,
+        })
+        .to_string()
+    };
+    for created_ms in [1, i64::MAX] {
+        assert_fails(znodes(&target, "import -", &dump(created_ms)), "--overwrite");
+        assert_eq!(get(&mut connect(&target), "/app", false), Ok("own".to_owned()));
+    }
+    znodes(&target, "import - --overwrite", &dump(1)).expect("imported");
+    assert_eq!(get(&mut connect(&target), "/app", false), Ok("other".to_owned()));
+}
+
+#[test]
+fn a_missing_parent_and_an_oversized_node_are_named_with_their_remedies() {
+    let target = RunningBroker::start(&LISTENS);
+    let line =
+        |data: &str| json!({ "path": "/config", "data": data, "acl": [[31, "world", "anyone"]] }).to_string();
+    assert_fails(znodes(&target, "import - --into /old", &line("x")), "znodes set");
+    znodes(&target, "set /old x", "").expect("set");
+    let (_, message) =
+        znodes(&target, "import - --into /old", &line(&"x".repeat(1 << 20))).expect_err("too large");
+    assert!(message.contains("/old/config") && message.contains("zookeeper_frame_bytes_max"), "{message}");
+    znodes(&target, "import - --into /old", &line("x")).expect("imported");
+}

@@ -10,7 +10,7 @@
 use std::io::{BufRead, Write};
 
 use coord::znode::path;
-use protocol::client::text::printable;
+use protocol::client::text::{decode, printable};
 use protocol::zookeeper::{Acl, NodeKind};
 use serde_json::{Value, json};
 
@@ -49,13 +49,18 @@ pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Resul
 
 /// Reads a whole dump.
 pub(super) fn read(input: &mut dyn BufRead) -> Result<Vec<Entry>, CtlError> {
+    let mut bytes = Vec::new();
+    input
+        .read_to_end(&mut bytes)
+        .map_err(|source| CtlError::Io { what: "standard input".to_owned(), source })?;
+    let whole =
+        decode(&bytes).map_err(|why| CtlError::Data(format!("the dump: {why}; nothing was imported")))?;
     let mut entries = Vec::new();
-    for (number, text) in (1..).zip(input.lines()) {
-        let text = text.map_err(|source| CtlError::Io { what: "standard input".to_owned(), source })?;
+    for (number, text) in (1..).zip(whole.lines()) {
         if !text.trim().is_empty() {
             let invalid =
                 |why| CtlError::Data(format!("line {number} of the dump: {why}; nothing was imported"));
-            entries.push(parse(&text).map_err(invalid)?);
+            entries.push(parse(text).map_err(invalid)?);
         }
     }
     Ok(entries)
@@ -174,6 +179,17 @@ mod tests {
     fn a_dump_is_read_as_it_was_written() {
         for entry in entries() {
             assert_eq!(parse(&line(&entry).to_string()), Ok(entry));
+        }
+    }
+
+    #[test]
+    fn a_dump_is_read_as_editors_and_shells_save_it() {
+        let entries = entries();
+        let text: String = entries.iter().map(|entry| format!("{}\r\n", line(entry))).collect();
+        let marked = format!("\u{feff}{text}");
+        let utf_16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for mut bytes in [text.as_bytes(), marked.as_bytes(), &utf_16] {
+            assert_eq!(read(&mut bytes).expect("read"), entries);
         }
     }
 

@@ -100,7 +100,9 @@ impl From<ZookeeperError> for Failure {
         let ZookeeperError::Refused { code, .. } = error else { return Failure::Fatal(error.into()) };
         let why = match code {
             ErrorCode::NO_AUTH => "no permission at the target (see --auth)",
-            ErrorCode::NO_NODE => "its parent does not exist at the target",
+            ErrorCode::NO_NODE => {
+                "its parent does not exist at the target; import that, or create it with 'znodes set'"
+            }
             ErrorCode::INVALID_ACL => {
                 "the target rejects its ACL; the broker has the schemes world, ip and digest"
             }
@@ -320,7 +322,16 @@ impl<'a> Import<'a> {
             };
             requests.push(Request::Op(Op::Create { kind, path, data, acl, flags: mode.flags(), ttl_ms }));
         }
-        Ok(requests.iter().try_for_each(|request| self.target.client.ask(request, |_| ()))?)
+        match requests.iter().try_for_each(|request| self.target.client.ask(request, |_| ())) {
+            // Servers answer a request that is too large by closing the connection.
+            Err(error @ ZookeeperError::Connection { .. }) => {
+                Err(Failure::Fatal(CtlError::Unreachable(format!(
+                    "the import stopped at {path} ({} bytes): {error}. If the node is too large, raise zookeeper_frame_bytes_max at the target",
+                    data.map_or(0, <[u8]>::len)
+                ))))
+            }
+            written => Ok(written?),
+        }
     }
 
     /// Reports or deletes the children that only the target has. Those of the root are other applications'.
@@ -398,8 +409,14 @@ impl<'a> Import<'a> {
     }
 }
 
-/// Whether the target's node has a change that the source's lacks.
+/// Whether the target's node may have a change that the source's lacks.
 fn was_changed_at_target((source, theirs): (&Node, History), (target, ours): (&Node, History)) -> bool {
+    // A copy keeps its creation time. Otherwise the target may have created the node itself, and versions say nothing.
+    if theirs.created_ms != ours.created_ms
+        && (&source.data, &source.acl, source.kind) != (&target.data, &target.acl, target.kind)
+    {
+        return true;
+    }
     let was_created_again = theirs.created_ms > ours.modified_ms;
     let is_data_newer = ours.version > theirs.version
         || (source.data != target.data
