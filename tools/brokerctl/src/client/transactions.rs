@@ -104,6 +104,16 @@ impl Client {
         Ok(found.into_values().collect())
     }
 
+    /// Whether ACLs let this client describe an arbitrary transactional id. If not, lists of transactions may be incomplete.
+    pub fn may_describe_any_transaction(&mut self) -> Result<bool, ClientError> {
+        let transactional_ids = vec![uuid::Uuid::new_v4().to_string().into()];
+        // Brokers authorize before they check whether they are the coordinator.
+        let response =
+            self.any()?.call(&DescribeTransactionsRequest { transactional_ids, ..Default::default() })?;
+        let denied = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.code();
+        Ok(response.transaction_states.iter().all(|state| state.error_code != denied))
+    }
+
     /// A transactional id with its transaction.
     pub fn describe_transaction(&mut self, id: &str) -> Result<TransactionDescription, ClientError> {
         let request =

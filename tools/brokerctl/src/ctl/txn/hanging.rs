@@ -21,7 +21,7 @@ const NOTES: &str = "\
 Nothing is changed without --execute: what would be aborted is shown, with what consumers that read only committed records wait for.
 'brokerctl txn hanging' shows the partitions and offsets. A transaction that its coordinator knows ends by itself after its time-out.
 Aborting such a live transaction needs --force: only this partition hears of the abort, so its producer can still commit the records
-in the others. Coordinators list only the transactional ids that you may describe.";
+in the others. Coordinators list only the transactional ids that you may describe, so --force is also needed without DESCRIBE on all.";
 
 /// Options of `txn hanging`.
 #[derive(Debug, Args)]
@@ -133,14 +133,21 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
         Err(_) if args.force => None,
         Err(error) => return Err(error),
     };
-    let objection = live_id.as_ref().filter(|_| !args.force).map(|id| {
-        format!(
+    let objection = match &live_id {
+        _ if args.force => None,
+        Some(id) => Some(format!(
             "the transaction at offset {} of {partition} is live: the coordinator of transactional id '{}' has it, and ends it after \
              its timeout at the latest. Aborting it in one partition would let the rest commit; --force does so anyway",
             args.start_offset,
             printable(id)
-        )
-    });
+        )),
+        None if client.may_describe_any_transaction()? => None,
+        None => Some(format!(
+            "the transaction at offset {} of {partition} may be live: telling needs DESCRIBE on all transactional ids. Aborting a live \
+             one in one partition would let the rest commit; --force does so anyway",
+            args.start_offset
+        )),
+    };
     if args.execute {
         if let Some(objection) = objection {
             return Err(CtlError::Refused(objection));
