@@ -7,12 +7,16 @@ mod actions;
 mod clients;
 mod deployment;
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use protocol::ErrorCode;
 use protocol::messages::*;
 use serde_json::json;
 
-use crate::harness::http::{get, post};
-use crate::harness::wait_until;
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::{JSON, get, http, post};
+use crate::harness::{DEADLINE, wait_until};
 use actions::{ACTIONS, Outcome};
 use clients::{Client, Identity, Kafka};
 use deployment::{Deployment, Node};
@@ -163,6 +167,29 @@ fn a_controller_only_node_enforces_acls_after_a_restart_without_brokers() {
     };
     assert_eq!(delete("closed"), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     wait_until(|| delete("open") == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+}
+
+#[test]
+fn the_console_of_a_controller_only_node_with_stale_metadata_changes_nothing() {
+    let mut cluster = RunningCluster::start_controllers(3, &deployment::SMALL);
+    assert_eq!(cluster.terminate(1), Some(0));
+    let authorizer = "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let _broker = cluster.join(4, &[authorizer]);
+    wait_until(|| http(cluster.node(2), "GET", "/v1/quorum", &[], "").status == 403);
+    cluster.kill(2);
+    cluster.kill(3);
+    cluster.restart(1);
+
+    // The request arrives while node 1 knows of no broker, and waits for the quorum.
+    let body = json!({ "name": "eve", "password": "a password" }).to_string();
+    let mut stream = TcpStream::connect(cluster.node(1).admin).expect("connected");
+    stream.set_read_timeout(Some(DEADLINE)).expect("set");
+    let head = format!("POST /v1/users HTTP/1.0\r\n{JSON}\r\nContent-Length: {}", body.len());
+    write!(stream, "{head}\r\n\r\n{body}").expect("sent");
+    cluster.restart(2);
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("answered");
+    assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
 }
 
 #[test]

@@ -40,7 +40,20 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
     response
 }
 
+/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a change without a token, it catches up with the
+/// active controller and checks again.
+async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
+    let broker = &operator.admin.broker;
+    if request.method == Method::GET || broker.admin_token.is_some() || broker.config.process_roles.broker() {
+        return Ok(());
+    }
+    // The controller's response arrives once this node has applied as much as the controller.
+    quorum::describe(operator).await?;
+    guard::check(operator.admin, request).await
+}
+
 async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+    confirm_access(operator, request).await?;
     let path = request.path.clone();
     let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
     let method = request.method.as_str().to_owned();

@@ -23,7 +23,7 @@ pub const SECURED_BROKER_ID: i32 = 2;
 const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
 /// For the credentials `super:admin`. Every broker needs it, because the one that leads the tree checks it.
 const ZOOKEEPER_SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
-const SMALL: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+pub const SMALL: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
 
 /// A node of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
