@@ -65,6 +65,9 @@ fn the_records_of_the_tree_cannot_be_fetched() {
 fn the_topic_of_the_tree_cannot_be_reconfigured() {
     let broker = RunningBroker::start(&LISTENS);
     assert!(try_brokerctl(&broker, "topic create __znodes --partitions 1", "").is_err());
+    let configs = serde_json::json!({ "cleanup.policy": "compact", "max.message.bytes": "10" });
+    let topic = serde_json::json!({ "name": "__znodes", "partitions": 1, "configs": configs });
+    assert_eq!(http::post(&broker, "/v1/topics", &topic).0, 409);
     let _session = connect(&broker);
     for line in [
         "config set topic __znodes cleanup.policy=delete",

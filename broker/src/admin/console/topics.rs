@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coord::metadata::TopicImage;
+use coord::metadata::names::ZNODES_TOPIC;
 use coord::types::BrokerId;
 use protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -121,6 +122,12 @@ struct NewTopic {
 /// `POST /v1/topics`: `{"name": …, "partitions": …, "replicas": …, "configs": {…}}`
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let new: NewTopic = request.json().await?;
+    // The console's requests count as a node's, and nodes do create this topic.
+    if new.name == ZNODES_TOPIC {
+        let text =
+            format!("{ZNODES_TOPIC} is reserved: the broker creates it for the first ZooKeeper client.");
+        return Err(Response::error(409, text));
+    }
     let configs = new.configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: name.into(),
         value: Some(text(value).into()),
