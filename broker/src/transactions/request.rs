@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use coord::coordinator::Now;
+use coord::metadata::MetadataImage;
+use coord::transaction::api::Output;
 use coord::transaction::{Answer, Producer, Request, TransactionCoordinator};
 use coord::types::BrokerId;
 use protocol::ErrorCode;
@@ -12,6 +14,7 @@ use storage::PartitionId;
 use super::host::TransactionHost;
 use crate::coordinators::ask;
 use crate::coordinators::home::home_of;
+use crate::data::partitions;
 
 /// Has the coordinator decide, which must be on this node; a producer id is fetched if it takes one. Answers with what the producer is from now on; that is safe.
 ///
@@ -28,6 +31,9 @@ pub async fn request<H: TransactionHost>(
         let answer = host.call(home.owner, move |host: &Rc<H>| {
             let shard = Rc::clone(host);
             let decision = move |coordinator: &mut TransactionCoordinator, now: Now, token| {
+                if adds_unknown_partition(&shard.image(), &asked) {
+                    return Output::reply(token, Answer::Refused(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+                }
                 let output = coordinator.request(&id, asked, token, now);
                 if output.replies.contains(&(token, Answer::Refused(ErrorCode::POLICY_VIOLATION))) {
                     shard.transactions().log_limit(&id, now.monotonic);
@@ -45,6 +51,13 @@ pub async fn request<H: TransactionHost>(
             Answer::Done(producer) => return Ok(producer),
         }
     }
+}
+
+/// The metadata of the coordinator's shard can be behind that of whoever asks. A partition that it does not have yet would count as deleted when the
+/// transaction ends, and get no marker.
+fn adds_unknown_partition(image: &MetadataImage, request: &Request) -> bool {
+    let Request::Add { partitions: added, .. } = request else { return false };
+    added.iter().any(|(topic, indexes)| indexes.iter().any(|index| !partitions::exists(image, topic, *index)))
 }
 
 /// The broker that has the id's coordinator: the leader of its partition of `__transaction_state`. None if there is none at present.

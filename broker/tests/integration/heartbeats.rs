@@ -14,8 +14,8 @@ use crate::harness::{RunningBroker, wait_until};
 /// Half of it is how long an answer is waited for.
 const SESSION: &str = "broker_session_timeout_ms=2000";
 /// Length of a link's first message, and where it says what the link is for (broker/src/cluster/handshake.rs).
-const HELLO_BYTES: usize = 64;
-const PURPOSE_AT: usize = 6;
+pub const HELLO_BYTES: usize = 64;
+pub const PURPOSE_AT: usize = 6;
 const CONTROL: u8 = 2;
 
 /// Stands between a controller and everybody who dials it; can hold back what is answered on links for requests to the active controller.
@@ -80,7 +80,7 @@ fn relay(mut broker: TcpStream, mut controller: TcpStream, shared: &Arc<Shared>)
     answers.join().expect("it ends with the link");
 }
 
-fn pass(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut()) {
+pub fn pass(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut()) {
     let mut buffer = [0; 64 << 10];
     while let Ok(length) = from.read(&mut buffer)
         && length > 0

@@ -1,6 +1,7 @@
 //! Transactions as their producers see them: begun, written to several partitions, committed with the offsets of a group, aborted, fenced, and still there after
 //! kill -9.
 
+mod lagging_coordinator;
 pub mod producer;
 
 use protocol::ErrorCode;

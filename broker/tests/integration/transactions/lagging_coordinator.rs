@@ -1,0 +1,79 @@
+//! A transaction coordinator whose metadata is behind that of a partition's leader.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use protocol::ErrorCode;
+use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+
+use super::producer::{Producer, Protocol, TOPIC, committed};
+use crate::client::Client;
+use crate::harness::cluster::{RunningCluster, free_ports};
+use crate::harness::wait_until;
+use crate::heartbeats::{HELLO_BYTES, PURPOSE_AT, pass};
+
+/// The purpose of links that bring a node its metadata.
+const QUORUM: u8 = 1;
+
+/// Passes links on to `target`, and returns its own address. Metadata waits while `gate` is locked.
+fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (Ok(mut dialer), Ok(mut node)) = (stream, TcpStream::connect(target)) else { continue };
+            let gate = Arc::clone(&gate);
+            thread::spawn(move || {
+                let mut hello = [0; HELLO_BYTES];
+                if dialer.read_exact(&mut hello).and_then(|()| node.write_all(&hello)).is_err() {
+                    return;
+                }
+                let (from, to) = (node.try_clone().expect("cloned"), dialer.try_clone().expect("cloned"));
+                thread::spawn(move || pass(from, to, || {}));
+                pass(dialer, node, || {
+                    if hello[PURPOSE_AT] == QUORUM {
+                        drop(gate.lock());
+                    }
+                });
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
+    let cluster = RunningCluster::start_controllers(1, &["cores=0", "broker_session_timeout_ms=120000"]);
+    let gate = Arc::new(Mutex::new(()));
+    let behind = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)[0]));
+    let advertised = proxy(behind, Arc::clone(&gate));
+    let coordinator =
+        cluster.join(2, &[&format!("cluster_listen={behind}"), &format!("cluster_advertise={advertised}")]);
+    let at_coordinator = &mut Client::new(&coordinator);
+    // The internal topics are created while this is the only broker.
+    let mut producer = Producer::begin(at_coordinator, Protocol::New);
+    let leader = cluster.join(3, &[]);
+    let at_leader = &mut Client::new(&leader);
+
+    let lagging = gate.lock().expect("not poisoned");
+    let assignment =
+        CreatableReplicaAssignment { broker_ids: [3].into_iter().collect(), ..Default::default() };
+    let topic = CreatableTopic {
+        name: TOPIC.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![assignment],
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+    let created = at_leader.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
+    assert_eq!(created, ErrorCode::NONE);
+    assert_eq!(producer.write(at_leader, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
+
+    drop(lagging);
+    wait_until(|| producer.write(at_leader, 0, "committed") == ErrorCode::NONE);
+    assert_eq!(producer.end(at_coordinator, true), ErrorCode::NONE);
+    wait_until(|| committed(at_leader, 0) == ["committed"]);
+}
