@@ -196,6 +196,18 @@ fn internal_topics_cannot_be_added_to_a_transaction() {
 }
 
 #[test]
+fn a_small_message_max_bytes_does_not_keep_a_transaction_from_ending() {
+    let broker = RunningBroker::start(&["--cores", "0", "--set=message.max.bytes=200"]);
+    let client = &mut Client::new(&broker);
+    create_topic(client, 30, 1);
+    let mut producer = Producer::begin(client, Protocol::New);
+    let written = (0..30).take_while(|partition| producer.write(client, *partition, "x").is_none()).count();
+    assert_eq!(producer.end(client, false), ErrorCode::NONE);
+    wait_until(|| state(client) == "CompleteAbort");
+    assert_eq!(written, 30);
+}
+
+#[test]
 fn new_transactional_ids_are_refused_at_the_memory_limit_while_known_ones_continue() {
     let (_broker, mut client) = start(&[]);
     let client = &mut client;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use ahash::AHashMap;
-use coord::metadata::names::is_internal;
+use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use futures::FutureExt;
 use storage::disk::Disk;
@@ -147,6 +147,10 @@ fn topic_log_config<H: MetadataHost>(
     if is_internal(topic) {
         // Coordinators act on what they have recorded, so it must survive a power loss whatever `durability` says.
         config.flush_messages = 1;
+    }
+    if topic == TRANSACTION_STATE_TOPIC {
+        // A transaction's record grows when it ends. The coordinator's limits leave room for that within the default size.
+        config.max_message_bytes = config.max_message_bytes.max(LogConfig::default().max_message_bytes);
     }
     Rc::new(config)
 }
