@@ -39,6 +39,8 @@ pub struct Replicas<D: Disk> {
     /// Fires when there is one.
     watch_wanted: Rc<WakeSignal>,
     replies: RefCell<BTreeMap<Route, Vec<PartitionReply>>>,
+    /// Links whose batches were dropped because disk space is low.
+    dropped_from: RefCell<BTreeSet<Route>>,
     /// How leaders have sent for partitions that are not known here yet.
     early: RefCell<AHashMap<TopicIdPartition, Heard>>,
     /// Brokers that this one does not reach while it hears no active controller either.
@@ -61,6 +63,7 @@ impl<D: Disk> Replicas<D> {
             watched: RefCell::default(),
             watch_wanted: WakeSignal::new(),
             replies: RefCell::default(),
+            dropped_from: RefCell::default(),
             early: RefCell::default(),
             unreachable: RefCell::default(),
             pace: RefCell::new(Pace::new(catch_up_bytes_per_second, MonotonicMs::default())),
@@ -131,8 +134,15 @@ impl<D: Disk> Replicas<D> {
 
     /// Waits until time matters to some replica.
     pub async fn watch(&self) {
-        while self.watched.borrow().is_empty() {
+        while self.watched.borrow().is_empty() && self.dropped_from.borrow().is_empty() {
             self.watch_wanted.wait().await;
+        }
+    }
+
+    /// Batches from this link were dropped. [`tick`] ends it once there is space, so that the leader sends them again over the next one.
+    pub(super) fn resend_when_writable(&self, route: Route) {
+        if self.dropped_from.borrow_mut().insert(route) {
+            self.watch_wanted.wake();
         }
     }
 
@@ -379,6 +389,11 @@ pub fn refused<H: Host>(
 /// Time has passed: for the replicas to which it matters. The others are forgotten until something happens to them.
 pub fn tick<H: Host>(host: &Rc<H>) {
     let replicas = host.replicas();
+    if host.store().writable().is_ok() {
+        for route in replicas.dropped_from.take() {
+            host.break_link(route);
+        }
+    }
     for id in replicas.watched.take() {
         let Some(hosted) = replicas.get(&id) else { continue };
         hosted.is_watched.set(false);

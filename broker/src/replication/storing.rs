@@ -105,13 +105,23 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     if !batches.is_empty() {
         host.store().wait_for_room().await;
     }
-    if let Err(error) = hosted.log.writable(&batches) {
+    if let Err(error) = hosted.log.writable(&[]) {
         // Nothing is stored that could not be: the leader says it again with the next link.
         tracing::debug!(partition = %hosted.id, %error, "a leader's message is not stored");
         return host.break_link(*route);
     }
     let mut effects = Vec::new();
     hosted.note_heard(Heard { epoch: append.leader_epoch, round: append.round, route: *route });
+    if hosted.log.writable(&batches).is_err() {
+        // Only the reserve is left. The link stays up for internal topics and markers.
+        host.replicas().resend_when_writable(*route);
+        // A message that leaves a gap stores nothing. Its reply makes the leader probe, and so stop streaming.
+        let leaves_gap = append.previous_end > hosted.replica.borrow().log().end()
+            && append.previous_end != append.log_start_offset;
+        if !leaves_gap {
+            return;
+        }
+    }
     let outcome = hosted.replica.borrow_mut().append_received(route.leader, append, &spans, &mut effects);
     let from = route.leader;
     host.witness(hosted, Seen::Received { from, append, batches: &spans, outcome: &outcome });

@@ -250,6 +250,23 @@ fn markers_are_replicated_while_all_brokers_are_below_low_space_bytes() {
 }
 
 #[test]
+fn coordinators_keep_working_while_a_follower_below_low_space_bytes_refuses_records() {
+    let settings =
+        ["journal_file_bytes=4MiB", "min.insync.replicas=2", "transaction.state.log.num.partitions=2"];
+    let cluster = RunningCluster::start(1, &settings);
+    let follower = cluster.join(2, &[LOW_SPACE]);
+    for topic in [TOPIC, "busy"] {
+        let create = format!("topic create {topic} --replication-factor 2");
+        wait_until(|| try_brokerctl(cluster.node(1), &create, "").is_ok());
+    }
+    let mut client = Client::new(cluster.node(1));
+    let batch = batch(BatchOptions::default(), 1_000, 10);
+    let request = ProduceRequest { acks: 1, ..produce_request("busy", 1, &batch) };
+    wait_until(|| client.call(&request, 9, |r| r.responses[0].partition_responses[0].error_code) == 0);
+    transaction_times_out(&[cluster.node(1), &follower]);
+}
+
+#[test]
 fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_idempotent() {
     const PARTITIONS: i32 = 64;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");

@@ -50,7 +50,8 @@ impl<D: Disk> PartitionLog<D> {
         if leader_epoch.0 < 0 || state.leader_epochs.latest().is_some_and(|latest| leader_epoch < latest) {
             return Err(AppendError::Unfit("its leader epoch is older than the log's"));
         }
-        shared.check_writable(state.config.uses_reserve || batch.is_control())?;
+        // The caller has asked `writable` for the whole message. If space has run low since, waiting here would stall all partitions of the link.
+        shared.check_writable(true)?;
 
         let kind = match base_offset == state.log_end {
             true => EntryKind::Batch,
