@@ -24,7 +24,7 @@ const KEYWORDS: [(&str, &str); 9] = [
 pub struct Subject {
     /// As JDK 25 formats it.
     pub name: String,
-    /// As JDK 17.0.15 formats it, which decodes every string type as UTF-8.
+    /// As JDK 17.0.15 formats it, which decodes every string type as UTF-8, unless that spells another subject.
     pub older_jdk_name: String,
     /// As earlier releases of this broker formatted it.
     pub former_name: String,
@@ -65,6 +65,7 @@ enum Spelling {
 fn format(name: &X509Name<'_>, spelling: Spelling) -> String {
     let text = |attribute: &AttributeTypeAndValue<'_>| match spelling {
         Spelling::Jdk => decoded(attribute).map(|value| jdk_escaped(&value)),
+        Spelling::OlderJdk if is_ambiguous(attribute) => decoded(attribute).map(|value| jdk_escaped(&value)),
         Spelling::OlderJdk => {
             decoded(attribute).map(|_| jdk_escaped(&String::from_utf8_lossy(attribute.as_slice())))
         }
@@ -80,6 +81,14 @@ fn format(name: &X509Name<'_>, spelling: Spelling) -> String {
         name.iter_rdn().map(|rdn| rdn.iter().map(format_attribute).collect::<Vec<_>>().join("+")).collect();
     rdns.reverse();
     rdns.join(",")
+}
+
+/// Whether a BMPString read as UTF-8 is another ordinary name: the bytes of U+726F U+6F74 are `root`.
+fn is_ambiguous(attribute: &AttributeTypeAndValue<'_>) -> bool {
+    let bytes = attribute.as_slice();
+    attribute.attr_value().tag() == Tag::BmpString
+        && !bytes.contains(&0)
+        && std::str::from_utf8(bytes).is_ok()
 }
 
 fn hex(attribute: &AttributeTypeAndValue<'_>, spelling: Spelling) -> String {

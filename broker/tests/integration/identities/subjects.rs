@@ -152,4 +152,7 @@ fn acls_super_users_and_mapping_rules_apply_under_every_spelling() {
     for name in ["root=old", "root=new"] {
         assert!(may_create(&mut log_in(name, name.into()), "other"), "{name}");
     }
+    // In UTF-16, these characters have the bytes of `root=new`.
+    let lookalike = DnValue::BmpString("\u{726f}\u{6f74}\u{3d6e}\u{6577}".try_into().expect("in the BMP"));
+    assert!(!may_create(&mut log_in("lookalike", lookalike), "other"));
 }
