@@ -121,12 +121,13 @@ pub fn read(
     };
     apply_defaults(&mut merged, &environment)?;
     let mut from_kafka = FromKafka::default();
-    let Variables { settings, default_listeners, unknown, scope } = variables::read(environment.iter());
+    let Variables { settings, default_listeners, unknown, of_clients, scope } =
+        variables::read(environment.iter());
     let mut beside_own_file = Vec::new();
     if let Some((origin, entries)) = &own {
         // Who has a file of this broker means no variables that somebody else has set for Kafka.
         entries.iter().try_for_each(|(key, value)| merged.apply(origin, key, value))?;
-        beside_own_file = settings;
+        beside_own_file = settings.into_iter().chain(default_listeners).collect();
     } else {
         if scope >= Scope::Tools
             && let Some(folder) = variables::volume(is_mounted)
@@ -139,6 +140,7 @@ pub fn read(
             let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
             from_kafka = FromKafka::apply(given, is_whole_broker, &mut merged)?;
             from_kafka.add_unknown(unknown);
+            from_kafka.warn_of_skipped(&of_clients);
         }
     }
     for (name, value) in &environment {

@@ -201,6 +201,8 @@ fn security_settings_that_cannot_be_applied_are_refused() {
         ("ssl.client.authentication=REQUIRED", "it looks like a security setting"),
         ("listeners.name.sasl_ssl.ssl.client.auth=required", "it looks like a security setting"),
         ("autorizer.class.name=x", "did you mean authorizer.class.name?"),
+        ("authorizer.class=x", "did you mean authorizer.class.name?"),
+        ("admin.token=x", "it looks like a security setting"),
         ("zookeeper.listne=off", "did you mean zookeeper_listen?"),
         ("listener=SSL://:2", "did you mean listeners?"),
         ("sasl.oauthbearer.audience=kafka", "it looks like a security setting"),
@@ -218,6 +220,42 @@ fn security_settings_that_cannot_be_applied_are_refused() {
     variables("KAFKA_LISTENERS=SASL_SSL://:1 KAFKA_SASL_USERNAME=a KAFKA_SSL_CA_LOCATION=b").check();
     file(PROPERTIES, "listeners=SASL_SSL://:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN").check();
     file(PROPERTIES, "ssl.client.auht=required").check();
+}
+
+#[test]
+fn variables_that_ask_for_more_security_than_a_broker_toml_are_refused() {
+    let plain = file(TOML, "listen = \"0.0.0.0:1\"");
+    for variables in [
+        "KAFKA_LISTENERS=SASL_SSL://:1",
+        "KAFKA_ADVERTISED_LISTENERS=SSL://a:1",
+        "KAFKA_LISTENERS=EXT://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=EXT:SSL",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL",
+        "KAFKA_CFG_SSL_CRL_LOCATION=crl.pem",
+        "KAFKA_CFG_CONSOLE=off",
+    ] {
+        Sources { variables, ..plain }.assert_refused("not used beside a broker.toml");
+    }
+    for variables in [
+        "KAFKA_CFG_LISTENERS=PLAINTEXT://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,SSL:SSL",
+        "KAFKA_LISTENERS=PLAINTEXT://:2,SSL://:3 KAFKA_CONTROLLER_LISTENER_NAMES=SSL",
+        "KAFKA_SSL_TRUSTSTORE_LOCATION=ca.pem",
+    ] {
+        assert_eq!(row(&Sources { variables, ..plain }.check(), "Kafka PLAINTEXT")[0], "0.0.0.0:1");
+    }
+    Sources { variables: "KAFKA_LISTENERS=SSL://:2", ..file(TOML, "listeners = \"SSL://:1\"") }.check();
+}
+
+#[test]
+fn an_empty_variable_leaves_a_listeners_security_as_it_is() {
+    let tls = file(PROPERTIES, "listener.security.protocol.map=PLAINTEXT:SSL\nssl.client.auth=required");
+    for variables in [
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=",
+        "KAFKA_SSL_CLIENT_AUTH=",
+        "KAFKA_TLS_CLIENT_AUTH= KAFKA_CFG_SSL_CLIENT_AUTH=required",
+    ] {
+        let printed = Sources { variables, ..tls }.check();
+        assert_eq!(row(&printed, "Kafka PLAINTEXT")[1..3], ["TLS", "client certificate"], "{variables}");
+    }
 }
 
 #[test]
@@ -317,4 +355,7 @@ fn security_settings_without_effect_are_warned_of() {
         let printed = file(PROPERTIES, text).check();
         assert!(printed.contains(warning), "{printed}");
     }
+    let tls = file(PROPERTIES, "listeners=SSL://:1");
+    let printed = Sources { variables: "KAFKA_SSL_CRL_LOCATION=crl.pem", ..tls }.check();
+    assert!(printed.contains("for this broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{printed}");
 }

@@ -153,8 +153,11 @@ impl FromKafka {
         is_whole_broker: bool,
         merged: &mut Merged,
     ) -> Result<FromKafka, ConfigError> {
-        // An empty `listeners` must not replace secured ones with the default.
-        let given = given.into_iter().filter(|given| given.name != "listeners" || !given.value.is_empty());
+        // An empty value must not replace secured listeners with the default.
+        let is_set = |given: &Given| {
+            !given.value.is_empty() || !security::PROTOCOL_SETTINGS.contains(&given.name.as_str())
+        };
+        let given = given.into_iter().filter(is_set);
         let settings = given.map(|given| (given.name.clone(), given)).collect();
         let mut from_kafka = FromKafka { settings, ..FromKafka::default() };
         if is_whole_broker && merged.config.listeners.0.is_empty() {

@@ -32,7 +32,10 @@ const BROKER_ONLY: [&str; 20] = [
     "zookeeper_words",
 ];
 
-const CLIENT_AUTH: &str = "ssl_client_auth";
+pub(super) const CLIENT_AUTH: &str = "ssl_client_auth";
+
+/// Together they give each listener its security protocol.
+pub(super) const PROTOCOL_SETTINGS: [&str; 2] = ["listeners", "listener_security_protocol_map"];
 
 pub(super) fn is_broker_only(name: &str) -> bool {
     BROKER_ONLY.contains(&name) || is_listener_setting(name)
@@ -47,7 +50,8 @@ pub(super) fn is_listener_setting(name: &str) -> bool {
 pub(super) fn is_security_setting(name: &str) -> bool {
     let is_of_protocol = name.starts_with("ssl_") || name.starts_with("sasl_");
     is_broker_only(name)
-        || ["console", "listeners", "listener_security_protocol_map"].contains(&name)
+        || name == "console"
+        || PROTOCOL_SETTINGS.contains(&name)
         || (is_of_protocol && find(name).is_some())
 }
 
@@ -80,6 +84,9 @@ pub(super) fn danger_of_unknown(given: &Given) -> Option<Matters> {
             is_for_broker.then_some(Matters::WithTls)
         }
         _ if name.starts_with("sasl_") => is_for_broker.then_some(Matters::WithSasl),
+        _ if name.contains("authorizer_class") || name.starts_with("admin_token") => {
+            is_for_broker.then_some(Matters::Always)
+        }
         _ => meant.map(|_| Matters::Always),
     }
 }
@@ -106,21 +113,62 @@ pub(in crate::config) fn check_beside_own_file(
     variables: &[Given],
     merged: &Merged,
 ) -> Result<(), ConfigError> {
-    for given in variables.iter().filter(|given| is_broker_only(&given.name)) {
+    let is_for_broker = |given: &&Given| {
+        is_broker_only(&given.name)
+            || (!given.is_plain_variable()
+                && is_security_setting(&given.name)
+                && !PROTOCOL_SETTINGS.contains(&given.name.as_str()))
+    };
+    let differs = |given: &&Given| {
         let mut applied = merged.clone();
-        if applied.apply(&given.origin, &given.name, &given.value).is_err() || applied.config != merged.config
-        {
-            let reason = format!(
-                "KAFKA_ variables are not used beside a broker.toml, and this is a security setting: set {} in the file, or unset the variable",
-                given.name
-            );
-            return Err(refused(given, &reason));
-        }
+        applied.apply(&given.origin, &given.name, &given.value).is_err() || applied.config != merged.config
+    };
+    let skipped = variables.iter().filter(is_for_broker).find(differs);
+    let Some(given) = skipped.or_else(|| of_missing_protocol(variables, merged)) else { return Ok(()) };
+    let reason = format!(
+        "KAFKA_ variables are not used beside a broker.toml, and this is a security setting: set {} in the file, or unset the variable",
+        given.name
+    );
+    Err(refused(given, &reason))
+}
+
+/// The variable that asks for a client listener with TLS or SASL, if no configured listener has that protocol.
+fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'v Given> {
+    let variable = |name: &str| variables.iter().find(|given| given.name == name && !given.value.is_empty());
+    let [listeners, map] = PROTOCOL_SETTINGS.map(variable);
+    let given = listeners.or(map)?;
+    let configured = merged.config.client_listeners().ok()?;
+    let mut applied = merged.clone();
+    if let Some(map) = map {
+        applied.apply(&map.origin, &map.name, &map.value).ok()?;
     }
-    Ok(())
+    let names: Vec<&str> = match listeners {
+        Some(given) => {
+            given.value.split(',').filter_map(|one| Some(one.split_once("://")?.0.trim())).collect()
+        }
+        None => configured.iter().map(|listener| listener.name.as_str()).collect(),
+    };
+    let controllers = variable("controller_listener_names").map_or("", |given| &given.value);
+    let is_missing = names
+        .into_iter()
+        .filter(|name| !controllers.split(',').any(|one| one.trim().eq_ignore_ascii_case(name)))
+        .filter_map(|name| applied.config.listener_security_protocol_map.of(&name.to_ascii_uppercase()))
+        .filter(|protocol| *protocol != SecurityProtocol::Plaintext)
+        .any(|protocol| configured.iter().all(|listener| listener.protocol != protocol));
+    is_missing.then_some(given)
 }
 
 impl FromKafka {
+    /// Warns of security settings in variables that are not used because they may be a client's.
+    pub(in crate::config) fn warn_of_skipped(&mut self, variables: &[Given]) {
+        for Given { origin, written, .. } in variables.iter().filter(|given| is_security_setting(&given.name))
+        {
+            self.warnings.push(format!(
+                "{origin} is ignored, because it may be a client's: for this broker, set KAFKA_CFG_{written}"
+            ));
+        }
+    }
+
     /// In Kafka an unprefixed `ssl.client.auth` does not apply to SASL_SSL listeners (KIP-684). One from a flag or a `BROKER_` variable does.
     pub(super) fn settle_client_auth(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let is_kafkas = merged.origins.get(CLIENT_AUTH) == self.client_auth_origin.as_ref();

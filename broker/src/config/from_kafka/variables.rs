@@ -107,6 +107,8 @@ pub struct Variables {
     pub default_listeners: Option<Given>,
     /// Begin like settings.
     pub unknown: Vec<Given>,
+    /// Settings that are not used because all variables may be a client's.
+    pub of_clients: Vec<Given>,
     /// What they are meant for.
     pub scope: Scope,
 }
@@ -126,6 +128,10 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
         if name.is_empty() || OF_NO_INTEREST.contains(&name.as_str()) || is_of_others(rest, &value) {
             continue;
         }
+        // Compose files pass an unset variable as an empty one.
+        if value.is_empty() && name.ends_with(security::CLIENT_AUTH) {
+            continue;
+        }
         let is_known = is_setting_of_kafka(&name)
             || security::is_security_setting(&name)
             || (is_of_bitnami && find(&name).is_some());
@@ -140,7 +146,7 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
         if is_known { found.settings.push(given) } else { found.unknown.push(given) }
     }
     if found.scope == Scope::Clients {
-        return Variables::default();
+        return Variables { of_clients: found.settings, ..Variables::default() };
     }
     found.settings.sort_by(|a, b| a.name.cmp(&b.name));
     // Those images listen where they advertise.
