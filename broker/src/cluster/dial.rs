@@ -175,7 +175,9 @@ async fn prove(
     let challenge = Challenge::decode(&heard)?;
     // A forged statement passes here, and fails at the proofs.
     if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
-        return Err(LinkError::Downgrade(hello.to));
+        let error = LinkError::Downgrade(hello.to);
+        tracing::warn!(node = hello.to.0, %error, "no link was opened");
+        return Err(error);
     }
     let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };
     stream.write_all(&transcript.proof(&info.secret)).await?;
