@@ -17,6 +17,23 @@ pub fn provider() -> CryptoProvider {
     provider
 }
 
+/// The provider with the supported suites of a comma-separated list of standard names; with all, if there is no list.
+///
+/// # Errors
+/// None of the list is supported. The text follows the name of the setting.
+pub fn provider_of(suites: Option<&str>) -> Result<CryptoProvider, String> {
+    let mut provider = provider();
+    let Some(enabled) = suites else { return Ok(provider) };
+    let standard_name =
+        |suite: &SupportedCipherSuite| suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
+    let supported: Vec<String> = provider.cipher_suites.iter().map(standard_name).collect();
+    provider.cipher_suites.retain(|suite| enabled.split(',').any(|name| name.trim() == standard_name(suite)));
+    if provider.cipher_suites.is_empty() {
+        return Err(format!("has no supported suite; supported: {}", supported.join(", ")));
+    }
+    Ok(provider)
+}
+
 /// The same suite, by ring if that has it.
 fn of_ring(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     let is_aes = suite.suite().as_str().is_some_and(|name| name.contains("_AES_"));

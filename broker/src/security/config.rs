@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use coord::config::ConfigType;
 use coord::security::{Principal, Rules};
 use protocol::sasl::{bearer, plain, scram};
-use rustls::SupportedCipherSuite;
 use rustls::crypto::CryptoProvider;
 
 use super::ciphers;
@@ -146,22 +145,8 @@ impl Config {
     /// # Errors
     /// None of them is.
     pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
-        let mut provider = ciphers::provider();
-        let Some(enabled) = &self.ssl_cipher_suites else { return Ok(provider) };
-        let standard_name = |suite: &SupportedCipherSuite| {
-            suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
-        };
-        let supported: Vec<String> = provider.cipher_suites.iter().map(standard_name).collect();
-        provider
-            .cipher_suites
-            .retain(|suite| enabled.split(',').any(|name| name.trim() == standard_name(suite)));
-        if provider.cipher_suites.is_empty() {
-            return Err(format!(
-                "ssl_cipher_suites has no supported suite; supported: {}",
-                supported.join(", ")
-            ));
-        }
-        Ok(provider)
+        ciphers::provider_of(self.ssl_cipher_suites.as_deref())
+            .map_err(|error| format!("ssl_cipher_suites {error}"))
     }
 }
 

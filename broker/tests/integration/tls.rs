@@ -70,7 +70,7 @@ fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() 
     let mut broker = RunningBroker::launch_logging(dir.path(), &flags, &log);
     broker.wait_until_ready();
     let connect = |certificate: Option<PathBuf>| {
-        let tls = Tls { authorities: Some(authorities.clone()), certificate, key: None, checks_name: true };
+        let tls = Tls { authorities: Some(authorities.clone()), certificate, ..Tls::default() };
         let security = ClientSecurity { tls: Some(tls), credentials: None };
         let connector = Connector::new(security).expect("files that can be read");
         Connection::open(&connector, &broker.kafka.to_string(), DEADLINE).map(drop)

@@ -36,6 +36,29 @@ pub struct Tls {
     pub key: Option<PathBuf>,
     /// Whether the broker has to have the name that the client connects to.
     pub checks_name: bool,
+    /// The CAs of brokers as PEM text. A file of them takes precedence.
+    pub inline_authorities: Option<String>,
+    /// A PEM file with CRLs.
+    pub crls: Option<PathBuf>,
+    /// `ssl.enabled.protocols`; none: all that are supported.
+    pub protocols: Option<String>,
+    /// `ssl.cipher.suites`; none: all that are supported.
+    pub cipher_suites: Option<String>,
+}
+
+impl Default for Tls {
+    fn default() -> Tls {
+        Tls {
+            authorities: None,
+            certificate: None,
+            key: None,
+            checks_name: true,
+            inline_authorities: None,
+            crls: None,
+            protocols: None,
+            cipher_suites: None,
+        }
+    }
 }
 
 /// A user and how it logs in.
@@ -78,8 +101,11 @@ impl Settings {
         let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
         let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
         let mut settings = Self::parse(&bytes).map_err(|error| wrong(error.0))?;
-        if let Some(Tls { authorities, certificate, key, .. }) = &mut settings.security.tls {
-            [authorities, certificate, key].into_iter().flatten().for_each(|path| find_beside(file, path));
+        if let Some(Tls { authorities, certificate, key, crls, .. }) = &mut settings.security.tls {
+            [authorities, certificate, key, crls]
+                .into_iter()
+                .flatten()
+                .for_each(|path| find_beside(file, path));
         }
         Ok(settings)
     }
@@ -128,6 +154,10 @@ impl Settings {
             key: path(&["ssl.key.location"]),
             // Java's and librdkafka's values for "off". A typo must not turn the check off.
             checks_name: !(name_check.is_empty() || name_check.eq_ignore_ascii_case("none")),
+            inline_authorities: get(&["ssl.truststore.certificates", "ssl.ca.pem"]).map(str::to_owned),
+            crls: path(&["ssl.crl.location"]),
+            protocols: get(&["ssl.enabled.protocols"]).map(str::to_owned),
+            cipher_suites: get(&["ssl.cipher.suites"]).map(str::to_owned),
         });
         let credentials = if has_sasl { Some(credentials(&get)?) } else { None };
         Ok(Settings {
@@ -197,16 +227,17 @@ fn jaas_option(config: &str, option: &str) -> Option<String> {
     let mut rest = config;
     loop {
         let (before, after) = rest.split_once('=')?;
-        let name = before.rsplit(|character: char| character.is_whitespace()).next()?;
+        let name = before.trim_end().rsplit(|character: char| character.is_whitespace()).next()?;
         let after = after.trim_start();
-        let (value, after) = match after.strip_prefix('"') {
-            Some(quoted) => {
+        let (value, after) = match after.chars().next().filter(|first| matches!(first, '"' | '\'')) {
+            Some(quote) => {
+                let quoted = &after[1..];
                 let mut value = String::new();
                 let mut characters = quoted.char_indices();
                 let end = loop {
                     match characters.next()? {
                         (_, '\\') => value.push(characters.next()?.1),
-                        (end, '"') => break end,
+                        (end, character) if character == quote => break end,
                         (_, character) => value.push(character),
                     }
                 };
@@ -240,6 +271,13 @@ mod tests {
         assert_eq!(java.credentials.unwrap().password, "a\"b = c");
         assert_eq!(java.tls, librdkafka.tls);
         assert!(java.tls.unwrap().checks_name);
+    }
+
+    #[test]
+    fn jaas_options_may_have_single_quotes_and_spaces() {
+        let config = r#"Module required username = 'alice' password='a"b c' note="it's";"#;
+        let values = ["username", "password", "note"].map(|option| jaas_option(config, option).unwrap());
+        assert_eq!(values, ["alice", "a\"b c", "it's"]);
     }
 
     #[test]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
+    SignatureScheme, SupportedProtocolVersion, version,
 };
 
 use crate::ciphers;
@@ -30,30 +30,24 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 /// A file cannot be read, or has nothing of use.
 pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
     let mut roots = RootCertStore::empty();
-    let system = || SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists());
-    let authorities = tls.authorities.as_deref().or_else(system).ok_or_else(|| {
-        SettingsError(
-            "this machine has no list of trusted authorities: give ssl.truststore.location".to_owned(),
-        )
-    })?;
+    let (source, trusted) = truststore(tls)?;
     let mut unread = 0;
-    let trusted = certificates(authorities)?;
     for authority in trusted.iter().cloned() {
         // Lists of systems have some that nobody can use.
         unread += usize::from(roots.add(authority).is_err());
     }
     if roots.is_empty() {
-        return Err(SettingsError(format!(
-            "{}: none of {unread} authorities can be used",
-            authorities.display()
-        )));
+        return Err(SettingsError(format!("{source}: none of {unread} authorities can be used")));
     }
-    let provider = Arc::new(ciphers::provider());
+    let provider = ciphers::provider_of(tls.cipher_suites.as_deref());
+    let provider = Arc::new(provider.map_err(|error| SettingsError(format!("ssl.cipher.suites {error}")))?);
     let wrong = |error: Error| SettingsError(format!("TLS: {error}"));
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&versions(tls.protocols.as_deref())?)
         .map_err(wrong)?;
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+        .with_crls(tls.crls.as_deref().map(crls).transpose()?.unwrap_or_default())
+        .allow_unknown_revocation_status()
         .build()
         .map_err(|error| SettingsError(format!("TLS: {error}")))?;
     let verifier = BrokerVerifier { chains: verifier, trusted, checks_name: tls.checks_name };
@@ -69,6 +63,48 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
         }
     };
     Ok(Arc::new(config))
+}
+
+/// Where the trusted certificates come from, and the certificates.
+fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), SettingsError> {
+    if let (None, Some(text)) = (&tls.authorities, &tls.inline_authorities) {
+        const SETTING: &str = "ssl.truststore.certificates";
+        // Continuation lines of a properties file are joined, and PEM needs its markers on lines of their own.
+        let markers = ["-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"];
+        let text =
+            markers.iter().fold(text.clone(), |text, marker| text.replace(marker, &format!("\n{marker}\n")));
+        let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+        return Ok((
+            SETTING.to_owned(),
+            all.map_err(|error| SettingsError(format!("{SETTING}: {error:?}")))?,
+        ));
+    }
+    let system = || SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists());
+    let file = tls.authorities.as_deref().or_else(system).ok_or_else(|| {
+        SettingsError(
+            "this machine has no list of trusted authorities: give ssl.truststore.location".to_owned(),
+        )
+    })?;
+    Ok((file.display().to_string(), certificates(file)?))
+}
+
+fn versions(enabled: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, SettingsError> {
+    let is_enabled = |name: &str| enabled.is_none_or(|list| list.split(',').any(|one| one.trim() == name));
+    let all = [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)];
+    let versions: Vec<_> =
+        all.into_iter().filter_map(|(name, one)| is_enabled(name).then_some(one)).collect();
+    if versions.is_empty() {
+        return Err(SettingsError("ssl.enabled.protocols has neither TLSv1.2 nor TLSv1.3".to_owned()));
+    }
+    Ok(versions)
+}
+
+fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, SettingsError> {
+    let wrong = |error: String| SettingsError(format!("ssl.crl.location {}: {error}", file.display()));
+    let all =
+        CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let all = all.map_err(|error| wrong(format!("{error:?}")))?;
+    if all.is_empty() { Err(wrong("it has no CRL".to_owned())) } else { Ok(all) }
 }
 
 /// An error of a session in words that say what to do.

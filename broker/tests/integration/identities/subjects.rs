@@ -113,7 +113,7 @@ fn acls_super_users_and_mapping_rules_apply_under_every_spelling() {
     let mut operator = brokerctl::client::Client::new(vec![broker.kafka.to_string()], DEADLINE);
     let log_in = |file: &str, common_name: DnValue| {
         let certificate = Some(keystore(dir.path(), file, &ca, common_name));
-        let tls = Tls { authorities: Some(truststore.clone()), certificate, key: None, checks_name: true };
+        let tls = Tls { authorities: Some(truststore.clone()), certificate, ..Tls::default() };
         connect(&broker, 1, ClientSecurity { tls: Some(tls), credentials: None })
     };
     let users: [(DnValue, &[&str]); 5] = [

@@ -1,8 +1,8 @@
 //! A certificate that is itself in a truststore is trusted, by the broker and by the tools.
 
 use brokerctl::client::{Connection, Connector};
-use client_security::ClientSecurity;
 use client_security::settings::Tls;
+use client_security::{ClientSecurity, Settings};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::ALL_VERSIONS;
 
@@ -77,10 +77,54 @@ fn the_tools_trust_a_broker_certificate_in_their_truststore_and_still_check_its_
         (&keystore, "127.0.0.1", false, true),
         (&other, "localhost", false, false),
     ] {
-        let tls = Tls { authorities: Some(truststore.clone()), certificate: None, key: None, checks_name };
+        let tls = Tls { authorities: Some(truststore.clone()), checks_name, ..Tls::default() };
         let connector =
             Connector::new(ClientSecurity { tls: Some(tls), credentials: None }).expect("readable");
         let opened = Connection::open(&connector, &format!("{host}:{}", broker.kafka.port()), DEADLINE);
         assert_eq!(opened.is_ok(), is_trusted, "{truststore:?} {host} {checks_name}");
+    }
+}
+
+#[test]
+fn the_tools_apply_inline_cas_crls_protocols_and_cipher_suites() {
+    let (dir, ca) = (folder(), authority("ca"));
+    let keystore = write(dir.path(), "broker.pem", &issue(&ca, 7, far_future()));
+    let settings = [
+        "listeners=SSL://127.0.0.1:0".to_owned(),
+        "ssl.cipher.suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256".to_owned(),
+        format!("ssl.keystore.location={}", keystore.display()),
+    ];
+    let broker = launch(dir.path(), &settings);
+    let inline = |ca: &Authority| ca.pem().replace('\n', " \\\n  ");
+    let crl_of = |serial: u64| {
+        let file = write(dir.path(), &format!("crl-{serial}.pem"), &crl(&ca, 1, &[serial]));
+        format!("ssl.crl.location={}", file.display())
+    };
+    let connect = |more: &str| {
+        let text = format!(
+            "security.protocol=SSL\nssl.endpoint.identification.algorithm=\nssl.ca.pem={}\n\n{more}",
+            inline(&ca)
+        );
+        let security = Settings::parse(text.as_bytes()).expect("valid").security;
+        let connector = Connector::new(security).map_err(|error| error.to_string())?;
+        Ok::<_, String>(Connection::open(&connector, &broker.kafka.to_string(), DEADLINE).is_ok())
+    };
+    for (more, is_connected) in [
+        ("", true),
+        (&format!("ssl.truststore.certificates={}", inline(&authority("other"))), false),
+        ("ssl.enabled.protocols=TLSv1.2,TLSv1.1", true),
+        ("ssl.enabled.protocols=TLSv1.3", false),
+        ("ssl.cipher.suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", true),
+        ("ssl.cipher.suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", false),
+        (&crl_of(8), true),
+        (&crl_of(7), false),
+    ] {
+        assert_eq!(connect(more), Ok(is_connected), "{more}");
+    }
+    for name in
+        ["ssl.truststore.certificates", "ssl.enabled.protocols", "ssl.cipher.suites", "ssl.crl.location"]
+    {
+        let error = connect(&format!("{name}=nonsense")).expect_err(name);
+        assert!(error.contains(name), "{error}");
     }
 }
