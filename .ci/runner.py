@@ -147,7 +147,9 @@ def row(name: str, result: Result) -> str:
 
 
 def main() -> int:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    # A handler also undoes an inherited "ignore", which would reach the programs under test.
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
     started, jobs = time.monotonic(), select(sys.argv[1:] or ["default"])
     isolate = subprocess.run(["unshare", "--net", "true"], stderr=subprocess.DEVNULL, check=False).returncode == 0
     if not isolate:
