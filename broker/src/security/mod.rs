@@ -23,6 +23,7 @@ pub mod session;
 pub mod subject;
 pub mod tls;
 pub mod tokens;
+mod trusted;
 pub mod truststore;
 
 pub use login::Login;

@@ -15,7 +15,9 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+
+use super::trusted::{Entry, is_ca};
 
 /// The client certificate verifier of one listener.
 #[derive(Debug)]
@@ -26,14 +28,6 @@ pub struct Truststore {
     chains: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
     is_certificate_required: bool,
-}
-
-#[derive(Debug)]
-struct Entry {
-    certificate: CertificateDer<'static>,
-    not_before_s: i64,
-    not_after_s: i64,
-    is_revoked: bool,
 }
 
 impl Truststore {
@@ -62,12 +56,7 @@ impl Truststore {
                 roots.add(der.clone()).map_err(|error| error.to_string())?;
             }
             subjects.push(DistinguishedName::from(certificate.subject().as_raw().to_vec()));
-            entries.push(Entry {
-                certificate: der.clone(),
-                not_before_s: certificate.validity().not_before.timestamp(),
-                not_after_s: certificate.validity().not_after.timestamp(),
-                is_revoked: parsed_crls.iter().any(|(crl, _)| revokes(crl, &certificate)),
-            });
+            entries.push(Entry::new(der, &certificate, parsed_crls.iter().map(|(crl, _)| crl)));
         }
         let algorithms = provider.signature_verification_algorithms;
         let chains = (!roots.is_empty()).then(|| {
@@ -78,29 +67,6 @@ impl Truststore {
         });
         let chains = chains.transpose().map_err(|error| error.to_string())?;
         Ok(Truststore { entries, subjects, chains, algorithms, is_certificate_required })
-    }
-}
-
-/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions to tell.
-fn is_ca(certificate: &X509Certificate<'_>) -> bool {
-    let may_sign =
-        certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-    certificate.version() != X509Version::V3 || (certificate.is_ca() && may_sign)
-}
-
-fn revokes(crl: &CertificateRevocationList<'_>, certificate: &X509Certificate<'_>) -> bool {
-    crl.issuer().as_raw() == certificate.issuer().as_raw()
-        && crl.iter_revoked_certificates().any(|revoked| *revoked.serial() == certificate.serial)
-}
-
-impl Entry {
-    fn verify(&self, now: UnixTime) -> Result<(), CertificateError> {
-        match now.as_secs() as i64 {
-            _ if self.is_revoked => Err(CertificateError::Revoked),
-            now_s if now_s < self.not_before_s => Err(CertificateError::NotValidYet),
-            now_s if now_s > self.not_after_s => Err(CertificateError::Expired),
-            _ => Ok(()),
-        }
     }
 }
 
@@ -119,7 +85,7 @@ impl ClientCertVerifier for Truststore {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if let Some(entry) = self.entries.iter().find(|entry| entry.certificate[..] == end_entity[..]) {
+        if let Some(entry) = self.entries.iter().find(|entry| entry.is(end_entity)) {
             entry.verify(now)?;
             return Ok(ClientCertVerified::assertion());
         }

@@ -16,6 +16,8 @@ pub mod login;
 pub mod profiles;
 pub mod settings;
 pub mod tls;
+#[path = "../../../broker/src/security/trusted.rs"]
+mod trusted;
 
 pub use args::{Cluster, ConnectArgs};
 pub use connector::Connector;

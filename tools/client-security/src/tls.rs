@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -12,9 +13,11 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, SupportedProtocolVersion, version,
 };
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use crate::ciphers;
 use crate::settings::{SettingsError, Tls};
+use crate::trusted::{Entry, is_ca};
 
 /// Where systems keep the authorities that they trust.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
@@ -29,28 +32,13 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 /// # Errors
 /// A file cannot be read, or has nothing of use.
 pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
-    let mut roots = RootCertStore::empty();
-    let (source, trusted) = truststore(tls)?;
-    let mut unread = 0;
-    for authority in trusted.iter().cloned() {
-        // Lists of systems have some that nobody can use.
-        unread += usize::from(roots.add(authority).is_err());
-    }
-    if roots.is_empty() {
-        return Err(SettingsError(format!("{source}: none of {unread} authorities can be used")));
-    }
     let provider = ciphers::provider_of(tls.cipher_suites.as_deref());
     let provider = Arc::new(provider.map_err(|error| SettingsError(format!("ssl.cipher.suites {error}")))?);
     let wrong = |error: Error| SettingsError(format!("TLS: {error}"));
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(tls.protocols.as_deref())?)
         .map_err(wrong)?;
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-        .with_crls(tls.crls.as_deref().map(crls).transpose()?.unwrap_or_default())
-        .allow_unknown_revocation_status()
-        .build()
-        .map_err(|error| SettingsError(format!("TLS: {error}")))?;
-    let verifier = BrokerVerifier { chains: verifier, trusted, checks_name: tls.checks_name };
+    let verifier = BrokerVerifier::new(tls, provider)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let config = match &tls.certificate {
         None => builder.with_no_client_auth(),
@@ -113,7 +101,7 @@ pub fn explained(error: &Error) -> String {
     match error {
         Error::InvalidMessage(_) => "what it sends is no TLS: is its listener one without, for security.protocol=PLAINTEXT or SASL_PLAINTEXT?".to_owned(),
         Error::InvalidCertificate(UnknownIssuer) => {
-            "no authority that is trusted here has signed its certificate: ssl.truststore.location names a file with them".to_owned()
+            "no authority that is trusted here has signed its certificate: ssl.truststore.location names a file with them, and each needs CA:TRUE".to_owned()
         }
         Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "its certificate has expired".to_owned(),
         Error::InvalidCertificate(_) => format!("its certificate is not accepted: {error}"),
@@ -131,13 +119,48 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, SettingsErr
     if all.is_empty() { Err(wrong("it has no certificate".to_owned())) } else { Ok(all) }
 }
 
-/// Trusts a certificate that chains to the truststore or, as the JDK does, is itself in it.
+/// Trusts a certificate that chains to a CA in the truststore or, as the JDK does, is itself in it.
 #[derive(Debug)]
 struct BrokerVerifier {
-    chains: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
+    /// None if no entry is a CA.
+    chains: Option<Arc<WebPkiServerVerifier>>,
+    entries: Vec<Entry>,
+    algorithms: WebPkiSupportedAlgorithms,
     /// False with an empty `ssl.endpoint.identification.algorithm`.
     checks_name: bool,
+}
+
+impl BrokerVerifier {
+    fn new(tls: &Tls, provider: Arc<CryptoProvider>) -> Result<BrokerVerifier, SettingsError> {
+        let (source, trusted) = truststore(tls)?;
+        let crls = tls.crls.as_deref().map(crls).transpose()?.unwrap_or_default();
+        let parsed_crls: Result<Vec<_>, _> =
+            crls.iter().map(|der| CertificateRevocationList::from_der(der)).collect();
+        let parsed_crls = parsed_crls.map_err(|error| SettingsError(format!("ssl.crl.location: {error}")))?;
+        let (mut entries, mut roots) = (Vec::new(), RootCertStore::empty());
+        for der in &trusted {
+            // Lists of systems have some that nobody can use.
+            let Ok((_, certificate)) = X509Certificate::from_der(der) else { continue };
+            if !is_ca(&certificate) || roots.add(der.clone()).is_ok() {
+                entries.push(Entry::new(der, &certificate, parsed_crls.iter().map(|(_, crl)| crl)));
+            }
+        }
+        if entries.is_empty() {
+            return Err(SettingsError(format!(
+                "{source}: none of {} authorities can be used",
+                trusted.len()
+            )));
+        }
+        let algorithms = provider.signature_verification_algorithms;
+        let chains = (!roots.is_empty()).then(|| {
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+                .with_crls(crls.iter().cloned())
+                .allow_unknown_revocation_status()
+                .build()
+        });
+        let chains = chains.transpose().map_err(|error| SettingsError(format!("TLS: {error}")))?;
+        Ok(BrokerVerifier { chains, entries, algorithms, checks_name: tls.checks_name })
+    }
 }
 
 impl ServerCertVerifier for BrokerVerifier {
@@ -149,20 +172,13 @@ impl ServerCertVerifier for BrokerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        use CertificateError::{BadSignature, NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
-        let is_listed = || self.trusted.iter().any(|trusted| trusted[..] == end_entity[..]);
-        let outcome = match self.chains.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        ) {
-            // The validity period is checked before the issuer and before `CA:TRUE`, which is reported as `Other`.
-            Err(Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_))) if is_listed() => {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
-            }
-            outcome => outcome.map(drop),
+        use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
+        let outcome = if let Some(entry) = self.entries.iter().find(|entry| entry.is(end_entity)) {
+            entry.verify(now)?;
+            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
+        } else {
+            let chains = self.chains.as_ref().ok_or(UnknownIssuer)?;
+            chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now).map(drop)
         };
         match outcome {
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
@@ -180,7 +196,7 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signed)
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -189,10 +205,10 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signed)
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -86,6 +86,32 @@ fn the_tools_trust_a_broker_certificate_in_their_truststore_and_still_check_its_
 }
 
 #[test]
+fn the_tools_let_only_a_ca_in_their_truststore_issue_broker_certificates() {
+    let (ca, keytool) = (self_signed("ca", CA, 4000), self_signed("keytool", IsCa::NoCa, 4000));
+    let leaf = self_signed("leaf", IsCa::ExplicitNoCa, 4000);
+    for (case, presented, listed, is_trusted) in [
+        ("issued by a CA", issue(&ca, 1, far_future()), leaf.pem() + &ca.pem(), true),
+        ("issued with CA:FALSE", issue(&leaf, 2, far_future()), leaf.pem() + &ca.pem(), false),
+        ("issued without constraints", issue(&keytool, 3, far_future()), keytool.pem(), false),
+        ("listed with CA:FALSE", with_key(&leaf), leaf.pem(), true),
+    ] {
+        let dir = folder();
+        let keystore = write(dir.path(), "broker.pem", &presented);
+        let settings = [
+            "listeners=SSL://127.0.0.1:0".to_owned(),
+            format!("ssl.keystore.location={}", keystore.display()),
+        ];
+        let broker = launch(dir.path(), &settings);
+        let authorities = Some(write(dir.path(), "trusted.pem", &listed));
+        let tls = Tls { authorities, checks_name: false, ..Tls::default() };
+        let connector =
+            Connector::new(ClientSecurity { tls: Some(tls), credentials: None }).expect("readable");
+        let opened = Connection::open(&connector, &broker.kafka.to_string(), DEADLINE);
+        assert_eq!(opened.is_ok(), is_trusted, "{case}");
+    }
+}
+
+#[test]
 fn the_tools_apply_inline_cas_crls_protocols_and_cipher_suites() {
     let (dir, ca) = (folder(), authority("ca"));
     let keystore = write(dir.path(), "broker.pem", &issue(&ca, 7, far_future()));
