@@ -10,7 +10,7 @@ use protocol::properties;
 use super::environment::is_of_others;
 use super::from_kafka::variables::{self, Scope, Variables};
 use super::from_kafka::{FromKafka, Given, security};
-use super::merged::Merged;
+use super::merged::{Merged, normalised};
 use super::settings::Config;
 use crate::controller::identity;
 
@@ -121,7 +121,7 @@ pub fn read(
     };
     apply_defaults(&mut merged, &environment)?;
     let mut from_kafka = FromKafka::default();
-    let Variables { settings, default_listeners, unknown, of_clients, scope } =
+    let Variables { mut settings, default_listeners, unknown, of_clients, scope, address_scope } =
         variables::read(environment.iter());
     let mut beside_own_file = Vec::new();
     if let Some((origin, entries)) = &own {
@@ -136,6 +136,10 @@ pub fn read(
         }
         if of_kafka.is_some() || scope >= Scope::Settings {
             security::check_conflicts(&settings)?;
+            let least_scope = if of_kafka.is_some() { Scope::Tools } else { Scope::Settings };
+            if address_scope < least_scope {
+                settings.retain(|given| !matches!(given.name.as_str(), "host_name" | "port"));
+            }
             let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
             let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
             from_kafka = FromKafka::apply(given, is_whole_broker, &mut merged)?;
@@ -198,6 +202,11 @@ fn stored_node_id(config: &Config) -> Option<i32> {
 
 /// A variable that somebody else is known to make counts only where its name and its value are those of a setting.
 fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), ConfigError> {
+    // Compose files pass an unset variable as an empty one, which must not replace secured listeners with the default.
+    let is_empty = value.to_str().is_some_and(|value| value.trim().is_empty());
+    if is_empty && security::PROTOCOL_SETTINGS.contains(&normalised(key).as_str()) {
+        return Ok(());
+    }
     let origin = format!("environment variable BROKER_{key}");
     let applied = match value.to_str() {
         Some(value) => merged.apply(&origin, key, value),

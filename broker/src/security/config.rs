@@ -143,10 +143,22 @@ impl Config {
     /// The TLS provider of a listener with these settings: those suites of `ssl.cipher.suites` that are supported.
     ///
     /// # Errors
-    /// None of them is.
+    /// None of them is, or none belongs to an enabled protocol.
     pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
-        ciphers::provider_of(self.ssl_cipher_suites.as_deref())
-            .map_err(|error| format!("ssl_cipher_suites {error}"))
+        let provider = ciphers::provider_of(self.ssl_cipher_suites.as_deref())
+            .map_err(|error| format!("ssl_cipher_suites {error}"))?;
+        let enabled = &self.ssl_enabled_protocols.0;
+        let is_usable = provider.cipher_suites.iter().any(|suite| {
+            let protocol = if suite.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" };
+            enabled.iter().any(|name| name == protocol)
+        });
+        if !is_usable {
+            return Err(format!(
+                "ssl_cipher_suites has no suite for ssl_enabled_protocols ({})",
+                enabled.join(", ")
+            ));
+        }
+        Ok(provider)
     }
 }
 

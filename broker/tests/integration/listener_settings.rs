@@ -119,6 +119,7 @@ fn no_other_source_replaces_a_secured_listener_by_accident() {
     for (variables, address) in [
         ("BROKER_LISTEN=127.0.0.1:2", "127.0.0.1:2"),
         ("KAFKA_LISTENERS=", "127.0.0.1:1"),
+        ("BROKER_LISTENERS=", "127.0.0.1:1"),
         ("KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:3", "127.0.0.1:1"),
     ] {
         let printed = Sources { variables, ..sasl }.check();
@@ -250,6 +251,7 @@ fn an_empty_variable_leaves_a_listeners_security_as_it_is() {
     let tls = file(PROPERTIES, "listener.security.protocol.map=PLAINTEXT:SSL\nssl.client.auth=required");
     for variables in [
         "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=",
+        "BROKER_LISTENER_SECURITY_PROTOCOL_MAP=",
         "KAFKA_SSL_CLIENT_AUTH=",
         "KAFKA_TLS_CLIENT_AUTH= KAFKA_CFG_SSL_CLIENT_AUTH=required",
     ] {
@@ -358,4 +360,39 @@ fn security_settings_without_effect_are_warned_of() {
     let tls = file(PROPERTIES, "listeners=SSL://:1");
     let printed = Sources { variables: "KAFKA_SSL_CRL_LOCATION=crl.pem", ..tls }.check();
     assert!(printed.contains("for this broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{printed}");
+}
+
+#[test]
+fn cipher_suites_have_to_fit_an_enabled_protocol() {
+    let (of_tls12, of_tls13) = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256");
+    for (protocol, fitting, other) in [("TLSv1.2", of_tls12, of_tls13), ("TLSv1.3", of_tls13, of_tls12)] {
+        let text = format!("listeners=SSL://:1\nssl.enabled.protocols={protocol}\nssl.cipher.suites={other}");
+        file(PROPERTIES, &text).assert_refused(&format!("no suite for ssl_enabled_protocols ({protocol})"));
+        file(PROPERTIES, &format!("{text},{fitting}")).check();
+    }
+}
+
+#[test]
+fn a_client_auth_variable_does_not_activate_a_clients_host_and_port() {
+    for (more, address) in [
+        ("KAFKA_CLIENT_AUTH_MODE=none", "127.0.0.1:9092"),
+        ("KAFKA_SSL_CLIENT_AUTH=none", "127.0.0.1:9092"),
+        ("KAFKA_TLS_CLIENT_AUTH=none KAFKA_HEAP_OPTS=-Xmx1g", "127.0.0.1:9092"),
+        ("KAFKA_SSL_CLIENT_AUTH=none KAFKA_BROKER_ID=1", "127.0.0.2:2"),
+    ] {
+        let printed = variables(&format!("KAFKA_HOST_NAME=127.0.0.2 KAFKA_PORT=2 {more}")).check();
+        assert_eq!(row(&printed, "Kafka PLAINTEXT")[0], address, "{more}");
+    }
+}
+
+#[test]
+fn two_spellings_of_one_value_do_not_conflict() {
+    for spellings in [
+        "KAFKA_TLS_CLIENT_AUTH=none KAFKA_CFG_SSL_CLIENT_AUTH=NONE",
+        "KAFKA_TLS_SSL_CLIENT_AUTH=none KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH=NONE",
+        "KAFKA_CLUSTER_TLS=off KAFKA_CFG_CLUSTER_TLS=OFF",
+    ] {
+        Sources { variables: spellings, ..file(PROPERTIES, "listeners=SSL://:1") }.check();
+    }
+    variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_refused("has another value");
 }

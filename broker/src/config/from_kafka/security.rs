@@ -35,7 +35,7 @@ const BROKER_ONLY: [&str; 20] = [
 pub(super) const CLIENT_AUTH: &str = "ssl_client_auth";
 
 /// Together they give each listener its security protocol.
-pub(super) const PROTOCOL_SETTINGS: [&str; 2] = ["listeners", "listener_security_protocol_map"];
+pub(in crate::config) const PROTOCOL_SETTINGS: [&str; 2] = ["listeners", "listener_security_protocol_map"];
 
 pub(super) fn is_broker_only(name: &str) -> bool {
     BROKER_ONLY.contains(&name) || is_listener_setting(name)
@@ -97,12 +97,23 @@ pub(super) fn danger_of_unknown(given: &Given) -> Option<Matters> {
 /// They do not.
 pub(in crate::config) fn check_conflicts(variables: &[Given]) -> Result<(), ConfigError> {
     for (index, given) in variables.iter().enumerate().filter(|(_, given)| is_security_setting(&given.name)) {
-        let conflicts = |other: &&Given| other.name == given.name && other.value != given.value;
+        let conflicts = |other: &&Given| other.name == given.name && !has_same_value(other, given);
         if let Some(other) = variables[..index].iter().find(conflicts) {
             return Err(refused(given, &format!("{} has another value: remove one of them", other.origin)));
         }
     }
     Ok(())
+}
+
+/// Whether two values of one setting mean the same, as `none` and `NONE` do.
+fn has_same_value(one: &Given, other: &Given) -> bool {
+    let parsed = |given: &Given| {
+        // A listener's own settings are kept as text.
+        let name = if given.name.ends_with(CLIENT_AUTH) { CLIENT_AUTH } else { &given.name };
+        let mut merged = Merged::default();
+        merged.apply(&given.origin, name, &given.value).ok().map(|()| merged.config)
+    };
+    one.value == other.value || parsed(one).is_some_and(|config| Some(config) == parsed(other))
 }
 
 /// Variables of Kafka are not used beside a `broker.toml`.

@@ -111,6 +111,8 @@ pub struct Variables {
     pub of_clients: Vec<Given>,
     /// What they are meant for.
     pub scope: Scope,
+    /// The same without `KAFKA_*CLIENT_AUTH*`, which is never skipped but may be a client's. It decides on `KAFKA_HOST_NAME` and `KAFKA_PORT`.
+    pub address_scope: Scope,
 }
 
 /// Picks out the settings; there are none if all may be a client's.
@@ -141,8 +143,12 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
             value,
             origin: format!("environment variable {variable}"),
         };
-        found.scope =
-            found.scope.max(if is_known { Scope::of_known(&given) } else { Scope::of_unknown(&given) });
+        let scope = if is_known { Scope::of_known(&given) } else { Scope::of_unknown(&given) };
+        found.scope = found.scope.max(scope);
+        let is_client_auth = given.name.contains("client_auth") && !given.name.starts_with("listener_name_");
+        if !(is_client_auth && given.is_plain_variable()) {
+            found.address_scope = found.address_scope.max(scope);
+        }
         if is_known { found.settings.push(given) } else { found.unknown.push(given) }
     }
     if found.scope == Scope::Clients {
