@@ -241,3 +241,35 @@ fn a_topic_that_was_not_copied_fails_the_migration_unless_it_is_excluded() {
     let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic payments"), "");
     assert!(finished.starts_with("switched 1 topic"), "{finished}");
 }
+
+#[test]
+fn nothing_is_switched_if_a_topic_is_created_while_finish_waits() {
+    let old = RunningBroker::start(&[]);
+    let new = RunningBroker::start(&[]);
+    brokerctl(&old, "topic create orders", "");
+    let migrate = format!("migrate --from {}", old.kafka);
+    brokerctl(&new, &format!("{migrate} --once"), "");
+    brokerctl(&old, "produce orders", "1\n");
+    let finish = format!("{migrate} finish --quiet 0");
+    std::thread::scope(|scope| {
+        // `finish` waits for this member, which leaves after the second record.
+        scope.spawn(|| brokerctl(&old, "consume orders --group billing --follow --count 2", ""));
+        wait_until(|| {
+            try_brokerctl(&old, "--json group describe billing", "")
+                .is_ok_and(|text| text.contains("\"Stable\""))
+        });
+        let finishing = scope.spawn(|| try_brokerctl(&new, &finish, ""));
+        // It copies only after it has listed the topics.
+        wait_until(|| bounds(&new, "orders") == [(0, 1)]);
+        brokerctl(&old, "topic create payments", "");
+        brokerctl(&old, "produce orders", "2\n");
+        let (code, message) = finishing.join().expect("no panic").expect_err("a topic is not copied");
+        assert!(
+            code == 1 && message.contains("(payments)") && message.contains("nothing has been switched"),
+            "{message}"
+        );
+    });
+    brokerctl(&new, &format!("{migrate} --once"), "");
+    let finished = brokerctl(&new, &finish, "");
+    assert!(finished.starts_with("switched 2 topics"), "{finished}");
+}

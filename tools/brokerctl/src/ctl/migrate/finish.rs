@@ -59,7 +59,7 @@ pub fn run(
     }
     plan::check_nothing_left_behind(planned.iter(), "nothing has been switched")?;
     let is_switched = |topic: &Planned| matches!(topic.state, TopicState::Own | TopicState::Empty);
-    let copies: Vec<Planned> = planned.into_iter().filter(|topic| !is_switched(topic)).collect();
+    let copies: Vec<Planned> = planned.iter().filter(|topic| !is_switched(topic)).cloned().collect();
     if copies.is_empty() {
         return Err(CtlError::NotFound("no topic is being copied: all have been switched".to_owned()));
     }
@@ -72,7 +72,7 @@ pub fn run(
     }
     migration.copy_while(|migration| {
         let quiet_since = wait_until_still(migration, args, &mut telling)?;
-        switch(migration, &copies, quiet_since, &mut telling)
+        switch(migration, &planned, &copies, quiet_since, &mut telling)
     })
 }
 
@@ -167,17 +167,20 @@ fn names_text(names: &[&str], one: &str, many: &str) -> String {
 
 fn switch(
     migration: &mut Migration<'_>,
+    planned: &[Planned],
     copies: &[Planned],
     quiet_since: Instant,
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
     let begun = Instant::now();
+    check_no_new_topics(migration, planned, "nothing has been switched")?;
     check_still_the_same(migration, copies, "nothing has been switched")?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
     migration.new.unset_in_topics(&names, MIGRATION_SOURCE)?;
     let (took, still) = (begun.elapsed(), quiet_since.elapsed());
     // Whoever has written in between has to hear of it: nobody brings that over any more.
     check_still_the_same(migration, copies, "the topics have been switched all the same")?;
+    check_no_new_topics(migration, planned, "the other topics have been switched")?;
     let line = format!(
         "switched {} in {:.1} s; nothing was written for {:.1} s. Start producers and consumers with {}",
         count_text(copies.len(), "topic"),
@@ -189,6 +192,26 @@ fn switch(
         "topics": names, "seconds": took.as_secs_f64(), "still_seconds": still.as_secs_f64(),
     });
     telling.event(&line, "finished", fields)
+}
+
+/// Fails if the old cluster has selected topics that it did not have when the plan was made.
+fn check_no_new_topics(
+    migration: &mut Migration<'_>,
+    planned: &[Planned],
+    then: &str,
+) -> Result<(), CtlError> {
+    let known: BTreeSet<&str> = planned.iter().map(|topic| topic.old.name.as_str()).collect();
+    let topics = migration.old.topics()?;
+    let selected = topics.iter().filter(|topic| migration.selection.has_topic(topic));
+    let created: Vec<&str> =
+        selected.map(|topic| topic.name.as_str()).filter(|name| !known.contains(name)).collect();
+    if created.is_empty() {
+        return Ok(());
+    }
+    Err(CtlError::Refused(format!(
+        "{} in the old cluster meanwhile, and {then}: run 'brokerctl migrate' and finish again, or leave them out with --exclude-topic",
+        names_text(&created, "topic was created", "topics were created")
+    )))
 }
 
 /// Fails if originals have other ends than their copies.
