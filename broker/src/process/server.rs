@@ -36,6 +36,7 @@ use crate::process::systemd::Notifier;
 use crate::process::{ready_file, signals};
 use crate::runtime::clock::DeletionClock;
 use crate::runtime::{self, Background, ExecutorOptions, Guard, Pulse, memory};
+use crate::security::authorize::discovery;
 use crate::security::jwks::{self, KeysInUse};
 use crate::security::login;
 use crate::security::quotas::ClientQuotas;
@@ -522,6 +523,7 @@ impl ShardTask {
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
             runtime::spawn(tls::reload_on_change(Rc::clone(&shard), self.secured));
+            discovery::wait_for_first_users(&shard).await;
         }
         reached(Phase::Serving);
         drop(starting);

@@ -202,3 +202,11 @@ fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_sasl_wi
     let mut anonymous = clients::plaintext(&deployment, Node::ControllerOnly, Anonymous);
     assert_eq!(set_password.attempt(&mut anonymous, "admin"), Outcome::Denied);
 }
+
+#[test]
+fn the_first_broker_of_a_new_cluster_has_its_bootstrap_users_when_it_is_ready() {
+    let deployment = Deployment::start_cluster();
+    let users = http(deployment.node(Node::SecuredBroker), "GET", "/v1/users", &[], "");
+    let users = String::from_utf8_lossy(&users.body);
+    assert!(users.contains("alice"), "{users}");
+}

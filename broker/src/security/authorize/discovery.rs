@@ -31,6 +31,8 @@ use crate::shard::{BrokerInfo, Shard};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// A controller of an older release never asks for a broker's bootstrap users.
+const FIRST_USERS_TIMEOUT: Duration = Duration::from_secs(10);
 const DESCRIBE_ACLS_VERSION: i16 = 3;
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 const SUPER_USERS: &str = "super.users";
@@ -93,18 +95,38 @@ pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rule
     })
 }
 
+/// Waits until the cluster has users, if this broker brings the first ones: a broker that is ready accepts their logins. Runs on shard 0.
+pub async fn wait_for_first_users(shard: &Shard) {
+    let is_pending = |image: &MetadataImage| {
+        // The active controller creates the users before it records the broker's settings.
+        image.security().credentials.is_empty()
+            && image.broker(shard.broker_id()).is_some_and(|broker| needs_record(image, broker))
+    };
+    if shard.broker.cluster.is_none() || shard.broker.first_users.is_empty() {
+        return;
+    }
+    let applied = &shard.metadata.applied;
+    let created = async {
+        while is_pending(&shard.image()) {
+            applied.reach(applied.index() + 1).await;
+        }
+    };
+    if runtime::timeout(FIRST_USERS_TIMEOUT, created).await.is_none() {
+        tracing::warn!("the active controller has not created the users of bootstrap_users_file yet");
+    }
+}
+
 /// The running brokers whose current settings are not recorded, with their epochs.
 fn unrecorded(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
+    let missing = image.brokers().filter(|broker| !broker.fenced && needs_record(image, broker));
+    missing.map(|broker| (broker.id, broker.broker_epoch)).collect()
+}
+
+fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
     // Below level 1 there are no ACLs, and brokers may be too old to be asked.
     let has_security = image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0);
-    let is_missing = |broker: &&BrokerRegistration| {
-        !broker.fenced
-            && (has_security
-                || !is_plaintext_only(broker)
-                || RecordedSettings::read(image, broker.id).is_some())
-            && RecordedSettings::current(image, broker.id).is_none()
-    };
-    image.brokers().filter(is_missing).map(|broker| (broker.id, broker.broker_epoch)).collect()
+    (has_security || !is_plaintext_only(broker) || RecordedSettings::read(image, broker.id).is_some())
+        && RecordedSettings::current(image, broker.id).is_none()
 }
 
 async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {

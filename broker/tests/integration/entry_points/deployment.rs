@@ -12,9 +12,9 @@ use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
 use rcgen::{CertificateParams, DnType, KeyPair};
 
 use super::clients::{self, Identity};
+use crate::harness::RunningBroker;
 use crate::harness::cluster::RunningCluster;
-use crate::harness::http::{TOKEN, get, http};
-use crate::harness::{RunningBroker, wait_until};
+use crate::harness::http::{TOKEN, get};
 use crate::tls::{Authority, authority};
 
 /// Of every user.
@@ -85,12 +85,7 @@ impl Deployment {
         let kept =
             settings.iter().filter(|setting| !(has_other_listeners && setting.starts_with("listener")));
         let settings: Vec<&str> = kept.map(String::as_str).chain(changes.iter().copied()).collect();
-        let secured = deployment.cluster.join(SECURED_BROKER_ID, &settings);
-        // The users reach the cluster through the broker, shortly after its registration.
-        wait_until(|| {
-            String::from_utf8_lossy(&http(&secured, "GET", "/v1/users", &[], "").body).contains("alice")
-        });
-        deployment.secured = Some(secured);
+        deployment.secured = Some(deployment.cluster.join(SECURED_BROKER_ID, &settings));
         deployment
     }
 
