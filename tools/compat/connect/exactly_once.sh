@@ -64,6 +64,7 @@ at_work() {
   echo "no worker runs the task: $told" >&2
   return 1
 }
+find_victim() { at_work >"$scratch/victim"; }
 copied() { "$PYTHON" "$COMPAT/lib/python/isolated.py" "$once" >"$scratch/copied"; }
 # copied_to COUNT: so many lines at least are in the topic and committed, and so far they are those of the file.
 copied_to() {
@@ -96,8 +97,8 @@ killed() {
   keep_writing & writer=$!
   for kill in 1 2 3; do
     goes_on
-    eventually 60 at_work
-    victim=$(at_work)
+    eventually 60 find_victim
+    victim=$(cat "$scratch/victim")
     kill -9 "$(cat "$scratch/worker-$victim.pid")"
     distributed "$victim"
   done

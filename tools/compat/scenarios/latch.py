@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from functools import partial
 
 from confluent_kafka.admin import AdminClient, TopicMetadata
@@ -128,6 +129,8 @@ def main() -> int:
             cluster.start(missing)
         wait_until("all replicas are in sync again", lambda: in_sync(admin), seconds=PATIENCE_SECONDS)
 
+    with suppress(RuntimeError):  # Reported below.
+        wait_until("every client has led", lambda: set(owners.led) == owners.clients, seconds=PATIENCE_SECONDS)
     owners.close()
     numbers = [number for _, _, number in owners.counted]
     report.check(not owners.wrong, f"never two at a time{''.join('; ' + line for line in owners.wrong[:5])}")
