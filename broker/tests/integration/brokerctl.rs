@@ -91,7 +91,7 @@ fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
     let dir = home.path().join("dev");
     let dev = |line: &str| try_brokerctl(&broker, &format!("--json dev {line} --dir {}", dir.display()), "");
     // Ports come in a row: with luck nobody has them.
-    let mut tries = crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 15_000);
+    let mut tries = crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 150 * 100);
     let start = format!("start --nodes 2 --memory 256M --broker {}", env!("CARGO_BIN_EXE_broker"));
     wait_until(|| {
         let port = tries.next().expect("some ports are free");

@@ -1,10 +1,11 @@
 //! The real binary, as an operator and as strangers on the network meet it.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
 use crate::client::Client;
+use crate::harness::cluster::free_ports;
 use crate::harness::{RunningBroker, broker_command, wait_until, with_limit};
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -53,7 +54,7 @@ fn a_port_that_another_broker_uses_is_refused() {
 
 #[test]
 fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("an address");
+    let free = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
     for setting in ["listen", "admin"] {
         let dirs = [(); 2].map(|()| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder"));
         let start = |dir: &tempfile::TempDir| {

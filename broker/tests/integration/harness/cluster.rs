@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::{RunningBroker, wait_until};
 
@@ -23,11 +24,19 @@ pub struct RunningCluster {
     own: Vec<Vec<String>>,
 }
 
-/// Ports that were free a moment ago.
+/// Free ports that nothing else in this process gets: each is handed out once, and all lie below the ephemeral range, from which the kernel serves port 0
+/// and outgoing connections.
 pub fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("bound").port()).collect()
+    const FIRST: u32 = 10_000;
+    const COUNT: u32 = 5_000;
+    static HANDED_OUT: AtomicU32 = AtomicU32::new(0);
+    // Test processes that run side by side start at different ports.
+    let start = std::process::id() % COUNT * 997;
+    let next = |_| (FIRST + (start + HANDED_OUT.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16;
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let ports: Vec<u16> = (0..COUNT).map(next).filter(is_free).take(count).collect();
+    assert_eq!(ports.len(), count, "too few free ports");
+    ports
 }
 
 /// What a node of a cluster has to be told.
