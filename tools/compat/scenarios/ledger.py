@@ -145,7 +145,10 @@ def verify(reader, logs):
     reader.catch_up()
     for name, lines in arrived.items():
         for partition, sequence, offset in lines:
-            if reader.at[partition].get(offset) != (name.encode(), sequence):
+            if offset < 0:
+                if sequence >= reader.next_sequence.get((name.encode(), partition), 0):
+                    reader.problems.append(f"{name}'s record {sequence}, acknowledged without an offset, is not in partition {partition}")
+            elif reader.at[partition].get(offset) != (name.encode(), sequence):
                 reader.problems.append(f"{name}'s record {sequence}, acknowledged at {partition}:{offset}, is not there but {reader.at[partition].get(offset)}")
     return sum(map(len, arrived.values()))
 

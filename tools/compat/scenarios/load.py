@@ -4,7 +4,8 @@ usage: load.py NAME TOPIC PARTITIONS RATE ACKLOG
 
 LOAD_DEBUG  what librdkafka is to say on standard error (its `debug`)
 
-Record values are `NAME partition sequence padding`; a line of ACKLOG is `partition sequence offset`.
+Record values are `NAME partition sequence padding`; a line of ACKLOG is `partition sequence offset`. The offset is -1 if
+the client does not know it: librdkafka reports a batch that got an error as delivered once the next one is acknowledged.
 """
 
 import os
@@ -36,7 +37,8 @@ def main(name, topic, partitions, rate, path):
                 if error:
                     failed.append(f"{partition} {sequence}: {error}")
                 else:
-                    log.write(f"{partition} {sequence} {message.offset()}\n")
+                    offset = message.offset()
+                    log.write(f"{partition} {sequence} {-1 if offset is None else offset}\n")
             return callback
 
         sent, started = 0, time.monotonic()
