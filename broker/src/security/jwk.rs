@@ -31,6 +31,7 @@ enum Material {
         algorithm: &'static str,
         key: UnparsedPublicKey<Vec<u8>>,
     },
+    Ed448(Box<ed448_goldilocks::VerifyingKey>),
     Secret(Vec<u8>),
 }
 
@@ -106,6 +107,10 @@ impl Key {
                 algorithm: "EdDSA",
                 key: UnparsedPublicKey::new(&signature::ED25519, bytes("x")?),
             },
+            ("OKP", Some("Ed448")) => {
+                let point = bytes("x")?.try_into().ok()?;
+                Material::Ed448(Box::new(ed448_goldilocks::VerifyingKey::from_bytes(&point).ok()?))
+            }
             ("oct", _) => Material::Secret(bytes("k")?),
             _ => return None,
         };
@@ -116,6 +121,7 @@ impl Key {
         match &self.material {
             Material::Rsa(_) => rsa_parameters(algorithm).is_some(),
             Material::Curve { algorithm: own, .. } => *own == algorithm,
+            Material::Ed448(_) => algorithm == "EdDSA",
             Material::Secret(_) => hmac_algorithm(algorithm).is_some(),
         }
     }
@@ -127,6 +133,11 @@ impl Key {
                 .is_some_and(|parameters| key.verify(parameters, message, signature).is_ok()),
             Material::Curve { algorithm: own, key } => {
                 *own == algorithm && key.verify(message, signature).is_ok()
+            }
+            Material::Ed448(key) => {
+                self.supports(algorithm)
+                    && ed448_goldilocks::Signature::try_from(signature)
+                        .is_ok_and(|signature| key.verify_raw(&signature, message).is_ok())
             }
             // RFC 7518 requires a key at least as long as the hash.
             Material::Secret(secret) => hmac_algorithm(algorithm).is_some_and(|algorithm| {

@@ -12,8 +12,8 @@ use crate::tls::{folder, write};
 
 /// A key set with a further member, `tokens`.
 const FIXTURE: &str = include_str!("../../fixtures/tokens.json");
-/// The cryptography library has no Ed448, and tokens without `iat` have always been accepted.
-const DIFFERENCES: [&str; 2] = ["Ed448", "iat absent"];
+/// Tokens without `iat` have always been accepted.
+const DIFFERENCES: [&str; 1] = ["iat absent"];
 
 fn cases() -> Vec<Value> {
     let fixture: Value = serde_json::from_str(FIXTURE).expect("JSON");
@@ -94,6 +94,26 @@ fn a_token_with_any_character_changed_or_cut_off_is_rejected() {
             assert!(changed == token || validator.check(&changed, 2000).is_err(), "{index}: {character:?}");
         }
         assert!(validator.check(&token[..index], 2000).is_err(), "cut at {index}");
+    }
+}
+
+#[test]
+fn an_ed448_token_with_other_claims_or_a_forged_signature_is_rejected() {
+    let (validator, token, other) = (validator(SymmetricKeys::Use), token("Ed448"), token("exp 1000"));
+    validator.check(&token, 1000).expect("valid");
+    let parts: Vec<&str> = token.split('.').collect();
+    let (header, claims, signature) = (parts[0], parts[1], parts[2]);
+    let other_claims = other.split('.').nth(1).expect("three parts");
+    let forged = [
+        (other_claims, signature.to_owned()),
+        (claims, String::new()),
+        (claims, signature[4..].to_owned()),
+        (claims, format!("{signature}AAAA")),
+        (claims, "A".repeat(signature.len())),
+        (claims, "_".repeat(signature.len())),
+    ];
+    for (claims, signature) in forged {
+        assert!(validator.check(&format!("{header}.{claims}.{signature}"), 1000).is_err(), "{signature}");
     }
 }
 
