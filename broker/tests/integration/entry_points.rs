@@ -170,7 +170,7 @@ fn a_controller_only_node_enforces_acls_after_a_restart_without_brokers() {
 }
 
 #[test]
-fn the_console_of_a_controller_only_node_with_stale_metadata_changes_nothing() {
+fn the_console_of_a_controller_only_node_with_stale_metadata_reads_and_changes_nothing() {
     let mut cluster = RunningCluster::start_controllers(3, &deployment::SMALL);
     assert_eq!(cluster.terminate(1), Some(0));
     let authorizer = "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -180,16 +180,22 @@ fn the_console_of_a_controller_only_node_with_stale_metadata_changes_nothing() {
     cluster.kill(3);
     cluster.restart(1);
 
-    // The request arrives while node 1 knows of no broker, and waits for the quorum.
-    let body = json!({ "name": "eve", "password": "a password" }).to_string();
-    let mut stream = TcpStream::connect(cluster.node(1).admin).expect("connected");
-    stream.set_read_timeout(Some(DEADLINE)).expect("set");
-    let head = format!("POST /v1/users HTTP/1.0\r\n{JSON}\r\nContent-Length: {}", body.len());
-    write!(stream, "{head}\r\n\r\n{body}").expect("sent");
+    // The requests arrive while node 1 knows of no broker, and wait for the quorum.
+    let user = json!({ "name": "eve", "password": "a password" }).to_string();
+    let requests = [("POST /v1/users", user.as_str()), ("GET /v1/topics/orders/records", "")];
+    let streams = requests.map(|(line, body)| {
+        let mut stream = TcpStream::connect(cluster.node(1).admin).expect("connected");
+        stream.set_read_timeout(Some(DEADLINE)).expect("set");
+        write!(stream, "{line} HTTP/1.0\r\n{JSON}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            .expect("sent");
+        stream
+    });
     cluster.restart(2);
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("answered");
-    assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
+    for mut stream in streams {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("answered");
+        assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
+    }
 }
 
 #[test]

@@ -40,11 +40,13 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
     response
 }
 
-/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a change without a token, it catches up with the
-/// active controller and checks again.
+/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a request without a token, it catches up with the
+/// active controller and checks again. The state of the nodes is exempt, because operators need it while there is no quorum.
 async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
     let broker = &operator.admin.broker;
-    if request.method == Method::GET || broker.admin_token.is_some() || broker.config.process_roles.broker() {
+    let is_status = request.method == Method::GET
+        && request.path.get(1).is_some_and(|part| ["cluster", "history", "quorum"].contains(&part.as_str()));
+    if is_status || broker.admin_token.is_some() || broker.config.process_roles.broker() {
         return Ok(());
     }
     // The controller's response arrives once this node has applied as much as the controller.
