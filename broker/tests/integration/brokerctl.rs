@@ -376,16 +376,22 @@ fn a_live_transaction_is_aborted_only_by_force() {
 
 #[test]
 fn a_transaction_that_acls_hide_is_aborted_only_by_force() {
-    let broker = RunningBroker::start(&[
-        "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "--set=allow_everyone_if_no_acl_found=true",
-    ]);
-    brokerctl(&broker, "topic create live", "");
-    begin_transaction(&broker, "live-id", "live");
-    brokerctl(&broker, "acl add User:other --transactional-id * --operation all", "");
-    wait_until(|| json(&broker, "txn abort live 0 0")["live_transactional_id"].is_null());
-    let (code, message) =
-        try_brokerctl(&broker, "txn abort live 0 0 --execute", "").expect_err("it may be live");
-    assert!(code == 1 && message.contains("DESCRIBE") && message.contains("--force"), "{message}");
-    assert_eq!(json(&broker, "txn abort live 0 0 --execute --force")["aborted"], true);
+    for acl in [
+        "User:other --transactional-id *",
+        "User:other --transactional-id live-id",
+        "User:* --deny --transactional-id live --prefixed",
+    ] {
+        let broker = RunningBroker::start(&[
+            "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "--set=allow_everyone_if_no_acl_found=true",
+        ]);
+        brokerctl(&broker, "topic create live", "");
+        begin_transaction(&broker, "live-id", "live");
+        brokerctl(&broker, &format!("acl add {acl} --operation all"), "");
+        wait_until(|| json(&broker, "txn abort live 0 0")["live_transactional_id"].is_null());
+        let (code, message) =
+            try_brokerctl(&broker, "txn abort live 0 0 --execute", "").expect_err("it may be live");
+        assert!(code == 1 && message.contains("DESCRIBE") && message.contains("--force"), "{message}");
+        assert_eq!(json(&broker, "txn abort live 0 0 --execute --force")["aborted"], true);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coord::security::acl::{PatternType, ResourceType};
 use protocol::error::ErrorCode;
 use protocol::messages::describe_producers::TopicRequest;
 use protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -11,6 +12,7 @@ use protocol::messages::{
 
 use super::error::{ClientError, check};
 use super::groups::{Coordinated, is_coordinator_moving};
+use super::security::AclQuestion;
 use super::{Client, Topic, TopicPartition};
 
 /// A transactional id as a list shows it.
@@ -104,9 +106,21 @@ impl Client {
         Ok(found.into_values().collect())
     }
 
-    /// Whether ACLs let this client describe an arbitrary transactional id. If not, lists of transactions may be incomplete.
+    /// Whether ACLs let this client describe every transactional id. If not, lists of transactions may be incomplete.
     pub fn may_describe_any_transaction(&mut self) -> Result<bool, ClientError> {
-        let transactional_ids = vec![uuid::Uuid::new_v4().to_string().into()];
+        let filter = AclQuestion { resource_type: Some(ResourceType::TransactionalId), ..Default::default() };
+        let acls = match self.acls(&filter) {
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Ok(false),
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
+            acls => acls?,
+        };
+        // One id for each resource pattern, and one that only wildcards match.
+        let unique = uuid::Uuid::new_v4().to_string();
+        let samples = acls.into_iter().map(|acl| match acl.pattern_type {
+            PatternType::Prefixed => acl.resource_name + &unique,
+            _ => acl.resource_name,
+        });
+        let transactional_ids = samples.chain([unique.clone()]).map(Into::into).collect();
         // Brokers authorize before they check whether they are the coordinator.
         let response =
             self.any()?.call(&DescribeTransactionsRequest { transactional_ids, ..Default::default() })?;

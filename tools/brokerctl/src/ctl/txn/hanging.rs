@@ -21,7 +21,8 @@ const NOTES: &str = "\
 Nothing is changed without --execute: what would be aborted is shown, with what consumers that read only committed records wait for.
 'brokerctl txn hanging' shows the partitions and offsets. A transaction that its coordinator knows ends by itself after its time-out.
 Aborting such a live transaction needs --force: only this partition hears of the abort, so its producer can still commit the records
-in the others. Coordinators list only the transactional ids that you may describe, so --force is also needed without DESCRIBE on all.";
+in the others. Coordinators list only the transactional ids that you may describe, so --force is also needed without DESCRIBE on all
+of them and on the cluster.";
 
 /// Options of `txn hanging`.
 #[derive(Debug, Args)]
@@ -143,7 +144,7 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
         )),
         None if client.may_describe_any_transaction()? => None,
         None => Some(format!(
-            "the transaction at offset {} of {partition} may be live: telling needs DESCRIBE on all transactional ids. Aborting a live \
+            "the transaction at offset {} of {partition} may be live: telling needs DESCRIBE on all transactional ids and the cluster. Aborting a live \
              one in one partition would let the rest commit; --force does so anyway",
             args.start_offset
         )),
