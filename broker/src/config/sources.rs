@@ -136,6 +136,9 @@ pub fn read(
         }
         if of_kafka.is_some() || scope >= Scope::Settings {
             security::check_conflicts(&settings)?;
+            if of_kafka.iter().flatten().any(|given| given.name == security::AUTHORIZER) {
+                settings.retain(|given| given.name != security::AUTHORIZER || !given.value.is_empty());
+            }
             let least_scope = if of_kafka.is_some() { Scope::Tools } else { Scope::Settings };
             if address_scope < least_scope {
                 settings.retain(|given| !matches!(given.name.as_str(), "host_name" | "port"));
@@ -202,9 +205,11 @@ fn stored_node_id(config: &Config) -> Option<i32> {
 
 /// A variable that somebody else is known to make counts only where its name and its value are those of a setting.
 fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), ConfigError> {
-    // Compose files pass an unset variable as an empty one, which must not replace secured listeners with the default.
-    let is_empty = value.to_str().is_some_and(|value| value.trim().is_empty());
-    if is_empty && security::PROTOCOL_SETTINGS.contains(&normalised(key).as_str()) {
+    // Compose files pass an unset variable as an empty one, which must not replace secured listeners or an authorizer.
+    let name = normalised(key);
+    let is_protected = security::PROTOCOL_SETTINGS.contains(&name.as_str())
+        || (name == security::AUTHORIZER && merged.origins.contains_key(security::AUTHORIZER));
+    if is_protected && value.to_str().is_some_and(security::is_empty_list) {
         return Ok(());
     }
     let origin = format!("environment variable BROKER_{key}");

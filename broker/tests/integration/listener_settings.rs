@@ -120,6 +120,8 @@ fn no_other_source_replaces_a_secured_listener_by_accident() {
         ("BROKER_LISTEN=127.0.0.1:2", "127.0.0.1:2"),
         ("KAFKA_LISTENERS=", "127.0.0.1:1"),
         ("BROKER_LISTENERS=", "127.0.0.1:1"),
+        ("KAFKA_LISTENERS=,", "127.0.0.1:1"),
+        ("BROKER_LISTENERS=,", "127.0.0.1:1"),
         ("KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:3", "127.0.0.1:1"),
     ] {
         let printed = Sources { variables, ..sasl }.check();
@@ -258,6 +260,25 @@ fn an_empty_variable_leaves_a_listeners_security_as_it_is() {
         let printed = Sources { variables, ..tls }.check();
         assert_eq!(row(&printed, "Kafka PLAINTEXT")[1..3], ["TLS", "client certificate"], "{variables}");
     }
+}
+
+#[test]
+fn an_empty_variable_does_not_turn_off_the_authorizer_of_a_file() {
+    let text = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let secured = file(PROPERTIES, text);
+    let kafka_row = |sources: Sources<'_>| row(&sources.check(), "Kafka PLAINTEXT").join("|");
+    let enforced = kafka_row(secured);
+    assert_ne!(kafka_row(Sources { flags: "--set authorizer_class_name=", ..secured }), enforced);
+    for prefix in ["KAFKA", "KAFKA_CFG", "BROKER"] {
+        let variables = &format!("{prefix}_AUTHORIZER_CLASS_NAME=");
+        assert_eq!(kafka_row(Sources { variables, ..secured }), enforced, "{variables}");
+    }
+}
+
+#[test]
+fn an_invalid_protocol_map_beside_a_broker_toml_is_rejected() {
+    let variables = "KAFKA_LISTENERS=A://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL,B:TYPO";
+    Sources { variables, ..file(TOML, "") }.assert_refused("security setting");
 }
 
 #[test]

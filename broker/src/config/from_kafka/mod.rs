@@ -155,7 +155,8 @@ impl FromKafka {
     ) -> Result<FromKafka, ConfigError> {
         // An empty value must not replace secured listeners with the default.
         let is_set = |given: &Given| {
-            !given.value.is_empty() || !security::PROTOCOL_SETTINGS.contains(&given.name.as_str())
+            !security::is_empty_list(&given.value)
+                || !security::PROTOCOL_SETTINGS.contains(&given.name.as_str())
         };
         let given = given.into_iter().filter(is_set);
         let settings = given.map(|given| (given.name.clone(), given)).collect();

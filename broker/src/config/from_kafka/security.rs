@@ -37,6 +37,13 @@ pub(super) const CLIENT_AUTH: &str = "ssl_client_auth";
 /// Together they give each listener its security protocol.
 pub(in crate::config) const PROTOCOL_SETTINGS: [&str; 2] = ["listeners", "listener_security_protocol_map"];
 
+pub(in crate::config) const AUTHORIZER: &str = "authorizer_class_name";
+
+/// What a Compose file makes of `${A},${B}` when neither is set.
+pub(in crate::config) fn is_empty_list(value: &str) -> bool {
+    value.split(',').all(|entry| entry.trim().is_empty())
+}
+
 pub(super) fn is_broker_only(name: &str) -> bool {
     BROKER_ONLY.contains(&name) || is_listener_setting(name)
 }
@@ -151,7 +158,10 @@ fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'
     let configured = merged.config.client_listeners().ok()?;
     let mut applied = merged.clone();
     if let Some(map) = map {
-        applied.apply(&map.origin, &map.name, &map.value).ok()?;
+        // What an invalid map asks for is unknown.
+        if applied.apply(&map.origin, &map.name, &map.value).is_err() {
+            return Some(map);
+        }
     }
     let names: Vec<&str> = match listeners {
         Some(given) => {
