@@ -379,7 +379,7 @@ fn a_transaction_that_acls_hide_is_aborted_only_by_force() {
     for acl in [
         "User:other --transactional-id *",
         "User:other --transactional-id live-id",
-        "User:* --deny --transactional-id live --prefixed",
+        "User:* --deny --transactional-id live*",
     ] {
         let broker = RunningBroker::start(&[
             "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
