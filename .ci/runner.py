@@ -14,7 +14,8 @@ from pathlib import Path
 LOGS = Path("target/ci")
 # How many jobs of each kind run at once. Suites mostly wait; one build keeps all cores busy.
 SLOTS = {"suite": 3, "build": 1}
-TIERS = ["quick", "default", "all"]
+# The tiers of jobs that each word on the command line selects. `default` also takes one rotating job.
+TIERS = {"quick": ["quick"], "default": ["quick", "default"], "all": ["quick", "default", "rotating"]}
 POLL_SECONDS = 0.2
 CLEANUP_SECONDS = 30
 SKIPPED = re.compile(r"^skipped:|^\d+ passed, \d+ failed, [1-9]\d* skipped", re.MULTILINE)
@@ -84,7 +85,13 @@ class Running:
         return self.log.read_text(errors="replace")
 
 
-def select(words: list[str]) -> list[Job]:
+def commit_seed() -> int:
+    """A positive number that differs between commits, so that a run can be repeated."""
+    commit = subprocess.run(["git", "rev-parse", "HEAD"], stdout=subprocess.PIPE, text=True, check=True).stdout
+    return int(commit[:7], 16) + 1
+
+
+def select(words: list[str], seed: int) -> list[Job]:
     """The jobs and tiers that `words` name, with the jobs they need, in the order of the file."""
     tables = tomllib.loads(Path(__file__).with_name("jobs.toml").read_text())
     defaults = {"build": {"timeout": 3600}, "suite": {"needs": ["release"]}}
@@ -93,7 +100,11 @@ def select(words: list[str]) -> list[Job]:
     while words:
         word = words.pop()
         if word in TIERS:
-            words += [job.name for job in jobs.values() if TIERS.index(job.tier) <= TIERS.index(word)]
+            words += [job.name for job in jobs.values() if job.tier in TIERS[word]]
+            if word == "default":
+                rotating = [job.name for job in jobs.values() if job.tier == "rotating"]
+                words.append(rotating[seed % len(rotating)])
+                print(f"rotating job of this commit: {words[-1]}")
         elif word not in jobs:
             sys.exit(f"unknown job {word!r}; expected one of: {', '.join([*TIERS, *jobs])}")
         elif word not in wanted:
@@ -150,7 +161,10 @@ def main() -> int:
     # A handler also undoes an inherited "ignore", which would reach the programs under test.
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
         signal.signal(number, lambda received, _: sys.exit(128 + received))
-    started, jobs = time.monotonic(), select(sys.argv[1:] or ["default"])
+    seed = int(os.environ.get("CI_SEED") or commit_seed())
+    os.environ["CI_SEED"] = str(seed)
+    print(f"CI_SEED={seed}")
+    started, jobs = time.monotonic(), select(sys.argv[1:] or ["default"], seed)
     isolate = subprocess.run(["unshare", "--net", "true"], stderr=subprocess.DEVNULL, check=False).returncode == 0
     if not isolate:
         print("cannot create network namespaces: suites run one at a time")
