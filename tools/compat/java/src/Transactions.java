@@ -245,6 +245,8 @@ final class Transactions extends Suite {
                 boolean commits = random.nextInt(4) > 0;
                 transactor.begin();
                 for (TopicPartition partition : partitions) transactor.send(partition, name);
+                // Otherwise the client can send EndTxn first and these records in its next transaction: see docs/troubleshoot.md.
+                transactor.flush();
                 transactor.end(commits);
                 if (commits) committed.add(name);
             }

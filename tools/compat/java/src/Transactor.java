@@ -56,6 +56,10 @@ final class Transactor implements AutoCloseable {
         producer.sendOffsetsToTransaction(offsets, group);
     }
 
+    void flush() {
+        producer.flush();
+    }
+
     void commit() {
         producer.commitTransaction();
     }
