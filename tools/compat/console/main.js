@@ -56,10 +56,10 @@ const dialog = (page) => page.locator("dialog");
 const TESTS = {
   "the overview shows brokers and what they do": async (page) => {
     await go(page, "");
-    await page.getByText("All partitions have their leaders and replicas.").waitFor();
+    await page.getByText("All partitions are online and fully replicated.").waitFor();
     await page.locator("svg.chart").nth(3).waitFor();
   },
-  "topics are searched on the server, and come in parts": async (page) => {
+  "topics are searched on the server, and paginated": async (page) => {
     await go(page, "topics");
     await page.getByRole("button", { name: "Next" }).click();
     await page.getByText(/^51–/).waitFor();
@@ -70,45 +70,45 @@ const TESTS = {
     await page.reload();
     await text(page, "load-7");
   },
-  "a topic is made, changed and deleted": async (page) => {
+  "a topic is created, changed and deleted": async (page) => {
     await go(page, "topics");
-    await button(page, "New topic");
+    await button(page, "Create topic");
     await dialog(page).getByRole("textbox", { name: "Name", exact: true }).fill("made-here");
     await page.getByLabel(/^Partitions/).fill("2");
     await page.getByLabel(/^Configs/).fill("retention.ms=1000\n");
     await dialog(page).getByRole("button", { name: "Create" }).click();
     await page.getByRole("heading", { name: "made-here" }).waitFor();
     await page.getByRole("link", { name: "Configs" }).click();
-    await button(page, "Change retention.ms");
+    await button(page, "Edit retention.ms");
     await page.getByLabel(/^Value/).fill("soon");
-    await dialog(page).getByRole("button", { name: "Set" }).click();
+    await dialog(page).getByRole("button", { name: "Save" }).click();
     await page.getByText(/Not a number of type LONG/).waitFor();
     expected(409);
     await page.getByLabel(/^Value/).fill("86400000");
-    await dialog(page).getByRole("button", { name: "Set" }).click();
+    await dialog(page).getByRole("button", { name: "Save" }).click();
     await text(page, "86400000");
     await page.getByRole("link", { name: "Partitions" }).click();
-    await button(page, "More partitions");
+    await button(page, "Add partitions");
     await dialog(page).getByRole("button", { name: "Add" }).click();
     await page.locator("td a", { hasText: /^2$/ }).waitFor();
     await button(page, "Delete");
-    await page.getByLabel("Type the topic's name").fill("made-here");
-    await dialog(page).getByRole("button", { name: "Delete for ever" }).click();
+    await page.getByLabel("Type the topic name to confirm").fill("made-here");
+    await dialog(page).getByRole("button", { name: "Delete permanently" }).click();
     await page.getByRole("heading", { name: "Topics" }).waitFor();
   },
   "records are read, opened, searched, followed and sent, and stay text": async (page) => {
     await go(page, "topics/letters?from=oldest");
     await page.getByText(MARKUP, { exact: true }).first().waitFor();
     assert.equal(await page.locator(".record img, .record script, .record b").count(), 0);
-    await page.getByLabel("Key, value or headers have").fill("needle");
+    await page.getByLabel("Key, value or headers contain").fill("needle");
     await page.locator(".record", { hasText: "needle" }).waitFor();
     await page.locator(".record").nth(1).waitFor({ state: "detached" });
     await page.locator(".record button").click();
     await page.locator(".record.open pre.whole").nth(1).waitFor();
-    await page.getByLabel("Key, value or headers have").fill("");
+    await page.getByLabel("Key, value or headers contain").fill("");
     await page.locator(".record").nth(3).waitFor();
-    for (const form of ["hex", "json", "text"]) await page.getByLabel("Show as").selectOption(form);
-    await page.getByLabel("From").selectOption("oldest");
+    for (const form of ["hex", "json", "text"]) await page.getByLabel("Format").selectOption(form);
+    await page.getByLabel("Start from").selectOption("oldest");
     await page.locator(".record").nth(3).waitFor();
     await button(page, "Follow");
     await page.getByRole("button", { name: "Stop following" }).waitFor();
@@ -117,9 +117,9 @@ const TESTS = {
     assert.equal(answer.status(), 201);
     await page.locator(".record", { hasText: sent }).waitFor();
     await button(page, "Stop following");
-    await button(page, "Send a record");
+    await button(page, "Produce record");
     await page.getByLabel("Value", { exact: true }).fill("typed <i>here</i>");
-    await dialog(page).getByRole("button", { name: "Send" }).click();
+    await dialog(page).getByRole("button", { name: "Produce" }).click();
     await page.locator(".record", { hasText: "typed <i>here</i>" }).waitFor();
   },
   "a record of 1 MiB is shown and saved": async (page) => {
@@ -127,68 +127,68 @@ const TESTS = {
     await page.locator(".record button").first().click();
     await page.locator("pre.whole").nth(1).waitFor();
     const saved = page.waitForEvent("download");
-    await page.getByRole("button", { name: /^Save 1\d\d\d KiB$/ }).click();
+    await page.getByRole("button", { name: /^Download 1\d\d\d KiB$/ }).click();
     assert.ok(await (await saved).path());
   },
-  "a group's offsets are reset after a look at what would be": async (page) => {
+  "a group's offsets are reset after a preview": async (page) => {
     await go(page, "groups?search=img");
     await page.locator("td a").first().click();
     await page.getByRole("heading", { name: MARKUP }).waitFor();
     await button(page, "Reset offsets");
-    await dialog(page).getByRole("button", { name: "Show what would be" }).click();
-    await dialog(page).getByRole("button", { name: /^Reset \d+ offsets$/ }).click();
-    await page.getByText("The offsets are reset.").waitFor();
+    await dialog(page).getByRole("button", { name: "Preview" }).click();
+    await dialog(page).getByRole("button", { name: /^Reset \d+ offsets?$/ }).click();
+    await page.getByText("Offsets reset.").waitFor();
     await go(page, `groups?id=${encodeURIComponent(TURNED)}`);
     await page.locator("h1 .control").first().waitFor();
   },
-  "quorum, transactions, users and rights are shown": async (page) => {
+  "quorum, transactions, users and ACLs are shown": async (page) => {
     await go(page, "quorum");
-    await text(page, "votes");
+    await text(page, "voter");
     await go(page, "transactions");
-    await page.getByText("No transactional id is like this.").waitFor();
-    await button(page, "Look for them");
-    await page.getByText("No transaction hangs.").waitFor();
+    await page.getByText("No transactional IDs found.").waitFor();
+    await button(page, "Find hanging transactions");
+    await page.getByText("No hanging transactions.").waitFor();
     await go(page, "users");
-    await button(page, "New user or password");
-    await dialog(page).getByRole("textbox", { name: "Name", exact: true }).fill(MARKUP);
+    await button(page, "Add user or change password");
+    await dialog(page).getByRole("textbox", { name: "Username", exact: true }).fill(MARKUP);
     await page.getByLabel("Password").fill("secret");
-    await dialog(page).getByRole("button", { name: "Set" }).click();
-    await page.getByRole("button", { name: `Remove ${MARKUP}` }).click();
-    await dialog(page).getByRole("button", { name: "Remove" }).click();
+    await dialog(page).getByRole("button", { name: "Save" }).click();
+    await page.getByRole("button", { name: `Delete user ${MARKUP}` }).click();
+    await dialog(page).getByRole("button", { name: "Delete" }).click();
     await page.getByText("No users.").waitFor();
-    await button(page, "New entry");
-    await page.getByLabel(/^Who/).fill("User:<b>alice</b>");
-    await page.getByLabel(/^Its name/).fill("letters");
+    await button(page, "Add ACL");
+    await page.getByLabel(/^Principal/).fill("User:<b>alice</b>");
+    await page.getByLabel(/^Resource name/).fill("letters");
     await dialog(page).getByRole("button", { name: "Add" }).click();
-    await page.getByRole("button", { name: /^Remove the entry/ }).click();
-    await dialog(page).getByRole("button", { name: "Remove" }).click();
-    await page.getByText("No entries.").waitFor();
+    await page.getByRole("button", { name: /^Delete ACL/ }).click();
+    await dialog(page).getByRole("button", { name: "Delete" }).click();
+    await page.getByText("No ACLs.").waitFor();
   },
   "quotas are set, changed and removed": async (page) => {
     await go(page, "users");
-    await button(page, "New quota");
-    await dialog(page).getByLabel(/^For/).selectOption("every other client id of a user");
+    await button(page, "Add quota");
+    await dialog(page).getByLabel(/^Entity type/).selectOption("User and default client ID");
     await dialog(page).getByLabel("User", { exact: true }).fill(MARKUP);
-    await page.getByLabel(/^Produces/).fill("1048576");
-    await dialog(page).getByRole("button", { name: "Set" }).click();
-    await text(page, "produces 1.0 MiB/s");
-    await page.getByRole("button", { name: /^Change the quotas/ }).click();
-    await page.getByLabel(/^Produces/).fill("");
-    await page.getByLabel(/^Requests/).fill("12.5");
-    await dialog(page).getByRole("button", { name: "Set" }).click();
-    await text(page, "requests 12.5 % of a core");
-    assert.equal(await page.getByText("produces 1.0 MiB/s").count(), 0);
-    await page.getByRole("button", { name: /^Remove the quotas/ }).click();
-    await dialog(page).getByRole("button", { name: "Remove" }).click();
+    await page.getByLabel(/^Produce rate/).fill("1048576");
+    await dialog(page).getByRole("button", { name: "Save" }).click();
+    await text(page, "produce rate: 1.0 MiB/s");
+    await page.getByRole("button", { name: /^Edit quotas/ }).click();
+    await page.getByLabel(/^Produce rate/).fill("");
+    await page.getByLabel(/^Request time/).fill("12.5");
+    await dialog(page).getByRole("button", { name: "Save" }).click();
+    await text(page, "request time: 12.5% of one core");
+    assert.equal(await page.getByText("produce rate: 1.0 MiB/s").count(), 0);
+    await page.getByRole("button", { name: /^Delete quotas/ }).click();
+    await dialog(page).getByRole("button", { name: "Delete" }).click();
     await page.getByText("No quotas.").waitFor();
   },
-  "a znode is made, shown as text, and deleted": async (page) => {
+  "a znode is created, shown as text, and deleted": async (page) => {
     const name = MARKUP.replaceAll("/", "");
     await go(page, "znodes");
-    await button(page, "New node");
+    await button(page, "Create znode");
     await dialog(page).getByLabel(/^Name/).fill(name);
     await dialog(page).getByLabel("Data").fill(MARKUP);
-    await dialog(page).getByRole("button", { name: "Write" }).click();
+    await dialog(page).getByRole("button", { name: "Save" }).click();
     await page.getByRole("link", { name }).click();
     await text(page, MARKUP);
     await button(page, "Delete");
@@ -196,7 +196,7 @@ const TESTS = {
     await page.getByRole("link", { name: "zookeeper" }).waitFor();
     assert.equal(await page.getByRole("link", { name }).count(), 0);
   },
-  "a page that is not there, and a topic that is not, are no dead ends": async (page) => {
+  "navigation works after an unknown page or topic": async (page) => {
     await go(page, "nothing");
     await page.goto(`${home}#/topics/none/partitions`);
     await page.getByText("There is no such topic.").waitFor();
@@ -251,13 +251,13 @@ async function main() {
     await run(title, () => test(page));
     await page.close();
   }
-  await run("every page fits a phone and a desk, light and dark", () => pictures(browser, folder));
+  await run("every page fits a phone and a desktop, light and dark", () => pictures(browser, folder));
   if (otherBroker) {
-    await run("with a node that is down every page works, and the overview says so", async () => {
+    await run("every page works while a broker is down, and the overview reports it", async () => {
       process.kill(Number(otherBroker), "SIGKILL");
       const page = await open(browser, {});
       await go(page, "");
-      await text(page, "a broker is down");
+      await text(page, "broker down");
       await page.close();
       await pictures(browser, path.join(folder, "down"));
     });

@@ -31,7 +31,7 @@ async function send(method, where, body, signal) {
     answer = await fetch(where, { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Refused(0, "The broker does not answer.");
+    throw new Refused(0, "Cannot reach the broker.");
   }
   if (answer.status === 401) {
     await login(Boolean(token));
@@ -45,7 +45,7 @@ async function send(method, where, body, signal) {
     } catch {
       // It is text already.
     }
-    throw new Refused(answer.status, message || `The broker answers ${answer.status}.`);
+    throw new Refused(answer.status, message || `The request failed with HTTP status ${answer.status}.`);
   }
   return answer;
 }
@@ -70,10 +70,10 @@ function login(isWrong) {
     const token = h("input", { type: "password", autocomplete: "off", required: true, name: "token" });
     const dialog = h("dialog", { oncancel: (event) => event.preventDefault() },
       h("form", { method: "dialog", onsubmit: () => sessionStorage.setItem(TOKEN, token.value.trim()) },
-        h("h2", null, "Token"),
-        isWrong ? h("p", { class: "note bad" }, "That token is not the right one.") : null,
-        h("label", null, "The content of admin_token_file. It is kept until this tab is closed.", token),
-        h("div", { class: "row end" }, h("button", { class: "main" }, "Go on"))));
+        h("h2", null, "Admin token"),
+        isWrong ? h("p", { class: "note bad" }, "Invalid token.") : null,
+        h("label", null, "Enter the token from admin_token_file. It is stored until you close this tab.", token),
+        h("div", { class: "row end" }, h("button", { class: "main" }, "Log in"))));
     dialog.addEventListener("close", () => {
       dialog.remove();
       asking = null;

@@ -14,11 +14,11 @@ import * as znodes from "./znodes.js";
 const PAGES = [
   { title: "Overview", path: "", show: overview.show },
   { title: "Topics", path: "topics", show: (page) => (page.path.length > 1 ? topic.show(page) : topics.show(page)) },
-  { title: "Groups", path: "groups", show: groups.show },
+  { title: "Consumer groups", path: "groups", show: groups.show },
   { title: "Transactions", path: "transactions", show: transactions.show },
   { title: "Quorum", path: "quorum", show: quorum.show },
   { title: "Znodes", path: "znodes", show: znodes.show },
-  { title: "Users", path: "users", show: security.show },
+  { title: "Security", path: "users", show: security.show },
 ];
 
 const main = document.getElementById("main");
@@ -49,14 +49,14 @@ async function show() {
     h("a", { href: `#/${known.path}`, "aria-current": known === page ? "page" : null }, known.title)));
   nav.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
   document.title = `${path.length > 1 && path[1] ? `${path[1]} · ` : ""}${page.title}`;
-  main.replaceChildren(h("p", { class: "quiet" }, "…"));
+  main.replaceChildren(h("p", { class: "quiet" }, "Loading…"));
   try {
     cluster ??= await api.get(["cluster"], {}, leaving.signal);
     await page.show({ main, path, query, signal: leaving.signal, isReadOnly: cluster.is_read_only });
   } catch (error) {
     if (leaving.signal.aborted) return;
     main.replaceChildren(h("div", { class: "note bad", role: "alert" }, h("p", null, error.message),
-      h("button", { type: "button", onclick: show }, "Try again")));
+      h("button", { type: "button", onclick: show }, "Retry")));
   }
 }
 
@@ -76,6 +76,6 @@ addEventListener("keydown", (event) => {
 });
 addEventListener("unhandledrejection", (event) => {
   if (event.reason?.name === "AbortError") event.preventDefault();
-  else note(event.reason?.message ?? "Something went wrong.", true);
+  else note(event.reason?.message ?? "An unexpected error occurred.", true);
 });
 show();

@@ -25,11 +25,11 @@ export function chart(title, points, lines, show, gapMs) {
   const clock = (at) => time(at).slice(11, 19);
   return h("section", { class: "card" },
     h("h2", null, title),
-    points.length < 2 ? h("p", { class: "empty" }, "Still collecting: a few seconds.") : [
+    points.length < 2 ? h("p", { class: "empty" }, "Collecting data…") : [
       h("div", { class: "keys" }, lines.map((line, index) => h("span", { class: `key ${CLASSES[index]}` }, h("span", null, `${line.title} `, h("strong", null, show(line.of(now))))))),
-      h("svg", { class: "chart", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}: at most ${show(top)} since ${clock(first)}` },
+      h("svg", { class: "chart", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}: peak of ${show(top)} since ${clock(first)}` },
         h("line", { class: "axis", x1: 0, x2: WIDTH, y1: HEIGHT - 1, y2: HEIGHT - 1 }),
         lines.map((line, index) => h("path", { class: CLASSES[index], d: path(line) }))),
-      h("div", { class: "span" }, h("span", null, clock(first)), h("span", null, `at most ${show(top)}`), h("span", null, clock(last))),
+      h("div", { class: "span" }, h("span", null, clock(first)), h("span", null, `peak ${show(top)}`), h("span", null, clock(last))),
     ]);
 }

@@ -26,7 +26,7 @@ export const count = (value, one, many = `${one}s`) => `${number(value)} ${value
 
 /** Milliseconds since 1970 in this browser's time zone: 2026-01-31 12:30:45.123. */
 export function time(ms) {
-  if (ms === null || ms === undefined || ms < 0) return "no time";
+  if (ms === null || ms === undefined || ms < 0) return "no timestamp";
   const date = new Date(ms);
   if (Number.isNaN(date.getTime())) return String(ms);
   const two = (value, digits = 2) => String(value).padStart(digits, "0");

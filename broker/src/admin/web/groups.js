@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { STAY, ask, facts, field, h, name, note, table } from "./dom.js";
-import { number, short } from "./format.js";
+import { count, number, short } from "./format.js";
 import { calmly, link, pager, repeat, replace, silent } from "./page.js";
 
 const LIMIT = 50;
@@ -24,20 +24,20 @@ async function list({ main, query, signal }) {
     replace(["groups"], { ...wanted, from: wanted.from || null });
     const found = await api.get(["groups"], { ...wanted, limit: LIMIT }, signal);
     rows.replaceChildren(...[silent(found.silent_brokers), table([
-      { title: "Group", cell: (row) => h("a", { href: link(["groups"], { id: row.id }) }, row.id ? name(row.id) : "(no name)") },
+      { title: "Group", cell: (row) => h("a", { href: link(["groups"], { id: row.id }) }, row.id ? name(row.id) : "(empty group ID)") },
       { title: "State", cell: (row) => state(row.state) },
       { title: "Protocol", cell: (row) => [row.type, row.protocol_type && row.protocol_type !== "consumer" ? [" (", name(row.protocol_type), ")"] : null] },
       { title: "Coordinator", number: true, cell: (row) => String(row.coordinator) },
       { title: "Lag", number: true, cell: (row) => number(row.lag) },
-    ], found.items, "No group is like this."), pager(found, LIMIT, (from) => load({ from }))].filter(Boolean));
+    ], found.items, "No groups found."), pager(found, LIMIT, (from) => load({ from }))].filter(Boolean));
   };
   const states = ["", "Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"];
   main.replaceChildren(
-    h("h1", null, "Groups"),
+    h("h1", null, "Consumer groups"),
     h("div", { class: "row" },
-      field("Search", h("input", { type: "search", value: wanted.search, placeholder: "part of a name", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
+      field("Search", h("input", { type: "search", value: wanted.search, placeholder: "Group ID", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
       field("State", h("select", { onchange: (event) => load({ state: event.target.value }) },
-        states.map((one) => h("option", { value: one, selected: one === wanted.state }, one || "all"))))),
+        states.map((one) => h("option", { value: one, selected: one === wanted.state }, one || "All"))))),
     rows);
   await load({ from: wanted.from });
 }
@@ -58,26 +58,26 @@ async function group({ main, signal, isReadOnly }, id) {
         ["State", state(found.state)], ["Lag", number(found.lag)], ["Members", number(found.members.length)],
         ["Protocol", [found.type, found.assignor ? [", ", name(found.assignor)] : null], "small"], ["Coordinator", `broker ${found.coordinator}`, "small"],
       ])),
-      chart("Lag", found.history, [{ title: "records to be read", of: (point) => point.lag }], short, GAP_MS),
+      chart("Lag", found.history, [{ title: "records", of: (point) => point.lag }], short, GAP_MS),
       silent(found.offsets.silent_brokers),
       h("section", { class: "card" }, h("h2", null, "Members"), table([
-        { title: "Client", cell: (row) => name(row.client_id) },
-        { title: "From", cell: (row) => name(row.host) },
-        { title: "Id", cell: (row) => h("span", { class: "mono quiet" }, name(row.instance_id ?? row.id)) },
-        { title: "Reads", cell: (row) => [partitions(row.has), row.will_have ? h("div", { class: "warn" }, "is to read ", partitions(row.will_have)) : null] },
-      ], found.members, "Nobody reads at present.")),
+        { title: "Client ID", cell: (row) => name(row.client_id) },
+        { title: "Host", cell: (row) => name(row.host) },
+        { title: "Member or instance ID", cell: (row) => h("span", { class: "mono quiet" }, name(row.instance_id ?? row.id)) },
+        { title: "Assignment", cell: (row) => [partitions(row.has), row.will_have ? h("div", { class: "warn" }, "Target assignment: ", partitions(row.will_have)) : null] },
+      ], found.members, "No active members.")),
       h("section", { class: "card" }, h("h2", null, "Offsets"), table([
-        { title: "Topic", cell: (row) => [h("a", { href: link(["topics", row.topic], { partition: row.partition, from: "offset", at: row.committed }) }, name(row.topic)), ` : ${row.partition}`] },
-        { title: "Goes on at", number: true, cell: (row) => number(row.committed) },
-        { title: "End", number: true, cell: (row) => number(row.end_offset) },
+        { title: "Topic : partition", cell: (row) => [h("a", { href: link(["topics", row.topic], { partition: row.partition, from: "offset", at: row.committed }) }, name(row.topic)), ` : ${row.partition}`] },
+        { title: "Committed offset", number: true, cell: (row) => number(row.committed) },
+        { title: "Log end offset", number: true, cell: (row) => number(row.end_offset) },
         { title: "Lag", number: true, cell: (row) => number(row.lag) },
-        { title: "Read by", cell: (row) => (row.client_id === null ? "" : name(row.client_id)) },
-      ], found.offsets.items, "It has committed nothing."), pager(found.offsets, OFFSETS, go)),
+        { title: "Client ID", cell: (row) => (row.client_id === null ? "" : name(row.client_id)) },
+      ], found.offsets.items, "No committed offsets."), pager(found.offsets, OFFSETS, go)),
     ].filter(Boolean));
   };
   main.replaceChildren(
-    h("div", null, h("a", { class: "crumb", href: link(["groups"]) }, "Groups"),
-      h("div", { class: "head" }, h("h1", null, id ? name(id) : "(no name)"),
+    h("div", null, h("a", { class: "crumb", href: link(["groups"]) }, "Consumer groups"),
+      h("div", { class: "head" }, h("h1", null, id ? name(id) : "(empty group ID)"),
         isReadOnly ? null : h("div", { class: "row" },
           h("button", { type: "button", onclick: () => reset(id, load) }, "Reset offsets"),
           h("button", { class: "danger", type: "button", onclick: () => drop(id) }, "Delete")))),
@@ -90,7 +90,7 @@ async function group({ main, signal, isReadOnly }, id) {
 /** `orders: 0–3, 7` */
 function partitions(topics) {
   const entries = Object.entries(topics);
-  if (!entries.length) return h("span", { class: "quiet" }, "nothing");
+  if (!entries.length) return h("span", { class: "quiet" }, "none");
   return entries.map(([topic, numbers]) => h("div", null, name(topic), ": ", ranges(numbers)));
 }
 
@@ -107,36 +107,36 @@ function ranges(numbers) {
 
 function drop(id) {
   ask({
-    title: `Delete the group ${id}`,
+    title: `Delete group ${id}`,
     action: "Delete",
     isDangerous: true,
-    fields: [h("p", null, "Its offsets are forgotten: whoever comes back under this name begins anew.")],
+    fields: [h("p", null, "This deletes the group's committed offsets. Consumers that use this group ID later start according to their auto.offset.reset setting.")],
     act: async () => {
       await api.remove(["group"], { id });
-      note("The group is deleted.");
+      note("Deleted the group.");
       location.hash = link(["groups"]);
     },
   });
 }
 
 const TARGETS = {
-  earliest: "to the beginning: everything is read again",
-  latest: "to the end: nothing of what is there is read",
-  time: "to a time",
-  offset: "to an offset",
-  shift: "forwards, or backwards with a minus",
+  earliest: "Earliest (reprocess all records)",
+  latest: "Latest (skip all existing records)",
+  time: "Timestamp",
+  offset: "Specific offset",
+  shift: "Shift by (negative to move back)",
 };
 
 /** First what would be, then exactly that. */
 function reset(id, then) {
   const preview = h("div", { class: "scroll" });
   const value = h("input", { name: "value" });
-  const line = field("Which", value, "hidden");
+  const line = field("Value", value, "hidden");
   let plan = null;
   const forget = () => {
     plan = null;
     preview.replaceChildren();
-    submit().textContent = "Show what would be";
+    submit().textContent = "Preview";
   };
   const to = h("select", { name: "to", onchange: () => {
     const kind = to.value;
@@ -147,18 +147,18 @@ function reset(id, then) {
   } }, Object.entries(TARGETS).map(([key, title]) => h("option", { value: key }, title)));
   value.addEventListener("input", forget);
   const dialog = ask({
-    title: `Reset the offsets of ${id}`,
-    action: "Show what would be",
+    title: `Reset offsets of ${id}`,
+    action: "Preview",
     fields: [
-      field("Where to", to), line,
-      field("Topic (empty: all that the group has read)", h("input", { name: "topic", autocomplete: "off", oninput: forget })),
+      field("Reset to", to), line,
+      field("Topic (leave empty for all topics with committed offsets)", h("input", { name: "topic", autocomplete: "off", oninput: forget })),
       preview,
     ],
     act: async (form) => {
       if (plan) {
         const offsets = plan.filter((row) => row.new !== null && row.new !== row.committed).map((row) => ({ topic: row.topic, partition: row.partition, offset: row.new }));
         await api.post(["group", "offsets"], { offsets }, { id });
-        note("The offsets are reset.");
+        note("Offsets reset.");
         then();
         return;
       }
@@ -168,15 +168,15 @@ function reset(id, then) {
       });
       const changes = found.offsets.filter((row) => row.new !== null && row.new !== row.committed).length;
       preview.replaceChildren(table([
-        { title: "Topic", cell: (row) => [name(row.topic), ` : ${row.partition}`] },
-        { title: "Now", number: true, cell: (row) => number(row.committed) },
-        { title: "Then", number: true, cell: (row) => number(row.new) },
-        { title: "Lag then", number: true, cell: (row) => number(row.new_lag) },
+        { title: "Topic : partition", cell: (row) => [name(row.topic), ` : ${row.partition}`] },
+        { title: "Committed offset", number: true, cell: (row) => number(row.committed) },
+        { title: "New offset", number: true, cell: (row) => number(row.new) },
+        { title: "New lag", number: true, cell: (row) => number(row.new_lag) },
         { title: "", cell: (row) => row.note },
-      ], found.offsets, "There is nothing to reset."));
-      if (!changes) throw new Error("Nothing would change.");
+      ], found.offsets, "No offsets to reset."));
+      if (!changes) throw new Error("This reset would not change any offsets.");
       plan = found.offsets;
-      submit().textContent = `Reset ${number(changes)} offsets`;
+      submit().textContent = `Reset ${count(changes, "offset")}`;
       return STAY;
     },
   });

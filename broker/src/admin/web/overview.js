@@ -13,7 +13,7 @@ export async function show({ main, signal }) {
   const brokers = h("section", { class: "card" });
   const charts = h("div", { class: "cards" });
   let shown = "";
-  const whose = h("select", { "aria-label": "Whose figures", onchange: () => {
+  const whose = h("select", { "aria-label": "Show metrics for", onchange: () => {
     shown = whose.value;
     figuresOf();
   } });
@@ -36,9 +36,9 @@ export async function show({ main, signal }) {
       { title: "State", cell: (broker) => (broker.is_up ? h("span", { class: "good" }, "up") : h("span", { class: "bad" }, "down")) },
       { title: "Address", cell: (broker) => (broker.host ? name(`${broker.host}:${broker.port}`) : "–") },
       { title: "Rack", cell: (broker) => (broker.rack ? name(broker.rack) : "") },
-      { title: "Leads", number: true, cell: (broker) => number(broker.leads) },
-      { title: "Partitions", number: true, cell: (broker) => number(broker.partitions) },
-    ], cluster.brokers, "No broker is registered."));
+      { title: "Leaders", number: true, cell: (broker) => number(broker.leads) },
+      { title: "Replicas", number: true, cell: (broker) => number(broker.partitions) },
+    ], cluster.brokers, "No brokers are registered."));
   });
 }
 
@@ -50,13 +50,13 @@ function lines({ points, interval_ms: interval }) {
     chart("Throughput", points, [
       { title: "in", of: (point) => point.bytes_in }, { title: "out", of: (point) => point.bytes_out },
     ], rate, gap),
-    chart("Records in", points, [{ title: "in a second", of: (point) => point.records_in }], short, gap),
-    chart("Produce: 99 of 100 take at most", points, [
-      { title: "in all", of: (point) => point.produce.p99_ms }, { title: "until it is on the disk", of: (point) => point.commit.p99_ms },
-      points.some((point) => point.replication.rate) ? { title: "until replicas have it", of: (point) => point.replication.p99_ms } : null,
+    chart("Records in", points, [{ title: "records/s", of: (point) => point.records_in }], short, gap),
+    chart("Produce latency, p99", points, [
+      { title: "total", of: (point) => point.produce.p99_ms }, { title: "journal write and fsync", of: (point) => point.commit.p99_ms },
+      points.some((point) => point.replication.rate) ? { title: "replication", of: (point) => point.replication.p99_ms } : null,
     ].filter(Boolean), ms, gap),
-    chart("Requests in a second", points, [
-      { title: "produce", of: (point) => point.produce.rate }, { title: "fetch", of: (point) => point.fetch.rate }, { title: "refused", of: (point) => point.refused },
+    chart("Requests per second", points, [
+      { title: "produce", of: (point) => point.produce.rate }, { title: "fetch", of: (point) => point.fetch.rate }, { title: "partition errors", of: (point) => point.refused },
     ], short, gap),
   ];
 }
@@ -65,12 +65,12 @@ function health(cluster) {
   const found = [
     ...problems(cluster),
     cluster.active_controller === null ? h("span", { class: "badge bad" }, "no active controller") : null,
-    cluster.brokers.some((broker) => !broker.is_up) ? h("span", { class: "badge bad" }, "a broker is down") : null,
+    cluster.brokers.some((broker) => !broker.is_up) ? h("span", { class: "badge bad" }, "broker down") : null,
   ].filter(Boolean);
   return [
-    found.length ? h("p", null, found.flatMap((one) => [one, " "]), h("a", { href: link(["topics"], { problems: true, internal: true }) }, "Which topics?"))
-      : h("p", { class: "good" }, "● All partitions have their leaders and replicas."),
-    cluster.refuses_produce ? h("p", { class: "note bad" }, `Broker ${cluster.node_id} refuses produce: ${cluster.refuses_produce}`) : null,
+    found.length ? h("p", null, found.flatMap((one) => [one, " "]), h("a", { href: link(["topics"], { problems: true, internal: true }) }, "Show affected topics"))
+      : h("p", { class: "good" }, "● All partitions are online and fully replicated."),
+    cluster.refuses_produce ? h("p", { class: "note bad" }, `Broker ${cluster.node_id} is rejecting produce requests: ${cluster.refuses_produce}`) : null,
   ].filter(Boolean);
 }
 
@@ -80,6 +80,6 @@ function figures(cluster) {
     ["Partitions", number(cluster.partitions)],
     ["Brokers", number(cluster.brokers.length)],
     ["Version", cluster.version],
-    ["Cluster", cluster.cluster_id, "small mono"],
+    ["Cluster ID", cluster.cluster_id, "small mono"],
   ]);
 }

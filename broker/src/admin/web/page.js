@@ -38,22 +38,22 @@ export function pager({ total, from, items }, limit, go) {
   const button = (title, to, isPossible) => h("button", { type: "button", disabled: !isPossible, onclick: () => go(to) }, title);
   return h("div", { class: "pager" },
     h("span", { class: "quiet" }, `${number(items.length ? from + 1 : 0)}–${number(from + items.length)} of ${number(total)}`),
-    button("Back", Math.max(0, from - limit), from > 0),
+    button("Previous", Math.max(0, from - limit), from > 0),
     button("Next", from + limit, from + items.length < total));
 }
 
 /** Says who did not answer. */
 export function silent(brokers) {
   if (!brokers?.length) return null;
-  const who = brokers.length === 1 ? `Broker ${brokers[0]} does` : `Brokers ${brokers.join(", ")} do`;
-  return h("p", { class: "note" }, `${who} not answer: what they know is missing here.`);
+  const who = brokers.length === 1 ? `broker ${brokers[0]}` : `brokers ${brokers.join(", ")}`;
+  return h("p", { class: "note" }, `No response from ${who}. The results may be incomplete.`);
 }
 
 /** What is wrong with partitions, in words; nothing if all is well. */
 export function problems(row) {
   return [
-    row.offline ? h("span", { class: "badge bad" }, `${number(row.offline)} without leader`) : null,
-    row.under_min_isr ? h("span", { class: "badge bad" }, `${number(row.under_min_isr)} refuse acks=all`) : null,
+    row.offline ? h("span", { class: "badge bad" }, `${number(row.offline)} offline`) : null,
+    row.under_min_isr ? h("span", { class: "badge bad" }, `${number(row.under_min_isr)} under min ISR`) : null,
     row.under_replicated ? h("span", { class: "badge warn" }, `${number(row.under_replicated)} under-replicated`) : null,
   ].filter(Boolean).flatMap((badge) => [badge, " "]);
 }

@@ -10,45 +10,45 @@ const ADDRESS = "ip";
 
 /** What can be limited; of addresses only the last. */
 const LIMITS = {
-  producer_byte_rate: { title: "Produces, in bytes a second", shown: (value) => `produces ${bytes(value)}/s` },
-  consumer_byte_rate: { title: "Consumes, in bytes a second", shown: (value) => `consumes ${bytes(value)}/s` },
-  request_percentage: { title: "Requests, in percent of one core", shown: (value) => `requests ${number(value)} % of a core` },
-  controller_mutation_rate: { title: "Partitions created and deleted in a second", shown: (value) => `${number(value)} partitions changed/s` },
-  connection_creation_rate: { title: "New connections in a second", shown: (value) => `${number(value)} new connections/s` },
+  producer_byte_rate: { title: "Produce rate (bytes/s)", shown: (value) => `produce rate: ${bytes(value)}/s` },
+  consumer_byte_rate: { title: "Fetch rate (bytes/s)", shown: (value) => `fetch rate: ${bytes(value)}/s` },
+  request_percentage: { title: "Request time (% of one core)", shown: (value) => `request time: ${number(value)}% of one core` },
+  controller_mutation_rate: { title: "Controller mutation rate (partitions created or deleted per second)", shown: (value) => `controller mutation rate: ${number(value)}/s` },
+  connection_creation_rate: { title: "Connection creation rate (connections/s)", shown: (value) => `connection creation rate: ${number(value)}/s` },
 };
 const limitsOf = (kinds) => Object.keys(LIMITS).filter((key) => (key === "connection_creation_rate") === kinds.includes(ADDRESS));
 
 /** Whom a quota can be for: kinds with a name, and kinds for all who have no quota of their own. */
 const WHOM = [
-  ["a user", [USER], []],
-  ["every other user", [], [USER]],
-  ["a client id", [CLIENT], []],
-  ["every other client id", [], [CLIENT]],
-  ["a client id of a user", [USER, CLIENT], []],
-  ["every other client id of a user", [USER], [CLIENT]],
-  ["a client id of every other user", [CLIENT], [USER]],
-  ["every other client id of every other user", [], [USER, CLIENT]],
-  ["an address", [ADDRESS], []],
-  ["every other address", [], [ADDRESS]],
+  ["User", [USER], []],
+  ["Default user", [], [USER]],
+  ["Client ID", [CLIENT], []],
+  ["Default client ID", [], [CLIENT]],
+  ["User and client ID", [USER, CLIENT], []],
+  ["User and default client ID", [USER], [CLIENT]],
+  ["Default user and client ID", [CLIENT], [USER]],
+  ["Default user and default client ID", [], [USER, CLIENT]],
+  ["IP address", [ADDRESS], []],
+  ["Default IP address", [], [ADDRESS]],
 ];
-const TITLES = { [USER]: "User", [CLIENT]: "Client id", [ADDRESS]: "Address" };
-const WORDS = { [USER]: "user", [CLIENT]: "client id", [ADDRESS]: "address" };
+const TITLES = { [USER]: "User", [CLIENT]: "Client ID", [ADDRESS]: "IP address" };
+const WORDS = { [USER]: "user", [CLIENT]: "client ID", [ADDRESS]: "IP address" };
 
 const whom = (entity) => Object.entries(entity).map(([kind, own], at) =>
-  [at ? ", " : null, own === null ? `every other ${WORDS[kind] ?? kind}` : [`${WORDS[kind] ?? kind} `, name(own)]]);
+  [at ? ", " : null, own === null ? `default ${WORDS[kind] ?? kind}` : [`${WORDS[kind] ?? kind} `, name(own)]]);
 
 /** The columns of the table of quotas. */
 export function columns(isReadOnly, then) {
   const plain = (entity) => Object.entries(entity).map(([kind, own]) => `${WORDS[kind] ?? kind} ${own ?? "default"}`).join(", ");
-  const link = (title, entry, act) => h("button", { class: title === "Remove" ? "link danger" : "link", type: "button", "aria-label": `${title} the quotas of ${plain(entry.entity)}`, onclick: act }, title);
+  const link = (title, entry, act) => h("button", { class: title === "Delete" ? "link danger" : "link", type: "button", "aria-label": `${title} quotas of ${plain(entry.entity)}`, onclick: act }, title);
   return [
-    { title: "Who", cell: (entry) => whom(entry.entity) },
-    { title: "At most", cell: (entry) => Object.entries(entry.quotas).map(([key, value]) => h("div", null, LIMITS[key]?.shown(value) ?? `${key} ${number(value)}`)) },
-    { title: "", cell: (entry) => (isReadOnly ? null : [link("Change", entry, () => change(entry, then)), " ", link("Remove", entry, () => remove(entry, then))]) },
+    { title: "Entity", cell: (entry) => whom(entry.entity) },
+    { title: "Quotas", cell: (entry) => Object.entries(entry.quotas).map(([key, value]) => h("div", null, LIMITS[key]?.shown(value) ?? `${key} ${number(value)}`)) },
+    { title: "", cell: (entry) => (isReadOnly ? null : [link("Edit", entry, () => change(entry, then)), " ", link("Delete", entry, () => remove(entry, then))]) },
   ];
 }
 
-/** Asks for the quotas of an entry, or also for whom they are if there is none yet. */
+/** Asks for quotas of an entry, or also for whom they are if there is none yet. */
 export function change(entry, then) {
   const chosen = h("select", { name: "whom" }, WHOM.map(([title], at) => h("option", { value: at }, title)));
   const names = Object.entries(TITLES).map(([kind, title]) => [kind, h("input", { name: kind, autocomplete: "off" }), title]);
@@ -67,9 +67,9 @@ export function change(entry, then) {
   chosen.addEventListener("change", show);
   show();
   ask({
-    title: entry ? "Change quotas" : "New quota",
-    action: "Set",
-    fields: [entry ? h("p", null, whom(entry.entity)) : field("For", chosen), fields.map(([, label]) => label), limits.map(([, label]) => label)],
+    title: entry ? "Edit quotas" : "Add quota",
+    action: "Save",
+    fields: [entry ? h("p", null, whom(entry.entity)) : field("Entity type", chosen), fields.map(([, label]) => label), limits.map(([, label]) => label)],
     act: async (form) => {
       const entity = entry?.entity ?? Object.fromEntries([
         ...WHOM[chosen.value][1].map((kind) => [kind, form.get(kind)]), ...WHOM[chosen.value][2].map((kind) => [kind, null])]);
@@ -84,8 +84,8 @@ export function change(entry, then) {
 
 function remove(entry, then) {
   ask({
-    title: "Remove the quotas",
-    action: "Remove",
+    title: "Delete quotas",
+    action: "Delete",
     isDangerous: true,
     fields: [h("p", null, whom(entry.entity))],
     act: async () => {

@@ -9,7 +9,7 @@ const LIMIT = 50;
 /** More are not kept on the page. */
 const KEPT = 1000;
 const FOLLOW_MS = 1000;
-const FORMS = { text: "text", json: "JSON", hex: "hex" };
+const FORMS = { text: "Text", json: "JSON", hex: "Hex" };
 
 export async function show({ signal, query }, topic, content) {
   const wanted = {
@@ -56,11 +56,11 @@ export async function show({ signal, query }, topic, content) {
         looked.records += answer.searched.records;
         looked.bytes += answer.searched.bytes;
         next = isBack() ? { before: answer.before } : { after: answer.after };
-        state.replaceChildren(`${count(records.length, "record")}, ${number(looked.records)} looked at (${bytes(looked.bytes)})`,
-          answer.errors.map((one) => h("span", { class: "bad" }, ` Partition ${one.partition}: ${one.error}`)));
+        state.replaceChildren(`${count(records.length, "record")}, ${number(looked.records)} scanned (${bytes(looked.bytes)})`,
+          ...answer.errors.map((one) => h("span", { class: "bad" }, ` Partition ${one.partition}: ${one.error}`)));
         if (answer.records.length || !isFurther) redraw();
         if (!answer.is_complete && records.length < goal) {
-          more.replaceChildren(h("span", { class: "quiet" }, "searching …"), h("button", { type: "button", onclick: () => search.abort() }, "Stop"));
+          more.replaceChildren(h("span", { class: "quiet" }, "Searching…"), h("button", { type: "button", onclick: () => search.abort() }, "Stop"));
         }
       } while (!answer.is_complete && records.length < goal && !mine.aborted);
     } catch (error) {
@@ -69,8 +69,8 @@ export async function show({ signal, query }, topic, content) {
     }
     list.removeAttribute("aria-busy");
     more.replaceChildren(...(answer?.is_complete
-      ? [h("span", { class: "quiet" }, isBack() ? "This is the beginning." : "This is the end for now.")]
-      : [h("button", { type: "button", onclick: () => load(next, true) }, isBack() ? "Older ones" : "Go on")]));
+      ? [h("span", { class: "quiet" }, isBack() ? "No older records." : "No newer records.")]
+      : [h("button", { type: "button", onclick: () => load(next, true) }, isBack() ? "Load older" : "Load newer")]));
   };
 
   const start = () => {
@@ -134,18 +134,18 @@ export async function show({ signal, query }, topic, content) {
     at.value = "";
     choose(event.target.value);
     again({ from: event.target.value });
-  } }, [["newest", "the newest"], ["oldest", "the oldest"], ["offset", "an offset"], ["time", "a time"]].map(([value, title]) =>
+  } }, [["newest", "Latest"], ["oldest", "Earliest"], ["offset", "Offset"], ["time", "Timestamp"]].map(([value, title]) =>
     h("option", { value, selected: value === wanted.from }, title)));
   const text = (title, key, placeholder, kind) => field(title, h("input", {
     type: key === "text" ? "search" : "text", value: wanted[key], placeholder, oninput: calmly((event) => again({ [key]: event.target.value }), 400),
   }), kind);
   content.replaceChildren(
     h("div", { class: "row" },
-      field("From", from), field("Where", at),
+      field("Start from", from), field("Position", at),
       text("Partition", "partition", "all", "few"),
-      text("Key has", "key", "anything"),
-      text("Key, value or headers have", "text", "anything", "grow"),
-      field("Show as", h("select", { onchange: (event) => {
+      text("Key contains", "key", "any"),
+      text("Key, value or headers contain", "text", "any", "grow"),
+      field("Format", h("select", { onchange: (event) => {
         form = event.target.value;
         localStorage.setItem("form", form);
         redraw();
@@ -158,7 +158,7 @@ export async function show({ signal, query }, topic, content) {
 }
 
 function record_row(topic, record, form, isNew) {
-  const open = h("button", { class: "link", type: "button", "aria-label": `All of offset ${record.offset} in partition ${record.partition}` }, `${record.partition} : ${number(record.offset)}`);
+  const open = h("button", { class: "link", type: "button", "aria-label": `Details of offset ${record.offset} in partition ${record.partition}` }, `${record.partition} : ${number(record.offset)}`);
   const element = h("article", { class: isNew ? "record new" : "record" },
     h("div", { class: "place" }, h("div", null, open, " · ", size(record)), h("div", { class: "nowrap" }, time(record.timestamp))),
     h("p", { class: "part mono" }, part(record.key, form, "no key")),
@@ -183,11 +183,11 @@ function details(topic, record, form) {
     const content = record[key];
     const save = () => api.download(["topics", topic, "records", String(record.partition), String(record.offset)], { part: key }, `${topic}-${record.partition}-${record.offset}-${key}.bin`);
     return h("section", null,
-      h("div", { class: "head" }, h("strong", null, title), content ? h("button", { class: "link", type: "button", onclick: save }, `Save ${bytes(content.bytes)}`) : null),
+      h("div", { class: "head" }, h("strong", null, title), content ? h("button", { class: "link", type: "button", onclick: save }, `Download ${bytes(content.bytes)}`) : null),
       h("pre", { class: form === "hex" || content?.base64 !== undefined ? "whole hex" : "whole", tabindex: 0 }, part(content, form, "null", true)));
   };
   return [
-    record.is_transactional ? h("p", { class: "quiet" }, `Part of a transaction of producer ${record.producer_id}.`) : null,
+    record.is_transactional ? h("p", { class: "quiet" }, `Transactional record from producer ID ${record.producer_id}.`) : null,
     whole("Key", "key"), whole("Value", "value"),
     record.headers.length ? h("section", null, h("strong", null, "Headers"),
       h("dl", { class: "headers mono" }, record.headers.map((header) => [h("dt", null, seen(header.name, true)), h("dd", null, part(header.value, form, "null"))]))) : null,
@@ -211,7 +211,7 @@ function part(content, form, none, isWhole = false) {
       // It is no JSON, and shown as it is.
     }
   }
-  const tooLong = text.length > SHOWN ? h("span", { class: "quiet" }, ` … ${bytes(content.bytes)} in all: save it to see the rest.`) : null;
+  const tooLong = text.length > SHOWN ? h("span", { class: "quiet" }, ` … ${bytes(content.bytes)} in total. Download it to see the rest.`) : null;
   return [seen(text.slice(0, SHOWN)), tooLong ?? rest];
 }
 
@@ -245,20 +245,20 @@ function hex(all, isWhole) {
     const letters = Array.from(line, (byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : "·")).join("");
     lines.push(`${at.toString(16).padStart(6, "0")}  ${Array.from(line, two).join(" ").padEnd(48)} ${letters}`);
   }
-  if (all.length > HEX_BYTES) lines.push(`… ${bytes(all.length)} in all: save it to see the rest.`);
+  if (all.length > HEX_BYTES) lines.push(`… ${bytes(all.length)} in total. Download it to see the rest.`);
   return lines.join("\n");
 }
 
 export function send(topic) {
   ask({
-    title: `Send a record to ${topic}`,
-    action: "Send",
+    title: `Produce a record to ${topic}`,
+    action: "Produce",
     fields: [
-      field("Key (empty: none)", h("input", { name: "key", autocomplete: "off" })),
+      field("Key (leave empty for a null key)", h("input", { name: "key", autocomplete: "off" })),
       field("Value", h("textarea", { name: "value", spellcheck: "false" })),
-      h("label", { class: "check" }, h("input", { type: "checkbox", name: "null" }), "Null instead: deletes the key in a compacted topic"),
-      field("Headers, one a line, such as trace=42", h("textarea", { name: "headers", class: "low", spellcheck: "false" })),
-      field("Partition (empty: by the key)", h("input", { name: "partition", type: "number", min: 0 })),
+      h("label", { class: "check" }, h("input", { type: "checkbox", name: "null" }), "Null value (a tombstone, which deletes the key in a compacted topic)"),
+      field("Headers (one per line, such as trace=42)", h("textarea", { name: "headers", class: "low", spellcheck: "false" })),
+      field("Partition (leave empty to partition by key)", h("input", { name: "partition", type: "number", min: 0 })),
     ],
     act: async (form) => {
       const headers = form.get("headers").split("\n").filter((line) => line.trim()).map((line) => {
@@ -271,7 +271,7 @@ export function send(topic) {
         headers,
         partition: form.get("partition") ? Number(form.get("partition")) : null,
       });
-      note(`It is in partition ${sent.partition} at offset ${number(sent.offset)}.`);
+      note(`Produced to partition ${sent.partition} at offset ${number(sent.offset)}.`);
       dispatchEvent(new HashChangeEvent("hashchange"));
     },
   });

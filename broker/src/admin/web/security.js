@@ -19,44 +19,44 @@ export async function show({ main, signal, isReadOnly }) {
       const found = await api.get([path], { search, from, limit: LIMIT }, signal);
       box.replaceChildren(...[
         h("div", { class: "head" }, h("h2", null, title), isReadOnly || found.is_enforced === false ? null : add(load)),
-        found.is_enforced === false ? h("p", { class: "note" }, "Everybody may do everything: this cluster has no authorizer (authorizer_class_name).") : table(columns(load), found.items, empty), pager(found, LIMIT, load)].filter(Boolean));
+        found.is_enforced === false ? h("p", { class: "note" }, "ACLs are not enforced because no authorizer is configured (authorizer_class_name). All operations are allowed.") : table(columns(load), found.items, empty), pager(found, LIMIT, load)].filter(Boolean));
     };
     return load;
   };
   const link = (title, label, act) => (isReadOnly ? null : h("button", { class: "link danger", type: "button", "aria-label": label, onclick: act }, title));
-  const loadUsers = section(users, "users", "Users with passwords", (load) => [
+  const loadUsers = section(users, "users", "Users", (load) => [
     { title: "User", cell: (user) => name(user.name) },
-    { title: "Logs in with", cell: (user) => user.mechanisms.join(", ") },
-    { title: "", cell: (user) => link("Remove", `Remove ${user.name}`, () => remove(user, load)) },
-  ], "No users.", (load) => h("button", { type: "button", onclick: () => password(load) }, "New user or password"));
-  const loadAcls = section(acls, "acls", "Access control list", (load) => [
-    { title: "Who", cell: (entry) => [name(entry.principal), entry.host === "*" ? null : [" from ", name(entry.host)]] },
-    { title: "", cell: (entry) => (entry.permission === "ALLOW" ? h("span", { class: "good" }, "may") : h("span", { class: "bad" }, "may not")) },
-    { title: "Do", cell: (entry) => entry.operation },
-    { title: "With", cell: (entry) => [entry.resource_type, " ", name(entry.resource_name), entry.pattern_type === "PREFIXED" ? "…" : null] },
-    { title: "", cell: (entry) => link("Remove", `Remove the entry of ${entry.principal}`, () => forget(entry, load)) },
-  ], "No entries.", (load) => h("button", { type: "button", onclick: () => allow(load) }, "New entry"));
-  const loadQuotas = section(quotas, "quotas", "Quotas, for each broker", (load) => ofQuotas(isReadOnly, load), "No quotas.",
-    (load) => h("button", { type: "button", onclick: () => change(null, load) }, "New quota"));
+    { title: "Mechanisms", cell: (user) => user.mechanisms.join(", ") },
+    { title: "", cell: (user) => link("Delete", `Delete user ${user.name}`, () => remove(user, load)) },
+  ], "No users.", (load) => h("button", { type: "button", onclick: () => password(load) }, "Add user or change password"));
+  const loadAcls = section(acls, "acls", "ACLs", (load) => [
+    { title: "Principal", cell: (entry) => [name(entry.principal), entry.host === "*" ? null : [" from ", name(entry.host)]] },
+    { title: "Permission", cell: (entry) => (entry.permission === "ALLOW" ? h("span", { class: "good" }, "ALLOW") : h("span", { class: "bad" }, "DENY")) },
+    { title: "Operation", cell: (entry) => entry.operation },
+    { title: "Resource", cell: (entry) => [entry.resource_type, " ", name(entry.resource_name), entry.pattern_type === "PREFIXED" ? h("span", { class: "quiet" }, " (prefixed)") : null] },
+    { title: "", cell: (entry) => link("Delete", `Delete ACL for ${entry.principal}`, () => forget(entry, load)) },
+  ], "No ACLs.", (load) => h("button", { type: "button", onclick: () => allow(load) }, "Add ACL"));
+  const loadQuotas = section(quotas, "quotas", "Quotas (per broker)", (load) => ofQuotas(isReadOnly, load), "No quotas.",
+    (load) => h("button", { type: "button", onclick: () => change(null, load) }, "Add quota"));
   const load = () => Promise.all([loadUsers(), loadAcls(), loadQuotas()]);
   main.replaceChildren(
-    h("h1", null, "Users and rights"),
-    field("Search", h("input", { type: "search", placeholder: "part of a name", oninput: calmly((event) => { search = event.target.value; load(); }) })),
+    h("h1", null, "Security"),
+    field("Search", h("input", { type: "search", placeholder: "User, principal, resource or client ID", oninput: calmly((event) => { search = event.target.value; load(); }) })),
     users, acls, quotas);
   await load();
 }
 
 function password(then) {
   ask({
-    title: "New user, or new password",
-    action: "Set",
+    title: "Add user or change password",
+    action: "Save",
     fields: [
-      field("Name", h("input", { name: "name", required: true, autocomplete: "off" })),
+      field("Username", h("input", { name: "name", required: true, autocomplete: "off" })),
       field("Password", h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" })),
     ],
     act: async (form) => {
       await api.post(["users"], { name: form.get("name"), password: form.get("password") });
-      note(`${form.get("name")} can log in.`);
+      note(`Saved the credentials of ${form.get("name")}.`);
       await then();
     },
   });
@@ -64,10 +64,10 @@ function password(then) {
 
 function remove(user, then) {
   ask({
-    title: `Remove ${user.name}`,
-    action: "Remove",
+    title: `Delete user ${user.name}`,
+    action: "Delete",
     isDangerous: true,
-    fields: [h("p", null, "Who is connected stays so until the session ends.")],
+    fields: [h("p", null, "Existing connections stay authenticated until their sessions end.")],
     act: async () => {
       await api.remove(["user"], { name: user.name });
       await then();
@@ -78,16 +78,16 @@ function remove(user, then) {
 function allow(then) {
   const choice = (key, words) => h("select", { name: key }, words.map((word) => h("option", { value: word }, word)));
   ask({
-    title: "New entry",
+    title: "Add ACL",
     action: "Add",
     fields: [
-      field("Who, such as User:alice or User:*", h("input", { name: "principal", required: true, value: "User:", autocomplete: "off" })),
-      field("From which address (* for all)", h("input", { name: "host", required: true, value: "*", autocomplete: "off" })),
-      field("May they?", choice("permission", ["ALLOW", "DENY"])),
-      field("Do what", choice("operation", OPERATIONS)),
-      field("With what", choice("resource_type", RESOURCES)),
-      field("Its name (* for all; of the cluster: kafka-cluster)", h("input", { name: "resource_name", required: true, autocomplete: "off" })),
-      field("The name is", h("select", { name: "pattern_type" }, h("option", { value: "LITERAL" }, "the whole name"), h("option", { value: "PREFIXED" }, "the beginning of names"))),
+      field("Principal (such as User:alice or User:*)", h("input", { name: "principal", required: true, value: "User:", autocomplete: "off" })),
+      field("Host (IP address, or * for any)", h("input", { name: "host", required: true, value: "*", autocomplete: "off" })),
+      field("Permission", choice("permission", ["ALLOW", "DENY"])),
+      field("Operation", choice("operation", OPERATIONS)),
+      field("Resource type", choice("resource_type", RESOURCES)),
+      field("Resource name (* for any, kafka-cluster for the cluster)", h("input", { name: "resource_name", required: true, autocomplete: "off" })),
+      field("Pattern type", h("select", { name: "pattern_type" }, h("option", { value: "LITERAL" }, "LITERAL"), h("option", { value: "PREFIXED" }, "PREFIXED"))),
     ],
     act: async (form) => {
       await api.post(["acls"], Object.fromEntries(form));
@@ -98,8 +98,8 @@ function allow(then) {
 
 function forget(entry, then) {
   ask({
-    title: "Remove the entry",
-    action: "Remove",
+    title: "Delete ACL",
+    action: "Delete",
     isDangerous: true,
     fields: [h("p", null, name(entry.principal), ` ${entry.permission} ${entry.operation} ${entry.resource_type} `, name(entry.resource_name))],
     act: async () => {

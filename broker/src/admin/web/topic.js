@@ -13,12 +13,12 @@ export async function show(page) {
   const { main, path: [, topic, tab = ""], isReadOnly } = page;
   const content = h("div", { class: "stack" });
   const buttons = isReadOnly ? null : h("div", { class: "row" },
-    h("button", { type: "button", onclick: () => records.send(topic) }, "Send a record"),
+    h("button", { type: "button", onclick: () => records.send(topic) }, "Produce record"),
     h("button", { class: "danger", type: "button", onclick: () => drop(topic) }, "Delete"));
   main.replaceChildren(
     h("div", null, h("a", { class: "crumb", href: link(["topics"]) }, "Topics"),
       h("div", { class: "head" }, h("h1", null, name(topic)), buttons)),
-    h("div", { class: "tabs", role: "navigation", "aria-label": "Parts of the topic" }, Object.entries(TABS).map(([key, title]) =>
+    h("div", { class: "tabs", role: "navigation", "aria-label": "Topic sections" }, Object.entries(TABS).map(([key, title]) =>
       h("a", { href: link(key ? ["topics", topic, key] : ["topics", topic]), "aria-current": key === tab ? "page" : null }, title))),
     content);
   if (tab === "partitions") await partitions(page, topic, content);
@@ -32,14 +32,14 @@ async function partitions({ signal, isReadOnly }, topic, content) {
     const list = (brokers) => brokers.join(", ");
     const replicas = (row) => {
       const missing = row.replicas.filter((broker) => !row.in_sync_replicas.includes(broker));
-      return [list(row.replicas), missing.length ? h("span", { class: "warn" }, ` (not in sync: ${list(missing)})`) : null];
+      return [list(row.replicas), missing.length ? h("span", { class: "warn" }, ` (out of sync: ${list(missing)})`) : null];
     };
     const known = (offset) => (offset === null ? "–" : number(offset));
     content.replaceChildren(...[
       h("div", { class: "card" }, facts([
         ["Partitions", number(found.partitions.total)],
         ["Size", bytes(found.bytes)],
-        ["Id", found.id, "small mono"],
+        ["Topic ID", found.id, "small mono"],
       ])),
       silent(found.partitions.silent_brokers),
       h("div", { class: "card" },
@@ -47,12 +47,12 @@ async function partitions({ signal, isReadOnly }, topic, content) {
           { title: "Partition", cell: (row) => h("a", { href: link(["topics", topic], { partition: row.partition }) }, String(row.partition)) },
           { title: "Leader", number: true, cell: (row) => row.leader ?? h("span", { class: "bad" }, "none") },
           { title: "Replicas", cell: replicas },
-          { title: "First offset", number: true, cell: (row) => known(row.start_offset) },
-          { title: "End", number: true, cell: (row) => known(row.end_offset) },
+          { title: "Log start offset", number: true, cell: (row) => known(row.start_offset) },
+          { title: "Log end offset", number: true, cell: (row) => known(row.end_offset) },
           { title: "Size", number: true, cell: (row) => bytes(row.bytes) },
         ], found.partitions.items, "No partitions."),
         pager(found.partitions, LIMIT, load)),
-      isReadOnly || found.is_internal ? null : h("div", null, h("button", { type: "button", onclick: () => grow(topic, found.partitions.total, load) }, "More partitions")),
+      isReadOnly || found.is_internal ? null : h("div", null, h("button", { type: "button", onclick: () => grow(topic, found.partitions.total, load) }, "Add partitions")),
     ].filter(Boolean));
   };
   await load();
@@ -60,11 +60,11 @@ async function partitions({ signal, isReadOnly }, topic, content) {
 
 function grow(topic, count, then) {
   ask({
-    title: `More partitions for ${topic}`,
+    title: `Add partitions to ${topic}`,
     action: "Add",
     fields: [
-      h("p", null, "Records stay where they are, so from then on some keys are in another partition than before. Partitions cannot be taken away again."),
-      field("How many there are to be in all", h("input", { name: "count", type: "number", min: count + 1, value: count + 1, required: true })),
+      h("p", null, "Existing records are not moved, so new records with the same key may go to a different partition. The partition count cannot be reduced later."),
+      field("New total partition count", h("input", { name: "count", type: "number", min: count + 1, value: count + 1, required: true })),
     ],
     act: async (form) => {
       await api.post(["topics", topic, "partitions"], { count: Number(form.get("count")) });
@@ -77,7 +77,7 @@ async function configs({ signal, isReadOnly }, topic, content) {
   let found = await api.get(["topics", topic, "configs"], {}, signal);
   let wanted = "";
   const list = h("div", { class: "card" });
-  const value = (row) => (row.is_secret ? "(secret)" : row.value === "" ? "(empty)" : name(row.value ?? "null"));
+  const value = (row) => (row.is_secret ? "(sensitive)" : row.value === "" ? "(empty)" : name(row.value ?? "null"));
   const draw = () => {
     const shown = found.filter((row) => row.name.includes(wanted.trim().toLowerCase()));
     // What somebody has set comes first.
@@ -85,42 +85,42 @@ async function configs({ signal, isReadOnly }, topic, content) {
     list.replaceChildren(table([
       { title: "Config", cell: (row) => [row.name, row.documentation ? h("div", { class: "quiet", title: row.documentation }, row.documentation.split(". ")[0]) : null] },
       { title: "Value", cell: (row) => h("span", { class: row.source === "topic" ? "mono" : "mono quiet" }, value(row)) },
-      { title: "Set by", cell: (row) => row.source },
-      { title: "", cell: (row) => (isReadOnly || row.is_read_only ? null : h("button", { class: "link", type: "button", "aria-label": `Change ${row.name}`, onclick: () => change(row) }, "Change")) },
-    ], shown, "No config is like this."));
+      { title: "Source", cell: (row) => row.source },
+      { title: "", cell: (row) => (isReadOnly || row.is_read_only ? null : h("button", { class: "link", type: "button", "aria-label": `Edit ${row.name}`, onclick: () => change(row) }, "Edit")) },
+    ], shown, "No configs found."));
   };
   const change = (row) => ask({
     title: row.name,
-    action: "Set",
+    action: "Save",
     fields: [
       row.documentation ? h("p", { class: "quiet" }, row.documentation) : null,
       field(`Value (${row.type})`, h("input", { name: "value", value: row.value ?? "", autocomplete: "off", autofocus: true })),
-      row.source === "topic" ? h("label", { class: "check" }, h("input", { type: "checkbox", name: "back" }), `Back to ${row.otherwise ?? "the default"}`) : null,
+      row.source === "topic" ? h("label", { class: "check" }, h("input", { type: "checkbox", name: "back" }), `Reset to ${row.otherwise ?? "the default"}`) : null,
     ],
     act: async (form) => {
       found = await api.post(["topics", topic, "configs"], { [row.name]: form.get("back") ? null : form.get("value") });
       draw();
-      note(`${row.name} is changed.`);
+      note(`Updated ${row.name}.`);
     },
   });
   content.replaceChildren(
-    field("Search", h("input", { type: "search", placeholder: "part of a name", oninput: calmly((event) => { wanted = event.target.value; draw(); }, 50) })), list);
+    field("Search", h("input", { type: "search", placeholder: "Config name", oninput: calmly((event) => { wanted = event.target.value; draw(); }, 50) })), list);
   draw();
 }
 
 function drop(topic) {
   ask({
-    title: `Delete ${topic}`,
-    action: "Delete for ever",
+    title: `Delete topic ${topic}`,
+    action: "Delete permanently",
     isDangerous: true,
     fields: [
-      h("p", null, "All its records are lost."),
-      field("Type the topic's name", h("input", { name: "name", required: true, autocomplete: "off" })),
+      h("p", null, "This deletes the topic and all of its records. It cannot be undone."),
+      field("Type the topic name to confirm", h("input", { name: "name", required: true, autocomplete: "off" })),
     ],
     act: async (form) => {
-      if (form.get("name") !== topic) throw new Error("That is another name.");
+      if (form.get("name") !== topic) throw new Error("The name does not match.");
       await api.remove(["topics", topic]);
-      note(`${topic} is deleted.`);
+      note(`Deleted topic ${topic}.`);
       location.hash = link(["topics"]);
     },
   });

@@ -25,14 +25,14 @@ export async function show({ main, query, signal, isReadOnly }) {
   const check = (title, key) => field(title, h("input", { type: "checkbox", checked: wanted[key], onchange: (event) => load({ [key]: event.target.checked }) }), "check");
   main.replaceChildren(
     h("div", { class: "head" }, h("h1", null, "Topics"),
-      isReadOnly ? null : h("button", { class: "main", type: "button", onclick: create }, "New topic")),
+      isReadOnly ? null : h("button", { class: "main", type: "button", onclick: create }, "Create topic")),
     h("div", { class: "row" },
-      field("Search", h("input", { type: "search", value: wanted.search, placeholder: "part of a name", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
-      field("Order", h("select", { onchange: (event) => load({ sort: event.target.value }) },
-        h("option", { value: "name", selected: wanted.sort === "name" }, "by name"),
-        h("option", { value: "partitions", selected: wanted.sort === "partitions" }, "most partitions first"))),
-      check("Internal ones", "internal"),
-      check("Only with problems", "problems")),
+      field("Search", h("input", { type: "search", value: wanted.search, placeholder: "Topic name", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
+      field("Sort by", h("select", { onchange: (event) => load({ sort: event.target.value }) },
+        h("option", { value: "name", selected: wanted.sort === "name" }, "Name"),
+        h("option", { value: "partitions", selected: wanted.sort === "partitions" }, "Partition count"))),
+      check("Show internal topics", "internal"),
+      check("Only unhealthy topics", "problems")),
     list);
   await load({ from: wanted.from });
 }
@@ -42,27 +42,27 @@ function rows(items) {
     { title: "Topic", cell: (topic) => [h("a", { href: link(["topics", topic.name]) }, name(topic.name)), topic.is_internal ? [" ", h("span", { class: "badge quiet" }, "internal")] : null] },
     { title: "State", cell: problems },
     { title: "Partitions", number: true, cell: (topic) => number(topic.partitions) },
-    { title: "Replicas", number: true, cell: (topic) => number(topic.replicas) },
+    { title: "Replication factor", number: true, cell: (topic) => number(topic.replicas) },
     { title: "Size", number: true, cell: (topic) => bytes(topic.bytes) },
-  ], items, "No topic is like this.");
+  ], items, "No topics found.");
 }
 
 function create() {
   ask({
-    title: "New topic",
+    title: "Create topic",
     action: "Create",
     fields: [
       field("Name", h("input", { name: "name", required: true, maxlength: 249, pattern: "[a-zA-Z0-9._\\-]+", title: "Letters, digits, dots, underscores and hyphens", autocomplete: "off" })),
-      field("Partitions (empty: as the broker is set up)", h("input", { name: "partitions", type: "number", min: 1 })),
-      field("Replicas (empty: as the broker is set up)", h("input", { name: "replicas", type: "number", min: 1 })),
-      field("Configs, one a line, such as retention.ms=86400000", h("textarea", { name: "configs", spellcheck: "false" })),
+      field("Partitions (leave empty for the broker default)", h("input", { name: "partitions", type: "number", min: 1 })),
+      field("Replication factor (leave empty for the broker default)", h("input", { name: "replicas", type: "number", min: 1 })),
+      field("Configs (one per line, such as retention.ms=86400000)", h("textarea", { name: "configs", spellcheck: "false" })),
     ],
     act: async (form) => {
       const whole = (key) => (form.get(key) ? Number(form.get(key)) : null);
       await api.post(["topics"], {
         name: form.get("name"), partitions: whole("partitions"), replicas: whole("replicas"), configs: lines(form.get("configs")),
       });
-      note(`${form.get("name")} is there.`);
+      note(`Created topic ${form.get("name")}.`);
       location.hash = link(["topics", form.get("name")]);
     },
   });
@@ -73,7 +73,7 @@ function lines(text) {
   const configs = {};
   for (const line of text.split("\n").map((one) => one.trim()).filter(Boolean)) {
     const at = line.indexOf("=");
-    if (at < 1) throw new Error(`'${line}' is not NAME=VALUE.`);
+    if (at < 1) throw new Error(`Invalid config "${line}": expected NAME=VALUE.`);
     configs[line.slice(0, at).trim()] = line.slice(at + 1).trim();
   }
   return configs;

@@ -17,13 +17,13 @@ export async function show({ main, query, signal, isReadOnly }) {
   const load = async (from = 0) => {
     const node = await api.get(["znodes"], { path, search, from, limit: LIMIT }, signal);
     box.replaceChildren(...(node.is_used ? content(node, path, isReadOnly, load) : [
-      h("p", { class: "note" }, "Nobody has used the tree yet: ZooKeeper's clients connect at zookeeper_listen."),
-      isReadOnly ? "" : h("button", { type: "button", onclick: () => write(path, null, load) }, "New node")]));
+      h("p", { class: "note" }, "There are no znodes yet. ZooKeeper clients connect to the address in zookeeper_listen."),
+      isReadOnly ? "" : h("button", { type: "button", onclick: () => write(path, null, load) }, "Create znode")]));
   };
   main.replaceChildren(
     h("h1", null, "Znodes"),
     h("p", null, way(path)),
-    field("Search", h("input", { type: "search", placeholder: "part of a child's name", oninput: calmly((event) => { search = event.target.value; load(); }) })),
+    field("Search", h("input", { type: "search", placeholder: "Child name", oninput: calmly((event) => { search = event.target.value; load(); }) })),
     box);
   await load();
 }
@@ -41,13 +41,13 @@ function content(node, path, isReadOnly, load) {
   return [
     h("section", { class: "card" },
       h("div", { class: "head" }, h("h2", null, "Data"), isReadOnly ? null : h("div", { class: "row" },
-        canChange ? h("button", { type: "button", onclick: () => write(path, data, load) }, "Change") : null,
+        canChange ? h("button", { type: "button", onclick: () => write(path, data, load) }, "Edit") : null,
         path === "/" ? null : h("button", { class: "danger", type: "button", onclick: () => remove(path) }, "Delete"))),
-      facts([["Size", bytes(node.bytes)], ["Version", node.version], ["Changed", time(node.modified_ms)],
-        node.session ? ["Ends with session", node.session] : null]),
+      facts([["Size", bytes(node.bytes)], ["Version", node.version], ["Modified", time(node.modified_ms)],
+        node.session ? ["Ephemeral owner", node.session] : null]),
       data ? h("pre", { class: "whole" }, seen(data), node.data.is_cut ? "…" : null) : h("p", { class: "empty" }, "No data.")),
     h("section", { class: "card" },
-      h("div", { class: "head" }, h("h2", null, "Children"), isReadOnly ? null : h("button", { type: "button", onclick: () => write(path, null, load) }, "New node")),
+      h("div", { class: "head" }, h("h2", null, "Children"), isReadOnly ? null : h("button", { type: "button", onclick: () => write(path, null, load) }, "Create znode")),
       table([{ title: "Name", cell: (own) => h("a", { href: address(child(path, own)) }, name(own)) }], node.children, "No children."),
       pager({ ...node, items: node.children }, LIMIT, load) ?? ""),
   ];
@@ -56,10 +56,10 @@ function content(node, path, isReadOnly, load) {
 /** Asks for a node's data, or for a new child if there are none. */
 function write(path, data, then) {
   ask({
-    title: data === null ? "New node" : "Change the data",
-    action: "Write",
+    title: data === null ? "Create znode" : "Edit data",
+    action: "Save",
     fields: [
-      data === null ? field(`Name below ${path}`, h("input", { name: "name", required: true, autocomplete: "off" })) : h("p", null, name(path)),
+      data === null ? field(`Name (under ${path})`, h("input", { name: "name", required: true, autocomplete: "off" })) : h("p", null, name(path)),
       field("Data", h("textarea", { name: "data", rows: "8" }, data ?? "")),
     ],
     act: async (form) => {
@@ -71,13 +71,13 @@ function write(path, data, then) {
 
 function remove(path) {
   ask({
-    title: "Delete the node",
+    title: "Delete znode",
     action: "Delete",
     isDangerous: true,
     fields: [h("p", null, name(path))],
     act: async () => {
       await api.remove(["znodes"], { path });
-      note(`${path} is deleted.`);
+      note(`Deleted znode ${path}.`);
       location.hash = address(path.slice(0, path.lastIndexOf("/")) || "/");
     },
   });
