@@ -22,7 +22,7 @@ impl NamePattern {
     /// Compiles a pattern; the error says what is wrong with it.
     pub fn compile(pattern: &str) -> Result<Self, String> {
         if pattern.len() > MAX_PATTERN_BYTES {
-            return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
+            return Err(format!("pattern is longer than {MAX_PATTERN_BYTES} bytes"));
         }
         let pattern = unquote(pattern);
         // On its own first, so that nothing in it can reach out of the brackets around it.

@@ -8,19 +8,18 @@ use coord::config::{Support, TOPIC_CONFIGS};
 const HEAD: &str = "\
 # Topic configs
 
-All topic configs of Kafka 4.1, one of Kafka 3, and one of our own, `migration.source`, and what this broker does with
-each. A config either works or is refused with `INVALID_CONFIG` and the reason when it is set; its default is always
-accepted. This page is written from the table in `coord/src/config/topic.rs` and tested against it.
+The broker recognizes every topic config of Kafka 4.1, `message.downconversion.enable` from Kafka 3, and its own
+`migration.source`. An unsupported value is rejected with `INVALID_CONFIG` and a reason; the default is always accepted.
+This page is generated from `coord/src/config/topic.rs`, and a test keeps it up to date.
 
-- **works**: every valid value does what it says.
-- **satisfied**: every valid value is accepted, because what the broker does anyway is enough.
-- **default only**: other values are refused.
+- **supported**: every valid value takes effect.
+- **no effect**: every valid value is accepted, because the broker's normal behavior already satisfies it.
+- **default only**: other values are rejected.
 
-[Below the table](#what-they-mean) stands what each config means, and the reason where it does not simply work. The
-broker's own property (in `broker.toml`) sets the default of all topics that do not set the config themselves; where
-several are given, the first wins.
+The broker property (in `broker.toml`) sets the default for topics that do not override the config. If several
+properties are listed, the first one that is set takes precedence. [Descriptions](#descriptions) follow the table.
 
-| config | type | default | valid | broker property | here |
+| Config | Type | Default | Valid values | Broker property | Support |
 |---|---|---|---|---|---|
 ";
 
@@ -29,7 +28,7 @@ const LINE_CHARS: usize = 120;
 
 fn document() -> String {
     let mut text = HEAD.to_owned();
-    let mut notes = "\n## What they mean\n\n".to_owned();
+    let mut notes = "\n## Descriptions\n\n".to_owned();
     for definition in TOPIC_CONFIGS {
         let properties: Vec<String> = definition.synonyms.iter().map(|s| format!("`{}`", s.name)).collect();
         let default = match definition.default {
@@ -38,8 +37,8 @@ fn document() -> String {
             default => format!("`{default}`"),
         };
         let (support, why) = match definition.support {
-            Support::Works => ("works".to_owned(), None),
-            Support::Satisfied(why) => ("satisfied".to_owned(), Some(why)),
+            Support::Works => ("supported".to_owned(), None),
+            Support::Satisfied(why) => ("no effect".to_owned(), Some(why)),
             Support::Only(&[], why) => ("default only".to_owned(), Some(why)),
             Support::Only(values, why) => (format!("default and {} only", values.join(", ")), Some(why)),
         };

@@ -148,7 +148,7 @@ pub fn parse_acks(text: &str) -> Result<i16, String> {
         "0" => Ok(0),
         "1" => Ok(1),
         "all" | "-1" => Ok(-1),
-        _ => Err("write 0, 1 or all".to_owned()),
+        _ => Err("expected 0, 1 or all".to_owned()),
     }
 }
 

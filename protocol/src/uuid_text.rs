@@ -1,28 +1,21 @@
 //! Ids as Kafka's tools and files write them: 22 characters of URL-safe base64 without padding (`org.apache.kafka.common.Uuid`).
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use uuid::Uuid;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-/// 21 characters of 6 bits, and one with the last 2 bits at its front.
-const FULL_CHARACTERS: u32 = 21;
+/// Like Java's decoder, ignores the four unused bits of the last character.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// The id as text.
+/// Formats an id.
 pub fn uuid_text(id: Uuid) -> String {
-    let bits = id.as_u128();
-    let full = (0..FULL_CHARACTERS).map(|position| (bits >> (122 - 6 * position)) as usize & 63);
-    full.chain([(bits as usize & 3) << 4]).map(|index| char::from(ALPHABET[index])).collect()
+    BASE64.encode(id.as_bytes())
 }
 
-/// Reads what [`uuid_text`] writes.
+/// Parses the format of [`uuid_text`].
 pub fn parse_uuid_text(text: &str) -> Option<Uuid> {
-    let (full, last) = text.as_bytes().split_at_checked(FULL_CHARACTERS as usize)?;
-    let value = |character: &u8| ALPHABET.iter().position(|known| known == character);
-    let bits =
-        full.iter().try_fold(0, |bits: u128, character| Some(bits << 6 | value(character)? as u128))?;
-    match last {
-        [last] => Some(Uuid::from_u128(bits << 2 | value(last)? as u128 >> 4)),
-        _ => None,
-    }
+    Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -39,6 +32,8 @@ mod tests {
         for id in [Uuid::nil(), Uuid::max(), mixed] {
             assert_eq!(parse_uuid_text(&uuid_text(id)), Some(id));
         }
+        assert_eq!(parse_uuid_text("AAAAAAAAAAAAAAAAAAAAAf"), Some(Uuid::from_u128(1)), "unused bits");
+        assert_eq!(parse_uuid_text("AAAAAAAAAAAAAAAAAAAAAQ=="), None, "padding");
         for wrong in
             ["", "short", "AAAAAAAAAAAAAAAAAAAAAQA", "AAAAAAAAAAAAAAAAAAAA+Q", "äAAAAAAAAAAAAAAAAAAAAQ"]
         {

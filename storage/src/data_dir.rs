@@ -23,10 +23,10 @@ const NOT_OWNER: u32 = 0o077;
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// Another broker has it.
-    #[error("{} is in use by another broker: it holds the lock on {LOCK_FILE}", .0.display())]
+    #[error("{} is in use by another broker, which holds the lock on {LOCK_FILE}", .0.display())]
     Locked(PathBuf),
     /// A newer program wrote it.
-    #[error("{} has format version {found}, this program reads up to {FORMAT_VERSION}: use the newer program", path.display())]
+    #[error("{} has format version {found}, but this broker supports up to {FORMAT_VERSION}: use a newer broker version", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -34,13 +34,13 @@ pub enum DataDirError {
         found: u32,
     },
     /// Its format file is no format file.
-    #[error("{} is not a data directory of this program: its file \"{FORMAT_FILE}\" cannot be read as one", .0.display())]
+    #[error("{} is not a data directory of this broker: its \"{FORMAT_FILE}\" file is invalid", .0.display())]
     UnknownFormat(PathBuf),
     /// There are files in it, but no format file.
-    #[error("{} is not empty and not a data directory of this program", .0.display())]
+    #[error("{} is not empty and is not a data directory of this broker", .0.display())]
     Foreign(PathBuf),
     /// It belongs to a broker of Apache Kafka.
-    #[error("{} has data of Apache Kafka, which this program does not open and leaves as it is: name a new folder", .0.display())]
+    #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
     OfKafka(PathBuf),
     /// The system refuses.
     #[error("cannot open the data directory {}: {source}", path.display())]

@@ -70,13 +70,13 @@ impl DiskError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JournalError {
     /// All ring files hold data that is not in synced segments yet. Retriable: the flusher makes room.
-    #[error("the journal is full until the flusher has caught up")]
+    #[error("the journal is full until the flusher catches up")]
     Full,
     /// Appends are switched off (low space or shutdown). Retriable.
-    #[error("the journal accepts no appends at present")]
+    #[error("the journal is not accepting appends")]
     ReadOnly,
     /// A write or sync failed. Final for this journal: the broker has to stop, nothing pending may be acknowledged.
-    #[error("the journal has failed for good: {0}")]
+    #[error("the journal has failed permanently: {0}")]
     Failed(DiskError),
     /// The entry does not fit into a journal file.
     #[error("an entry of {bytes} bytes exceeds the journal's limit of {limit_bytes}")]
@@ -101,7 +101,7 @@ pub enum StorageError {
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// A file holds bytes that were acknowledged and do not verify any more.
-    #[error("{} is damaged at byte {position}: {what}", path.display())]
+    #[error("{} is corrupt at byte {position}: {what}", path.display())]
     Corrupt {
         /// The damaged file.
         path: PathBuf,
@@ -113,7 +113,7 @@ pub enum StorageError {
         partitions: Vec<TopicIdPartition>,
     },
     /// The file was written by a newer version.
-    #[error("{} has format version {found}, this program reads up to {supported}", path.display())]
+    #[error("{} has format version {found}, but this broker supports up to {supported}", path.display())]
     UnsupportedFormat {
         /// The file.
         path: PathBuf,
@@ -124,7 +124,7 @@ pub enum StorageError {
     },
     /// The file system is short of space: data is refused until there is more.
     #[error(
-        "{free_bytes} bytes are free on the file system of the data directory, less than the {low_space_bytes} that must be"
+        "low disk space: {free_bytes} bytes are free in the data directory, below the minimum of {low_space_bytes}"
     )]
     LowSpace {
         /// What is free. Bytes.
@@ -133,21 +133,21 @@ pub enum StorageError {
         low_space_bytes: u64,
     },
     /// The number of shards has changed and not all shards have taken over their partitions yet.
-    #[error("partitions are being moved to another number of shards")]
+    #[error("partitions are being redistributed across a different number of shards")]
     Migrating,
     /// The store is being closed.
-    #[error("the store is being closed")]
+    #[error("the store is closing")]
     Closing,
     /// The journal holds data of a partition that is not wanted, and the metadata does not say that its topic is gone.
     #[error(
-        "the journal holds data of partition {id}, which the metadata does not know: is the metadata log missing or older?"
+        "the journal contains data for partition {id}, which is not in the metadata: the metadata log may be missing or outdated"
     )]
     UnknownPartition {
         /// The partition.
         id: TopicIdPartition,
     },
     /// The directory of a new partition belongs to another topic that the metadata does not call gone.
-    #[error("{} belongs to topic id {topic_id}, which the metadata does not call deleted", path.display())]
+    #[error("{} belongs to topic id {topic_id}, which is not marked as deleted in the metadata", path.display())]
     ForeignDirectory {
         /// The directory.
         path: PathBuf,

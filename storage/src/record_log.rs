@@ -92,7 +92,7 @@ impl<D: Disk> RecordLog<D> {
         let remains = content.get(self.end as usize..).unwrap_or_default();
         if let Some(last) = remains.iter().rposition(|byte| *byte != 0) {
             tracing::warn!(path = %self.path.display(), position = self.end, bytes = last + 1,
-                "the end of an append that was not completed is cleared");
+                "discarding an incomplete append at the end of the log");
             let from = self.end - self.tail.len() as u64;
             let mut block = self.disk.alloc(BLOCK);
             block[..BLOCK].fill(0);
@@ -242,7 +242,9 @@ async fn put_in_place<D: Disk>(
     path: &Path,
     layout: &Layout,
 ) -> Result<(D::File, Layout), StorageError> {
-    let dir = path.parent().ok_or_else(|| StorageError::InvalidConfig("a log needs a directory".into()))?;
+    let dir = path
+        .parent()
+        .ok_or_else(|| StorageError::InvalidConfig("the log path has no parent directory".into()))?;
     disk.rename(&new_path(path), path).await?;
     disk.sync_dir(dir).await?;
     let file = disk.open(path, OpenMode::WRITE_DSYNC).await?;
@@ -263,7 +265,7 @@ fn padded_buffer<D: Disk>(disk: &D, bytes: &[u8]) -> FrozenBuf {
 }
 
 fn too_large(path: &Path) -> StorageError {
-    StorageError::InvalidConfig(format!("{}: a record log cannot be that large", path.display()))
+    StorageError::InvalidConfig(format!("{}: record log is too large", path.display()))
 }
 
 fn encode_group<R: AsRef<[u8]>>(
@@ -323,7 +325,7 @@ fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageEr
         && content[..8] == FILE_MAGIC
         && u32_at(content, 12) == Some(crc32c::crc32c(&content[..12]));
     if !is_sound {
-        return Err(corrupt(0, "the file header does not verify"));
+        return Err(corrupt(0, "invalid file header"));
     }
     match u32_at(content, 8) {
         Some(FORMAT_VERSION) => {}
@@ -356,7 +358,7 @@ fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageEr
             && group_at(&content[*later..]).is_some_and(|(sequence, _)| sequence >= next_sequence)
     });
     if later.is_some() {
-        return Err(corrupt(at, &format!("group {next_sequence} does not verify, and later ones do")));
+        return Err(corrupt(at, &format!("group {next_sequence} is corrupt, but later groups are valid")));
     }
     let tail = content[at - at % BLOCK..at].to_vec();
     let allocated = (content.len() - content.len() % BLOCK) as u64;

@@ -11,19 +11,20 @@ use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::TOPIC_CONFIGS;
 use crate::error::CoordError;
 
-const ONE_FOLDER: &str = "there is one folder for data, so nothing is moved between folders";
+const ONE_FOLDER: &str =
+    "the broker has a single data directory, so replicas never move between log directories";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// Dynamic configs of brokers that are not defaults of topics, sorted by name.
 pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
     throttle(
         FOLLOWER_RATE,
-        "Bytes per second that a broker may be sent for its throttled replicas that are not in sync.",
+        "The maximum inbound replication rate of a broker, in bytes per second, for throttled replicas that are not in sync.",
         Support::Works,
     ),
     throttle(
         LEADER_RATE,
-        "Bytes per second that a broker may send to throttled replicas that are not in sync.",
+        "The maximum outbound replication rate of a broker, in bytes per second, to throttled replicas that are not in sync.",
         Support::Works,
     ),
     ConfigDefinition {
@@ -34,7 +35,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "How long compaction waits before it looks again when there was nothing to do.",
+        documentation: "The time the log cleaner sleeps when there are no logs to compact.",
     },
     ConfigDefinition {
         name: "log.cleaner.dedupe.buffer.size",
@@ -44,7 +45,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Memory for the keys of what is being compacted, of the whole broker.",
+        documentation: "The total memory the broker uses to deduplicate keys during compaction.",
     },
     ConfigDefinition {
         name: "log.cleaner.io.buffer.size",
@@ -54,7 +55,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "How much compaction reads, and writes, at once, on each core.",
+        documentation: "The size of the log cleaner's read buffer and of its write buffer, per core.",
     },
     ConfigDefinition {
         name: "log.cleaner.io.max.bytes.per.second",
@@ -64,7 +65,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Bytes that compaction may read and write in a second, of the whole broker.",
+        documentation: "The maximum total read and write rate of the broker's log cleaner, in bytes per second.",
     },
     ConfigDefinition {
         name: "log.cleaner.threads",
@@ -74,7 +75,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Idle-priority threads that compaction computes on.",
+        documentation: "The number of idle-priority threads used for compaction.",
     },
     ConfigDefinition {
         name: "max.connections",
@@ -84,7 +85,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Most client connections of the whole broker; more are closed at once.",
+        documentation: "The maximum number of client connections to the broker. Further connections are closed immediately.",
     },
     ConfigDefinition {
         name: "producer.id.expiration.ms",
@@ -94,11 +95,11 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Low,
         synonyms: &[],
         support: Support::Works,
-        documentation: "An idle producer's sequence numbers are forgotten after so long.",
+        documentation: "The time after which the state of an idle producer id expires.",
     },
     throttle(
         "replica.alter.log.dirs.io.max.bytes.per.second",
-        "Bytes per second that may be copied between the folders of a broker.",
+        "The maximum rate, in bytes per second, for moving replicas between log directories.",
         Support::Satisfied(ONE_FOLDER),
     ),
 ];

@@ -36,7 +36,7 @@ impl TopicDefaults {
     /// Says which property has which value and what is allowed. An unknown property is an error too.
     pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self, String> {
         if let Some(name) = properties.keys().find(|name| topic_default(name).is_none()) {
-            return Err(format!("{name} is not a default of any topic config"));
+            return Err(format!("{name} is not a broker-level default for a topic config"));
         }
         Self::read(&[(ConfigSource::StaticBroker, properties)])
     }
@@ -101,10 +101,10 @@ fn converted(
     if synonym.factor == 1 || definition.kind != ConfigType::Long {
         return Ok(written.to_owned());
     }
-    let number: i64 = written.trim().parse().map_err(|_| "not a whole number".to_owned())?;
+    let number: i64 = written.trim().parse().map_err(|_| "not an integer".to_owned())?;
     // A negative number means "no limit" in every unit.
     let value = if number < 0 { Some(-1) } else { number.checked_mul(synonym.factor) };
-    value.map(|value| value.to_string()).ok_or_else(|| "too large".to_owned())
+    value.map(|value| value.to_string()).ok_or_else(|| "value is too large".to_owned())
 }
 
 #[cfg(test)]

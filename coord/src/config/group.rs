@@ -6,9 +6,8 @@ use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid
 use crate::error::CoordError;
 use crate::group::GroupConfig;
 
-const NO_SHARE_GROUPS: &str = "share groups are not available in this version of the broker";
-const NO_STREAMS_GROUPS: &str =
-    "the streams rebalance protocol is not available in this version of the broker";
+const NO_SHARE_GROUPS: &str = "share groups are not supported by this broker version";
+const NO_STREAMS_GROUPS: &str = "the streams rebalance protocol is not supported by this broker version";
 
 /// The rows, sorted by name. Defaults are those of a broker without settings of its own; see [`default_of`].
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
@@ -18,7 +17,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "5000",
         Valid::AtLeast(1),
         Support::Works,
-        "How often members of a consumer group send heartbeats.",
+        "The heartbeat interval for members of a consumer group.",
     ),
     row(
         "consumer.session.timeout.ms",
@@ -26,7 +25,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "45000",
         Valid::AtLeast(1),
         Support::Works,
-        "The time without a heartbeat after which a member of a consumer group is taken for dead.",
+        "The session timeout for members of a consumer group. A member that sends no heartbeat for this long is removed.",
     ),
     row(
         "share.auto.offset.reset",
@@ -34,7 +33,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "latest",
         Valid::Any,
         Support::Only(&[], NO_SHARE_GROUPS),
-        "Where a share group starts to read a partition: earliest, latest, or by_duration:PnDTnHnMn.nS.",
+        "The initial offset of a share group in a partition: earliest, latest, or by_duration:PnDTnHnMn.nS.",
     ),
     row(
         "share.heartbeat.interval.ms",
@@ -42,7 +41,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "5000",
         Valid::AtLeast(1),
         Support::Only(&[], NO_SHARE_GROUPS),
-        "How often members of a share group send heartbeats.",
+        "The heartbeat interval for members of a share group.",
     ),
     row(
         "share.isolation.level",
@@ -50,7 +49,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "read_uncommitted",
         Valid::OneOf(&["read_committed", "read_uncommitted"]),
         Support::Only(&[], NO_SHARE_GROUPS),
-        "Whether a share group is given records of transactions that are not committed.",
+        "Whether a share group reads uncommitted transactional records.",
     ),
     row(
         "share.record.lock.duration.ms",
@@ -58,7 +57,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "30000",
         Valid::AtLeast(1),
         Support::Only(&[], NO_SHARE_GROUPS),
-        "How long a member of a share group may hold a record before another member may have it.",
+        "How long a member of a share group holds the lock on an acquired record.",
     ),
     row(
         "share.session.timeout.ms",
@@ -66,7 +65,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "45000",
         Valid::AtLeast(1),
         Support::Only(&[], NO_SHARE_GROUPS),
-        "The time without a heartbeat after which a member of a share group is taken for dead.",
+        "The session timeout for members of a share group.",
     ),
     row(
         "streams.heartbeat.interval.ms",
@@ -74,7 +73,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "5000",
         Valid::AtLeast(1),
         Support::Only(&[], NO_STREAMS_GROUPS),
-        "How often members of a streams group send heartbeats.",
+        "The heartbeat interval for members of a streams group.",
     ),
     row(
         "streams.num.standby.replicas",
@@ -82,7 +81,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "0",
         Valid::AtLeast(0),
         Support::Only(&[], NO_STREAMS_GROUPS),
-        "The number of standby replicas of each task of a streams group.",
+        "The number of standby replicas for each task of a streams group.",
     ),
     row(
         "streams.session.timeout.ms",
@@ -90,7 +89,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "45000",
         Valid::AtLeast(1),
         Support::Only(&[], NO_STREAMS_GROUPS),
-        "The time without a heartbeat after which a member of a streams group is taken for dead.",
+        "The session timeout for members of a streams group.",
     ),
 ];
 

@@ -15,11 +15,10 @@ const WEEK_MS: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 const HOUR_IN_MS: i64 = 3_600_000;
 
-const NO_TIERED_STORAGE: &str = "tiered storage is not available in this broker";
+const NO_TIERED_STORAGE: &str = "tiered storage is not supported by this broker";
 const ALL_IS_LOCAL: &str =
-    "without tiered storage it has no effect, as in Kafka: retention.bytes and retention.ms decide";
-const NO_LEVELS: &str =
-    "compression levels cannot be chosen in this version of the broker, leave the default";
+    "as in Kafka, it has no effect without tiered storage; retention.bytes and retention.ms apply";
+const NO_LEVELS: &str = "this broker version supports only the default compression level";
 
 const fn server(name: &'static str) -> ServerSynonym {
     ServerSynonym { name, factor: 1 }
@@ -35,8 +34,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.cleanup.policy")],
         support: Support::Works,
-        documentation: "What happens to old segments. \"delete\" removes them when they exceed the retention time or size; \
-             \"compact\" keeps the latest record of each key. Both may be given; without either nothing is removed.",
+        documentation: "The cleanup policy for old segments. \"delete\" removes segments that exceed the retention time or \
+             size; \"compact\" retains the latest record for each key. Both can be combined. With an empty list, \
+             nothing is removed.",
     },
     ConfigDefinition {
         name: "compression.gzip.level",
@@ -46,7 +46,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("compression.gzip.level")],
         support: Support::Only(&[], NO_LEVELS),
-        documentation: "The effort of gzip when compression.type is \"gzip\"; -1 is the library's default.",
+        documentation: "The compression level used when compression.type is \"gzip\"; -1 selects the library's default.",
     },
     ConfigDefinition {
         name: "compression.lz4.level",
@@ -56,7 +56,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("compression.lz4.level")],
         support: Support::Only(&[], NO_LEVELS),
-        documentation: "The effort of LZ4 when compression.type is \"lz4\".",
+        documentation: "The compression level used when compression.type is \"lz4\".",
     },
     ConfigDefinition {
         name: "compression.type",
@@ -66,8 +66,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("compression.type")],
         support: Support::Works,
-        documentation: "How the topic's batches are stored. \"producer\" keeps each batch as its producer compressed it; \
-             any other value makes the broker re-compress batches that come in another form.",
+        documentation: "The compression codec for stored record batches. \"producer\" retains the codec set by the producer; \
+             with any other value, the broker recompresses batches that use a different codec.",
     },
     ConfigDefinition {
         name: "compression.zstd.level",
@@ -77,7 +77,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("compression.zstd.level")],
         support: Support::Only(&[], NO_LEVELS),
-        documentation: "The effort of zstd when compression.type is \"zstd\".",
+        documentation: "The compression level used when compression.type is \"zstd\".",
     },
     ConfigDefinition {
         name: "delete.retention.ms",
@@ -87,8 +87,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.cleaner.delete.retention.ms")],
         support: Support::Works,
-        documentation: "How long a compacted topic keeps the markers of deleted keys, so that a consumer which reads the topic \
-             from its start sees every deletion.",
+        documentation: "How long a compacted topic retains tombstones. A consumer that reads the topic from the beginning must \
+             finish within this time to see every deletion.",
     },
     ConfigDefinition {
         name: "file.delete.delay.ms",
@@ -98,9 +98,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.segment.delete.delay.ms")],
         support: Support::Satisfied(
-            "a deleted segment's file goes away when its last reader has finished, so no reader needs a delay",
+            "the file of a deleted segment is released when its last reader finishes, so no delay is needed",
         ),
-        documentation: "How long the file of a deleted segment is kept for readers that have it open.",
+        documentation: "The time to wait before removing the file of a deleted segment.",
     },
     ConfigDefinition {
         name: "flush.messages",
@@ -110,8 +110,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.flush.interval.messages")],
         support: Support::Works,
-        documentation: "The largest number of records that may be appended before they are synced to disk. With the broker's \
-             durability = \"sync\" every record is synced before it is acknowledged, whatever the value.",
+        documentation: "The maximum number of records appended before an fsync is forced. With the broker setting durability = \
+             \"sync\", every record is fsynced before it is acknowledged, regardless of this value.",
     },
     ConfigDefinition {
         name: "flush.ms",
@@ -121,9 +121,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.flush.interval.ms"), server("log.flush.scheduler.interval.ms")],
         support: Support::Works,
-        documentation: "The longest time that appended records may wait before they are synced to disk; looked at with every \
-             append and every second. With the broker's durability = \"sync\" every record is synced before it is \
-             acknowledged, whatever the value.",
+        documentation: "The maximum time before appended records are fsynced, checked on every append and once per second. With \
+             the broker setting durability = \"sync\", every record is fsynced before it is acknowledged, regardless \
+             of this value.",
     },
     ConfigDefinition {
         name: FOLLOWER_REPLICAS,
@@ -133,7 +133,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Replicas whose replication is throttled on the follower's side: partition:broker pairs, or * for all.",
+        documentation: "The replicas whose replication is throttled on the follower side: partition:broker pairs, or * for all.",
     },
     ConfigDefinition {
         name: "index.interval.bytes",
@@ -143,8 +143,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.index.interval.bytes")],
         support: Support::Works,
-        documentation: "Distance in bytes between two entries of the offset index: a smaller one finds a position with less \
-             reading and makes the index larger.",
+        documentation: "The number of bytes between offset index entries. A smaller interval means less scanning per lookup and \
+             a larger index.",
     },
     ConfigDefinition {
         name: LEADER_REPLICAS,
@@ -154,7 +154,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Replicas whose replication is throttled on the leader's side: partition:broker pairs, or * for all.",
+        documentation: "The replicas whose replication is throttled on the leader side: partition:broker pairs, or * for all.",
     },
     ConfigDefinition {
         name: "local.retention.bytes",
@@ -164,7 +164,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.local.retention.bytes")],
         support: Support::Satisfied(ALL_IS_LOCAL),
-        documentation: "With tiered storage: how many bytes of a partition stay on local disks; -2 follows retention.bytes.",
+        documentation: "With tiered storage, the maximum size of a partition's local segments; -2 uses retention.bytes.",
     },
     ConfigDefinition {
         name: "local.retention.ms",
@@ -174,7 +174,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.local.retention.ms")],
         support: Support::Satisfied(ALL_IS_LOCAL),
-        documentation: "With tiered storage: how long a segment stays on local disks; -2 follows retention.ms.",
+        documentation: "With tiered storage, how long a segment is retained locally; -2 uses retention.ms.",
     },
     ConfigDefinition {
         name: "max.compaction.lag.ms",
@@ -184,7 +184,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.cleaner.max.compaction.lag.ms")],
         support: Support::Works,
-        documentation: "The longest time that a record of a compacted topic may wait for compaction.",
+        documentation: "The maximum time a record in a compacted topic remains ineligible for compaction.",
     },
     ConfigDefinition {
         name: "max.message.bytes",
@@ -194,8 +194,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("message.max.bytes")],
         support: Support::Works,
-        documentation: "The largest record batch, in bytes and after compression, that producers may send; also after the broker has \
-             compressed it anew, if compression.type asks for that.",
+        documentation: "The maximum size of a record batch in bytes, after compression. If compression.type makes the broker \
+             recompress a batch, the limit also applies to the result.",
     },
     ConfigDefinition {
         name: "message.downconversion.enable",
@@ -205,8 +205,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Low,
         synonyms: &[server("log.message.downconversion.enable")],
         support: Support::Works,
-        documentation: "Whether consumers before Kafka 0.11 get the topic's records, which have to be converted for them. If not, they get \
-             UNSUPPORTED_VERSION. Kafka 4 has neither the config nor the conversion.",
+        documentation: "Whether records are down-converted for consumers older than Kafka 0.11. If false, those consumers \
+             receive UNSUPPORTED_VERSION. Kafka 4 has removed both this config and down-conversion.",
     },
     ConfigDefinition {
         name: "message.timestamp.after.max.ms",
@@ -216,8 +216,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.message.timestamp.after.max.ms")],
         support: Support::Works,
-        documentation: "How far a producer's timestamp may lie ahead of the broker's clock. Records beyond it are refused. \
-             Has no effect with message.timestamp.type=LogAppendTime.",
+        documentation: "The maximum time by which a record's timestamp can be ahead of the broker's clock. Records that exceed \
+             it are rejected. Ignored if message.timestamp.type=LogAppendTime.",
     },
     ConfigDefinition {
         name: "message.timestamp.before.max.ms",
@@ -227,8 +227,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.message.timestamp.before.max.ms")],
         support: Support::Works,
-        documentation: "How far a producer's timestamp may lie behind the broker's clock. Records beyond it are refused. \
-             Has no effect with message.timestamp.type=LogAppendTime.",
+        documentation: "The maximum time by which a record's timestamp can be behind the broker's clock. Records that exceed it \
+             are rejected. Ignored if message.timestamp.type=LogAppendTime.",
     },
     ConfigDefinition {
         name: "message.timestamp.type",
@@ -238,7 +238,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.message.timestamp.type")],
         support: Support::Works,
-        documentation: "Whether a record's timestamp is the one its producer gave it, or the time at which the broker appended it.",
+        documentation: "Whether a record's timestamp is the create time set by the producer or the time the broker appended it to the log.",
     },
     ConfigDefinition {
         name: MIGRATION_SOURCE,
@@ -248,8 +248,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Works,
-        documentation: "Set by \"brokerctl migrate\", unknown to Kafka: the topic is a copy that follows its original, which has this id in another \
-             cluster. Until the value is taken away producers are refused, and nothing is compacted or deleted for its age or size.",
+        documentation: "Set by \"brokerctl migrate\"; not a Kafka config. Marks the topic as a mirror of the topic with this id \
+             in another cluster. While it is set, produce requests are rejected, and compaction and retention are \
+             suspended.",
     },
     ConfigDefinition {
         name: "min.cleanable.dirty.ratio",
@@ -259,7 +260,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.cleaner.min.cleanable.ratio")],
         support: Support::Works,
-        documentation: "The share of a compacted log that must be new before it is compacted again.",
+        documentation: "The minimum ratio of uncompacted bytes to total bytes at which a log is eligible for compaction.",
     },
     ConfigDefinition {
         name: "min.compaction.lag.ms",
@@ -269,7 +270,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.cleaner.min.compaction.lag.ms")],
         support: Support::Works,
-        documentation: "The time during which a record of a compacted topic is left alone.",
+        documentation: "The minimum time a record in a compacted topic remains uncompacted.",
     },
     ConfigDefinition {
         name: "min.insync.replicas",
@@ -279,8 +280,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("min.insync.replicas")],
         support: Support::Works,
-        documentation: "How many replicas must have a record before a producer with acks=all is told that it is safe; never more \
-             than the topic has.",
+        documentation: "The minimum number of in-sync replicas required to acknowledge a write with acks=all. It is capped at \
+             the topic's replication factor.",
     },
     ConfigDefinition {
         name: "preallocate",
@@ -289,8 +290,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::Any,
         importance: Medium,
         synonyms: &[server("log.preallocate")],
-        support: Support::Satisfied("space is always allocated ahead of writing, in steps"),
-        documentation: "Whether the space of a segment is allocated when it is created.",
+        support: Support::Satisfied("disk space is always preallocated incrementally, ahead of writes"),
+        documentation: "Whether to preallocate disk space when a segment is created.",
     },
     ConfigDefinition {
         name: "remote.log.copy.disable",
@@ -300,7 +301,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Only(&[], NO_TIERED_STORAGE),
-        documentation: "With tiered storage: stops copying segments to the remote tier.",
+        documentation: "With tiered storage, whether copying segments to remote storage is disabled.",
     },
     ConfigDefinition {
         name: "remote.log.delete.on.disable",
@@ -310,7 +311,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Only(&[], NO_TIERED_STORAGE),
-        documentation: "With tiered storage: whether switching it off deletes the remote data.",
+        documentation: "With tiered storage, whether remote data is deleted when tiered storage is disabled.",
     },
     ConfigDefinition {
         name: "remote.storage.enable",
@@ -320,7 +321,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[],
         support: Support::Only(&[], NO_TIERED_STORAGE),
-        documentation: "Whether old segments move to a remote tier.",
+        documentation: "Whether tiered storage is enabled for the topic.",
     },
     ConfigDefinition {
         name: "retention.bytes",
@@ -330,8 +331,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.retention.bytes")],
         support: Support::Works,
-        documentation: "The size of each partition beyond which its oldest segments are deleted; -1 for no limit. \
-             A topic may take this many bytes times its number of partitions.",
+        documentation: "The maximum size of a partition before its oldest segments are deleted; -1 means no limit. Multiply it \
+             by the number of partitions to get the limit for the topic.",
     },
     ConfigDefinition {
         name: "retention.ms",
@@ -345,8 +346,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
             ServerSynonym { name: "log.retention.hours", factor: HOUR_IN_MS },
         ],
         support: Support::Works,
-        documentation: "The age beyond which segments are deleted; -1 keeps them for ever. It is the time within which consumers \
-             must have read their data. A segment is as old as its newest record; without timestamps, as the last append to it.",
+        documentation: "The maximum age of a segment before it is deleted; -1 means no limit. Consumers must read their data \
+             within this time. The age is based on the segment's largest timestamp, or on its last append if the \
+             records have no timestamps.",
     },
     ConfigDefinition {
         name: "segment.bytes",
@@ -356,8 +358,8 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.segment.bytes")],
         support: Support::Works,
-        documentation: "The size of a segment file. Retention works on whole segments: larger ones mean fewer files and coarser \
-             retention.",
+        documentation: "The maximum size of a segment file. Retention deletes whole segments, so larger segments mean fewer \
+             files but coarser retention.",
     },
     ConfigDefinition {
         name: "segment.index.bytes",
@@ -367,7 +369,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.index.size.max.bytes")],
         support: Support::Works,
-        documentation: "The size of a segment's offset index at which the next segment is begun.",
+        documentation: "The maximum size of a segment's offset index. A new segment is rolled when the index is full.",
     },
     ConfigDefinition {
         name: "segment.jitter.ms",
@@ -380,7 +382,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
             ServerSynonym { name: "log.roll.jitter.hours", factor: HOUR_IN_MS },
         ],
         support: Support::Works,
-        documentation: "The largest random part that is taken off segment.ms, so that not all partitions begin a segment at once.",
+        documentation: "The maximum random jitter subtracted from segment.ms, so that partitions do not all roll segments at the same time.",
     },
     ConfigDefinition {
         name: "segment.ms",
@@ -390,7 +392,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("log.roll.ms"), ServerSynonym { name: "log.roll.hours", factor: HOUR_IN_MS }],
         support: Support::Works,
-        documentation: "The age at which a segment is closed although it is not full, so that retention can take it.",
+        documentation: "The time after which a new segment is rolled even if the active one is not full, so that retention can delete old data.",
     },
     ConfigDefinition {
         name: "unclean.leader.election.enable",
@@ -400,9 +402,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Medium,
         synonyms: &[server("unclean.leader.election.enable")],
         support: Support::Works,
-        documentation: "Whether a replica that lacks acknowledged records may become leader when none is alive that has them all. The \
-             partition serves again at once, and the records that the new leader lacks are lost for good, also on the brokers that had them \
-             and come back. Without it the partition waits for one of those. A topic with one replica always waits.",
+        documentation: "Whether an out-of-sync replica can be elected leader when no replica with all acknowledged records is \
+             available. The partition comes back online immediately, but records missing from the new leader are \
+             lost permanently, even on brokers that had them and return later. If false, the partition stays offline \
+             until a replica with all records returns. A topic with one replica always waits for that replica.",
     },
 ];
 

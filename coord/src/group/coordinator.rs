@@ -294,7 +294,7 @@ impl Coordinator for GroupCoordinator {
                 output.extend(self.classic_operation(&group_id, |operation, _| {
                     member_ids.iter().for_each(|member_id| operation.restart_session(member_id));
                     if member_ids.len() > max_size {
-                        operation.prepare_rebalance("the group is larger than group.max.size");
+                        operation.prepare_rebalance("group exceeds group.max.size");
                     }
                 }));
             }
@@ -325,7 +325,7 @@ impl Coordinator for GroupCoordinator {
                     operation.group.withdraw_replacement();
                     if operation.group.state() == ClassicGroupState::CompletingRebalance {
                         operation.fail_waiting_syncs(code);
-                        operation.prepare_rebalance("the assignment could not be stored");
+                        operation.prepare_rebalance("failed to store the assignment");
                     }
                 }));
             }

@@ -25,10 +25,10 @@ use crate::coordinator::CoordinatorRecord;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum GroupRecordError {
     /// The record has no key.
-    #[error("a record of __consumer_offsets has no key")]
+    #[error("__consumer_offsets record has no key")]
     NoKey,
     /// The key's bytes are not what its kind says.
-    #[error("the key of a {name} record is damaged: {error}")]
+    #[error("corrupt key in {name} record: {error}")]
     Key {
         /// The kind of record.
         name: &'static str,
@@ -36,7 +36,7 @@ pub enum GroupRecordError {
         error: DecodeError,
     },
     /// The value's bytes are not what its version says, or the version is unknown.
-    #[error("the value (version {version}) of a {name} record is damaged: {error}")]
+    #[error("corrupt value (version {version}) in {name} record: {error}")]
     Value {
         /// The kind of record.
         name: &'static str,

@@ -16,7 +16,7 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
     /// The entry ends in the middle of a field, or a length points beyond its end.
-    #[error("metadata entry is cut short: {needed} bytes needed for {what}, {left} left")]
+    #[error("truncated metadata entry: {what} needs {needed} bytes, {left} remaining")]
     Truncated {
         /// The field being read.
         what: &'static str,
@@ -26,7 +26,7 @@ pub enum RecordError {
         left: usize,
     },
     /// Bytes were left over after the last field.
-    #[error("metadata {what} has {extra} bytes too many")]
+    #[error("metadata {what} has {extra} trailing bytes")]
     TrailingBytes {
         /// The entry, or the record's kind.
         what: &'static str,
@@ -35,16 +35,16 @@ pub enum RecordError {
     },
     /// The entry's framing is of a newer version.
     #[error(
-        "metadata entry has format version {0}, this broker knows up to {max}: it was written by a newer broker",
+        "metadata entry has format version {0}, but this broker supports up to {max}: it was written by a newer broker",
         max = crate::metadata::entry::ENTRY_VERSION
     )]
     UnknownEntryVersion(u8),
     /// The record's kind is not known here.
-    #[error("metadata record of unknown kind {0}: it was written by a newer broker")]
+    #[error("unknown metadata record type {0}: it was written by a newer broker")]
     UnknownKind(u8),
     /// The record's kind is known, but this version of it is not.
     #[error(
-        "metadata record {kind} has version {version}, this broker knows version {known}: it was written by a newer broker"
+        "metadata record {kind} has version {version}, but this broker supports version {known}: it was written by a newer broker"
     )]
     UnknownRecordVersion {
         /// The record's kind.

@@ -100,7 +100,7 @@ impl TopicImage {
 
 /// A record that does not fit the image: the log is not the one that the image came from, or was written by faulty code.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("metadata record {record} at offset {offset} does not fit the state before it: {problem}")]
+#[error("cannot apply metadata record {record} at offset {offset}: {problem}")]
 pub struct ReplayError {
     /// The record's name.
     pub record: &'static str,
@@ -318,7 +318,7 @@ impl MetadataImage {
                 let count = topic.partitions.len();
                 ensure(first_partition.0 as usize == count, || {
                     format!(
-                        "topic {} has {count} partitions, the new ones start at {}",
+                        "topic {} has {count} partitions, but the new partitions start at {}",
                         topic.name, first_partition.0
                     )
                 })?;
@@ -335,7 +335,7 @@ impl MetadataImage {
                 ensure(
                     state.partition_epoch == current.partition_epoch + 1
                         && state.leader_epoch >= current.leader_epoch,
-                    || format!("epochs of partition {}-{} do not advance", topic.name, partition.0),
+                    || format!("epochs of partition {}-{} do not increase", topic.name, partition.0),
                 )?;
                 debug_assert_eq!(state.check(), Ok(()), "{state:?}");
                 *current = state.clone();
@@ -367,7 +367,7 @@ impl MetadataImage {
                 self.set_resource_config(*resource_type, resource_name, config, value.as_deref())
             }
             MetadataRecord::NodeDirectory(node) => {
-                ensure(!node.directory.is_nil(), || format!("node {} has no directory", node.id))?;
+                ensure(!node.directory.is_nil(), || format!("node {} has no directory id", node.id))?;
                 self.nodes.insert(node.id, node.clone());
                 Ok(())
             }
@@ -377,12 +377,12 @@ impl MetadataImage {
                     acls.add(entry.clone());
                     return Ok(());
                 }
-                ensure(acls.remove(entry), || format!("there is no {entry:?} to be removed"))
+                ensure(acls.remove(entry), || format!("cannot remove {entry:?}: it does not exist"))
             }
             MetadataRecord::ScramCredential { user, mechanism, credential } => {
                 let credentials = &mut Arc::make_mut(&mut self.security).credentials;
                 let is_sound = credentials.set(user, *mechanism, credential.clone());
-                ensure(is_sound, || format!("user {user} has no password for {}", mechanism.name()))
+                ensure(is_sound, || format!("user {user} has no {} credential", mechanism.name()))
             }
             MetadataRecord::ClientQuota { entity, key, value } => {
                 Arc::make_mut(&mut self.security).quotas.set(entity, *key, *value);
@@ -394,7 +394,9 @@ impl MetadataImage {
                     tokens.set(token.clone());
                     return Ok(());
                 }
-                ensure(tokens.remove(&token.id), || format!("there is no token {} to be removed", token.id))
+                ensure(tokens.remove(&token.id), || {
+                    format!("cannot remove token {}: it does not exist", token.id)
+                })
             }
             MetadataRecord::SnapshotEnd { next_offset } => {
                 ensure(*next_offset >= self.next_offset, || {
@@ -413,7 +415,9 @@ impl MetadataImage {
         config: &str,
         value: Option<&str>,
     ) -> Result<(), String> {
-        ensure(kind != ConfigResourceType::Topic, || format!("configs of topic {name} are not by its name"))?;
+        ensure(kind != ConfigResourceType::Topic, || {
+            format!("configs of topic {name} must be set by topic id, not by name")
+        })?;
         let key = (kind, name.to_owned());
         let configs = self.resource_configs.entry(key.clone()).or_default();
         match value {
@@ -433,8 +437,8 @@ impl MetadataImage {
         configs: &[(String, String)],
         partitions: &[PartitionImage],
     ) -> Result<(), String> {
-        ensure(!self.topics.contains_key(&id), || format!("topic id {id} exists"))?;
-        ensure(!self.topic_ids.contains_key(name), || format!("topic {name} exists"))?;
+        ensure(!self.topics.contains_key(&id), || format!("topic id {id} already exists"))?;
+        ensure(!self.topic_ids.contains_key(name), || format!("topic {name} already exists"))?;
         ensure(!partitions.is_empty(), || format!("topic {name} has no partitions"))?;
         if let Some(key) = names::collision_key(name) {
             self.collisions.insert(key, Arc::clone(name));
@@ -471,7 +475,7 @@ impl MetadataImage {
     fn registered(&mut self, id: BrokerId, epoch: i64) -> Result<&mut BrokerRegistration, String> {
         let broker = self.brokers.get_mut(&id).ok_or_else(|| format!("broker {id} is not registered"))?;
         ensure(broker.broker_epoch == epoch, || {
-            format!("broker {id} has epoch {}, the record says {epoch}", broker.broker_epoch)
+            format!("broker {id} has epoch {}, but the record has epoch {epoch}", broker.broker_epoch)
         })?;
         Ok(broker)
     }

@@ -110,7 +110,7 @@ impl PartitionImage {
             || members.iter().any(|id| !self.replicas.contains(id))
         {
             return Err(CoordError::InvalidRequest(
-                "The in-sync replicas must be distinct replicas, the leader among them.".to_owned(),
+                "The ISR must consist of distinct replicas and include the leader.".to_owned(),
             ));
         }
         for (id, broker_epoch) in proposal.in_sync_replicas {
@@ -313,17 +313,29 @@ impl PartitionImage {
         let rules = [
             (
                 !self.leader.is_some() || has(&self.in_sync_replicas, &self.leader),
-                "the leader is not in sync",
+                "the leader is not in the ISR",
             ),
-            (are_replicas(&self.in_sync_replicas), "a broker is in sync that is no replica"),
-            (are_replicas(&self.eligible_leader_replicas), "a broker is eligible that is no replica"),
+            (are_replicas(&self.in_sync_replicas), "the ISR contains a broker that is not a replica"),
+            (
+                are_replicas(&self.eligible_leader_replicas),
+                "the eligible leader replicas contain a broker that is not a replica",
+            ),
             (
                 !self.eligible_leader_replicas.iter().any(|id| has(&self.in_sync_replicas, id)),
-                "a replica is both in sync and eligible",
+                "a replica is in both the ISR and the eligible leader replicas",
             ),
-            (are_replicas(&self.adding_replicas), "a broker is added that is no replica"),
-            (are_replicas(&self.removing_replicas), "a broker is removed that is no replica"),
-            (self.last_unclean_epoch <= self.leader_epoch, "an unclean election is of a later epoch"),
+            (
+                are_replicas(&self.adding_replicas),
+                "the adding replicas contain a broker that is not a replica",
+            ),
+            (
+                are_replicas(&self.removing_replicas),
+                "the removing replicas contain a broker that is not a replica",
+            ),
+            (
+                self.last_unclean_epoch <= self.leader_epoch,
+                "the last unclean election is later than the leader epoch",
+            ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, broken)| Err(broken))
     }

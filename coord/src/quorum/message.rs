@@ -43,17 +43,17 @@ const KINDS: [MessageType; 10] = [
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MessageError {
     /// It cannot be read.
-    #[error("message of the quorum cannot be read: {0}")]
+    #[error("cannot decode quorum message: {0}")]
     Malformed(#[from] RecordError),
     /// It is for another node.
-    #[error("message of the quorum is for node {0}")]
+    #[error("quorum message is addressed to node {0}")]
     NotForMe(BrokerId),
     /// It does not come from where it says that it comes from.
-    #[error("message of the quorum says that it is from node {0}")]
+    #[error("quorum message claims to be from node {0}")]
     NotFromThere(BrokerId),
     /// The leader relies on entries that this node has acknowledged and does not have: its journal is not the one that it had.
     #[error(
-        "this node has acknowledged entries of the quorum up to {acknowledged}, but its journal ends at {last}: it has lost its disk"
+        "this node acknowledged quorum entries up to {acknowledged}, but its metadata log ends at {last}: it has lost its disk"
     )]
     LostEntries {
         /// What the leader relies on.
@@ -163,7 +163,7 @@ impl QuorumMessage {
         }
         match r.remaining() {
             0 => Ok(QuorumMessage { raft }),
-            extra => Err(RecordError::TrailingBytes { what: "message of the quorum", extra }.into()),
+            extra => Err(RecordError::TrailingBytes { what: "quorum message", extra }.into()),
         }
     }
 }

@@ -40,25 +40,25 @@ pub struct QuorumConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum QuorumError {
     /// Somebody else leads, or nobody.
-    #[error("node {leader} leads the metadata quorum, not this one")]
+    #[error("this node is not the metadata quorum leader; the leader is node {leader}")]
     NotLeader {
         /// Who leads, or [`BrokerId::NONE`].
         leader: BrokerId,
     },
     /// Too much waits for a majority, or leadership is being handed over.
-    #[error("the metadata quorum does not take proposals at the moment")]
+    #[error("the metadata quorum is not accepting proposals")]
     Busy,
     /// The change of members before this one is not committed yet.
-    #[error("another change of the quorum's members is under way")]
+    #[error("another quorum membership change is in progress")]
     ChangeInProgress,
     /// A learner lacks too much to vote.
-    #[error("node {0} has not caught up with the quorum's log")]
+    #[error("node {0} has not caught up with the metadata log")]
     NotCaughtUp(BrokerId),
     /// The change makes no sense.
-    #[error("node {0}: {1}")]
+    #[error("node {0} {1}")]
     InvalidChange(BrokerId, &'static str),
     /// What is on disk contradicts itself.
-    #[error("the quorum's journal is damaged: {0}")]
+    #[error("the metadata log is corrupt: {0}")]
     Damaged(String),
 }
 
@@ -218,13 +218,13 @@ impl QuorumNode {
         let is_learner = |id| self.members.learners.contains(&id);
         match change {
             MemberChange::AddLearner(id) if is_voter(id) || is_learner(id) => {
-                invalid(id, "is a member already")
+                invalid(id, "is already a member")
             }
-            MemberChange::Promote(id) if !is_learner(id) => invalid(id, "is not a learner"),
+            MemberChange::Promote(id) if !is_learner(id) => invalid(id, "is not an observer"),
             MemberChange::Promote(id) if !self.has_caught_up(id) => Err(QuorumError::NotCaughtUp(id)),
             MemberChange::Demote(id) if !is_voter(id) => invalid(id, "is not a voter"),
             MemberChange::Remove(id) | MemberChange::Demote(id) if id == self.config.me => {
-                invalid(id, "leads, and has to hand over first")
+                invalid(id, "is the leader and must transfer leadership first")
             }
             MemberChange::Remove(id) if !is_voter(id) && !is_learner(id) => invalid(id, "is not a member"),
             _ => Ok(()),
@@ -501,13 +501,13 @@ fn encode_change(w: &mut Writer, change: MemberChange) {
 
 fn decode_change(bytes: &[u8]) -> Result<MemberChange, RecordError> {
     let mut r = Reader::new(bytes);
-    let kind = r.u8("kind of change")?;
+    let kind = r.u8("change type")?;
     let id = super::journal::decode_id(&mut r)?;
     match kind {
         0 => Ok(MemberChange::AddLearner(id)),
         1 => Ok(MemberChange::Promote(id)),
         2 => Ok(MemberChange::Remove(id)),
         3 => Ok(MemberChange::Demote(id)),
-        _ => Err(RecordError::Invalid("kind of change")),
+        _ => Err(RecordError::Invalid("change type")),
     }
 }

@@ -112,19 +112,19 @@ fn malformed(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Opti
     let mut epoch = append.previous_epoch;
     for batch in batches {
         if batch.base_offset < end || batch.end_offset <= batch.base_offset {
-            return Some("batches of a leader overlap");
+            return Some("leader sent overlapping batches");
         }
         if batch.leader_epoch < epoch || batch.leader_epoch > append.leader_epoch {
-            return Some("epochs of a leader's batches go backwards");
+            return Some("leader sent batches with decreasing epochs");
         }
         if batch.base_offset < log.start() && log.start() < batch.end_offset {
-            return Some("a batch spans the start of the log");
+            return Some("batch spans the log start offset");
         }
         end = batch.end_offset;
         epoch = batch.leader_epoch;
     }
     let is_within = append.log_start_offset <= append.previous_end && end <= append.log_end_offset;
-    (!is_within).then_some("a leader sends what its log does not have")
+    (!is_within).then_some("leader sent records outside its own log")
 }
 
 fn position(log: &LogPositions, append: &Append) -> Fit {

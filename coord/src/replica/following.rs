@@ -59,9 +59,9 @@ impl Replica {
     fn cannot_give_up(&self, to: Offset) -> Option<&'static str> {
         let State::Follower(follower) = &self.state else { return None };
         if follower.match_end.is_some_and(|end| to < end) {
-            return Some("a leader contradicts what it has sent in the same epoch");
+            return Some("leader contradicts records it sent in the same epoch");
         }
-        (to < self.high_watermark).then_some("a leader lacks committed records")
+        (to < self.high_watermark).then_some("leader is missing committed records")
     }
 
     fn store(&mut self, restart_at: Option<Offset>, truncate_to: Option<Offset>, batches: &[BatchSpan]) {

@@ -180,13 +180,16 @@ impl AclBinding {
         }
         if Principal::parse(&self.principal).is_none() {
             return invalid(format!(
-                "Could not parse principal from `{}` (it is TYPE:NAME, such as User:alice)",
+                "Could not parse principal from `{}` (expected TYPE:NAME, such as User:alice)",
                 self.principal
             ));
         }
         if self.host != WILDCARD && self.host.parse::<IpAddr>().is_err() {
             // Kafka takes it and never matches it.
-            return invalid(format!("Invalid host `{}`: an address, or * for all", self.host));
+            return invalid(format!(
+                "Invalid host `{}`: expected an IP address, or * for all hosts",
+                self.host
+            ));
         }
         Ok(())
     }

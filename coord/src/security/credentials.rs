@@ -46,8 +46,12 @@ impl UserLine {
         lines
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
             .map(|(index, line)| {
-                Self::read(line)
-                    .ok_or_else(|| format!("line {} is not one that `brokerctl user hash` makes", index + 1))
+                Self::read(line).ok_or_else(|| {
+                    format!(
+                        "line {} is not a valid credential; generate one with `brokerctl user hash`",
+                        index + 1
+                    )
+                })
             })
             .collect()
     }

@@ -31,14 +31,16 @@ impl SubjectMapping {
     /// Which part is no rule.
     pub fn parse(text: &str) -> Result<SubjectMapping, String> {
         if text.len() > RULES_BYTES_MAX {
-            return Err(format!("they are longer than {RULES_BYTES_MAX} bytes"));
+            return Err(format!("rules are longer than {RULES_BYTES_MAX} bytes"));
         }
         let mut rules = Vec::new();
         let separators: &[char] = &[',', ' ', '\t', '\r', '\n'];
         let mut rest = text.trim_start_matches(separators);
         while !rest.is_empty() {
             let invalid = || {
-                format!("{rest:?} is no rule: DEFAULT, or RULE:pattern/replacement/ with L or U behind it")
+                format!(
+                    "invalid rule {rest:?}: expected DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U"
+                )
             };
             if let Some(after) = rest.strip_prefix("DEFAULT") {
                 rules.push(Rule::Default);

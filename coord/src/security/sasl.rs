@@ -27,19 +27,19 @@ pub enum LoginError {
     #[error(transparent)]
     Malformed(#[from] SaslError),
     /// There is no such user, or the password is wrong.
-    #[error("user {user:?} does not exist or has another password")]
+    #[error("unknown user {user:?} or wrong password")]
     WrongPassword {
         /// The name that was given.
         user: String,
     },
     /// The client wants to act as somebody else than it is.
-    #[error("user {user:?} wants to act as somebody else, which is not supported")]
+    #[error("user {user:?} requested a different authorization id, which is not supported")]
     ActsForAnother {
         /// The name that was given.
         user: String,
     },
     /// The nonce of the last message is not that of this exchange.
-    #[error("the last message is of another exchange")]
+    #[error("the nonce of the final message does not match")]
     OtherExchange,
     /// `c=` does not repeat the GS2 header (RFC 5802, section 5.1).
     #[error("the channel binding of the final message differs from the first message")]

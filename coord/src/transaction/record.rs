@@ -22,13 +22,13 @@ const LAST_PRODUCER_EPOCH_TAG: u32 = 100;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TransactionRecordError {
     /// The key is none that this version knows.
-    #[error("the key of a record of __transaction_state cannot be read: {0}")]
+    #[error("cannot decode the key of a __transaction_state record: {0}")]
     Key(DecodeError),
     /// The kind of record is not known.
-    #[error("a record of __transaction_state has a key of version {0}")]
+    #[error("__transaction_state record has unknown key version {0}")]
     KeyVersion(i16),
     /// The value's bytes are not what its version says.
-    #[error("the state of transactional id {id:?} cannot be read: {error}")]
+    #[error("cannot decode the state of transactional id {id:?}: {error}")]
     Value {
         /// Whose.
         id: String,
@@ -36,7 +36,7 @@ pub enum TransactionRecordError {
         error: DecodeError,
     },
     /// A state or version that is not known.
-    #[error("the state of transactional id {id:?} has a {what} of {number}, which is not known")]
+    #[error("the state of transactional id {id:?} has unknown {what} {number}")]
     Unknown {
         /// Whose.
         id: String,

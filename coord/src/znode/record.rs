@@ -51,7 +51,7 @@ pub enum ZnodeRecordError {
     #[error(transparent)]
     Damaged(#[from] RecordError),
     /// A later version has written it.
-    #[error("a znode record of {what} {found}")]
+    #[error("znode record has unknown {what} {found}")]
     Unknown {
         /// What is not known.
         what: &'static str,
@@ -242,6 +242,6 @@ mod tests {
             }
         }
         let newer = ZnodeRecord::decode(&[9], None).unwrap_err();
-        assert_eq!(newer.to_string(), "a znode record of kind 9");
+        assert_eq!(newer.to_string(), "znode record has unknown kind 9");
     }
 }

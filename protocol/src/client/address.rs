@@ -18,17 +18,17 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     }
     let wrong = || {
         format!(
-            "'{text}' is no address of a broker: write host:port, [IPv6 address]:port or a host alone (port {DEFAULT_PORT})"
+            "invalid broker address '{text}': expected host:port, [IPv6 address]:port or host (default port {DEFAULT_PORT})"
         )
     };
     let address = match text.split_once("://") {
         Some((scheme, _)) if NOT_PLAIN.iter().any(|known| known.eq_ignore_ascii_case(scheme)) => {
             return Err(match scheme.to_ascii_uppercase().as_str() {
                 "HTTP" | "HTTPS" => {
-                    format!("{scheme} is not spoken here: give the address of a listener for Kafka's clients")
+                    format!("unsupported scheme {scheme}: use the address of a Kafka client listener")
                 }
                 protocol => format!(
-                    "'{text}' does not say enough: write host:port, and security.protocol={protocol} in the file of --command-config"
+                    "'{text}' needs security settings: use host:port, and set security.protocol={protocol} in the --command-config file"
                 ),
             });
         }

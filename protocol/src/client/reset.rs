@@ -36,17 +36,17 @@ pub fn step(target: Target, known: Known) -> Step {
     let wanted = match (target, known.committed) {
         (Target::Offset(offset), _) => offset,
         (Target::Shift(by), Some(committed)) => committed.saturating_add(by),
-        (Target::Shift(_), None) => return Step { new: None, note: "nothing committed: stays so" },
+        (Target::Shift(_), None) => return Step { new: None, note: "no committed offset: unchanged" },
         (Target::Time(Some(offset)), _) => offset,
         (Target::Time(None), _) => {
-            return Step { new: Some(known.end), note: "all records are older: to the end" };
+            return Step { new: Some(known.end), note: "all records are older: reset to latest" };
         }
     };
     let new = wanted.clamp(known.start, known.end);
     let note = match wanted {
-        wanted if wanted < known.start => "first record is later: to the beginning",
-        wanted if wanted > known.end => "beyond the end: to the end",
-        _ if known.committed == Some(new) => "is there already",
+        wanted if wanted < known.start => "before the log start offset: reset to earliest",
+        wanted if wanted > known.end => "after the log end offset: reset to latest",
+        _ if known.committed == Some(new) => "already at this offset",
         _ => "",
     };
     Step { new: Some(new), note }

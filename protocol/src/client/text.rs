@@ -42,10 +42,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     };
     let text = match ByteOrderMark::split(bytes) {
         Some((ByteOrderMark::Utf16LittleEndian, text)) => {
-            utf_16(text, u16::from_le_bytes).ok_or("it begins as UTF-16 text and does not go on so")?
+            utf_16(text, u16::from_le_bytes).ok_or("invalid UTF-16 after a UTF-16 byte order mark")?
         }
         Some((ByteOrderMark::Utf16BigEndian, text)) => {
-            utf_16(text, u16::from_be_bytes).ok_or("it begins as UTF-16 text and does not go on so")?
+            utf_16(text, u16::from_be_bytes).ok_or("invalid UTF-16 after a UTF-16 byte order mark")?
         }
         Some((ByteOrderMark::Utf8, text)) => utf_8(text)?,
         None => utf_8(bytes)?,
@@ -57,12 +57,14 @@ fn utf_8(bytes: &[u8]) -> Result<String, String> {
     match std::str::from_utf8(bytes) {
         // Every other byte of ASCII characters in UTF-16 is zero; no text has zeros in UTF-8.
         Ok(text) if text.contains('\0') => {
-            Err("it has bytes that are zero: save it as UTF-8 if it is text in UTF-16".to_owned())
+            Err("contains NUL bytes: if it is UTF-16 text, save it as UTF-8".to_owned())
         }
         Ok(text) => Ok(text.to_owned()),
         Err(error) => {
             let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-            Err(format!("line {line} is not UTF-8: save it as UTF-8 ('iconv -t UTF-8' converts it)"))
+            Err(format!(
+                "line {line} is not valid UTF-8: save the file as UTF-8, for example with 'iconv -t UTF-8'"
+            ))
         }
     }
 }

@@ -94,7 +94,7 @@ impl FromStr for Compression {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
     /// The bytes are not what the codec writes.
-    #[error("{codec} data is damaged: {reason}")]
+    #[error("corrupt {codec} data: {reason}")]
     Damaged {
         /// The codec that the bytes claim.
         codec: Compression,
@@ -102,7 +102,7 @@ pub enum CompressionError {
         reason: String,
     },
     /// More came out than the caller allowed. Nothing beyond the limit was kept.
-    #[error("{codec} data expands beyond {limit} bytes")]
+    #[error("decompressed {codec} data exceeds {limit} bytes")]
     TooLarge {
         /// The codec of the bytes.
         codec: Compression,

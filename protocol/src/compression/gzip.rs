@@ -32,11 +32,11 @@ impl<'a> Reader<'a> {
 pub(super) fn level(level: Option<i32>) -> Result<Level, CompressionError> {
     match level {
         None | Some(-1) => Ok(Level::default()),
-        Some(level) => u32::try_from(level)
-            .ok()
-            .filter(|level| (1..=9).contains(level))
-            .map(Level::new)
-            .ok_or_else(|| CompressionError::compress(Compression::Gzip, format!("level {level}"))),
+        Some(level) => {
+            u32::try_from(level).ok().filter(|level| (1..=9).contains(level)).map(Level::new).ok_or_else(
+                || CompressionError::compress(Compression::Gzip, format!("invalid level {level}")),
+            )
+        }
     }
 }
 

@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
 
     fn read_header(&mut self) -> Result<(), CompressionError> {
         if self.take_u32()? != MAGIC {
-            return Err(damaged("no LZ4 frame"));
+            return Err(damaged("not an LZ4 frame"));
         }
         let descriptor = self.rest;
         let [flags, block_descriptor] = *self.take::<2>()?;
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
             return Err(damaged(format_args!("unsupported frame flags {flags:#04x}")));
         }
         if flags & INDEPENDENT_BLOCKS == 0 {
-            return Err(damaged("the blocks depend on each other, which Kafka does not allow"));
+            return Err(damaged("dependent blocks are not supported by Kafka"));
         }
         self.flags = flags;
         self.max_block_bytes = match block_descriptor {
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
         let hashed = &descriptor[..descriptor.len() - self.rest.len()];
         let [checksum] = *self.take::<1>()?;
         if checksum != (xxhash32(hashed) >> 8) as u8 {
-            return Err(damaged("the frame header's checksum does not match"));
+            return Err(damaged("frame header checksum mismatch"));
         }
         Ok(())
     }
@@ -119,12 +119,12 @@ impl<'a> Reader<'a> {
         }
         let (stored, length) = (length & STORED != 0, (length & !STORED) as usize);
         if length > self.max_block_bytes {
-            return Err(damaged("a block is larger than the frame's block size"));
+            return Err(damaged("block exceeds the frame's maximum block size"));
         }
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or_else(|| damaged("a block is cut"))?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or_else(|| damaged("truncated block"))?;
         self.rest = rest;
         if self.flags & BLOCK_CHECKSUM != 0 && self.take_u32()? != xxhash32(bytes) {
-            return Err(damaged("a block's checksum does not match"));
+            return Err(damaged("block checksum mismatch"));
         }
         self.block = if stored {
             Block::Stored(bytes)
@@ -148,17 +148,17 @@ impl<'a> Reader<'a> {
     fn finish(&mut self) -> Result<(), CompressionError> {
         self.block = Block::Stored(&[]);
         if self.flags & CONTENT_CHECKSUM != 0 && self.take_u32()? != self.content_hash.finish() as u32 {
-            return Err(damaged("the content's checksum does not match"));
+            return Err(damaged("content checksum mismatch"));
         }
         if !self.rest.is_empty() {
-            return Err(damaged("bytes follow the frame"));
+            return Err(damaged("trailing bytes after the frame"));
         }
         self.finished = true;
         Ok(())
     }
 
     fn take<const N: usize>(&mut self) -> Result<&'a [u8; N], CompressionError> {
-        let (bytes, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| damaged("the frame is cut"))?;
+        let (bytes, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| damaged("truncated frame"))?;
         self.rest = rest;
         Ok(bytes)
     }

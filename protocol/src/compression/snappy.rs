@@ -49,16 +49,16 @@ impl<'a> Reader<'a> {
     /// The next chunk, or nothing where a header stood instead.
     fn next_chunk(&mut self) -> Result<Option<&'a [u8]>, CompressionError> {
         if self.rest.starts_with(&MAGIC) {
-            self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| damaged("the header is cut"))?;
+            self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| damaged("truncated header"))?;
             return Ok(None);
         }
         let (length, rest) =
-            self.rest.split_first_chunk::<4>().ok_or_else(|| damaged("a chunk's length is cut"))?;
+            self.rest.split_first_chunk::<4>().ok_or_else(|| damaged("truncated chunk length"))?;
         let length = u32::from_be_bytes(*length) as usize;
         if length == 0 {
-            return Err(damaged("a chunk has no bytes"));
+            return Err(damaged("empty chunk"));
         }
-        let (chunk, rest) = rest.split_at_checked(length).ok_or_else(|| damaged("a chunk is cut"))?;
+        let (chunk, rest) = rest.split_at_checked(length).ok_or_else(|| damaged("truncated chunk"))?;
         self.rest = rest;
         Ok(Some(chunk))
     }
@@ -66,7 +66,10 @@ impl<'a> Reader<'a> {
     fn decode(&mut self, chunk: &[u8]) -> Result<(), CompressionError> {
         let length = snap::raw::decompress_len(chunk).map_err(damaged)?;
         if length > chunk.len().saturating_mul(MAX_EXPANSION) {
-            return Err(damaged(format_args!("{} bytes claim to hold {length}", chunk.len())));
+            return Err(damaged(format_args!(
+                "a block of {} bytes cannot decompress to the declared {length} bytes",
+                chunk.len()
+            )));
         }
         self.consumed = 0;
         self.block.resize(length, 0);

@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
             self.total += written;
             self.between_frames = hint == 0;
             if read == 0 && written == 0 && !self.between_frames {
-                return Err(damaged("the frame is cut"));
+                return Err(damaged("truncated frame"));
             }
         }
         Ok(&kept.block[self.consumed..self.ready])

@@ -9,7 +9,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// A produce request's partition without a batch, or with less than its header announces.
-    #[error("the record batch is cut: it needs {needed} bytes and there are {available}")]
+    #[error("The record batch is truncated: expected {needed} bytes, got {available}")]
     Truncated {
         /// Bytes that the whole batch needs, as far as known.
         needed: usize,
@@ -17,16 +17,16 @@ pub enum BatchError {
         available: usize,
     },
     /// The length field is smaller than a header or negative.
-    #[error("the record batch has an impossible length of {0}")]
+    #[error("The record batch has an invalid length of {0}")]
     InvalidLength(i32),
     /// A message set of format v0 or v1.
-    #[error("only record batches with magic version 2 are supported, this one has {0}")]
+    #[error("Only record batches with magic version 2 are supported, got {0}")]
     OldMagic(i8),
     /// A format that nobody has defined.
-    #[error("the record batch has an unknown magic version {0}")]
+    #[error("The record batch has unknown magic version {0}")]
     UnknownMagic(i8),
     /// The stored CRC is not that of the bytes.
-    #[error("the record batch is corrupt (stored crc = {stored}, computed crc = {computed})")]
+    #[error("The record batch is corrupt (stored crc = {stored}, computed crc = {computed})")]
     CrcMismatch {
         /// In the header.
         stored: u32,
@@ -34,7 +34,7 @@ pub enum BatchError {
         computed: u32,
     },
     /// Larger than `max.message.bytes`.
-    #[error("the record batch's size of {size} bytes exceeds the maximum of {max}")]
+    #[error("The record batch size of {size} bytes exceeds the maximum of {max}")]
     TooLarge {
         /// Whole batch in bytes.
         size: usize,
@@ -43,7 +43,7 @@ pub enum BatchError {
     },
     /// Larger than `max.message.bytes` in the codec that the topic wants its batches in.
     #[error(
-        "the record batch exceeds the maximum of {max} bytes when it is stored with compression {codec}, as the topic's compression.type asks for"
+        "The record batch exceeds the maximum of {max} bytes after recompression with {codec}, the topic's compression.type"
     )]
     TooLargeRecompressed {
         /// The topic's codec.
@@ -52,13 +52,15 @@ pub enum BatchError {
         max: usize,
     },
     /// More than one batch for a partition, or bytes behind the only one.
-    #[error("a produce request may hold exactly one record batch per partition, {0} bytes follow the first")]
+    #[error(
+        "A produce request must contain exactly one record batch per partition, but {0} bytes follow the first"
+    )]
     TrailingBytes(usize),
     /// A producer's batch must start at offset 0.
-    #[error("the base offset of a produced record batch should be 0, but it is {0}")]
+    #[error("The base offset of a produced record batch should be 0, but it is {0}")]
     BaseOffset(i64),
     /// Count of records and range of offsets do not agree, or one of them is not positive.
-    #[error("the record batch claims {record_count} records and a last offset delta of {last_offset_delta}")]
+    #[error("The record count {record_count} is inconsistent with the last offset delta {last_offset_delta}")]
     RecordCount {
         /// As in the header.
         record_count: i32,
@@ -66,13 +68,13 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// Clients write no control records.
-    #[error("clients are not allowed to write control records")]
+    #[error("Clients are not allowed to write control records")]
     ControlBatch,
     /// Only compaction sets a delete horizon.
-    #[error("clients are not allowed to set a delete horizon")]
+    #[error("Clients are not allowed to set a delete horizon")]
     DeleteHorizon,
     /// A producer id without a sequence.
-    #[error("invalid sequence number {base_sequence} in a record batch with producer id {producer_id}")]
+    #[error("Invalid sequence number {base_sequence} in a record batch with producer id {producer_id}")]
     Sequence {
         /// As in the header.
         producer_id: i64,
@@ -80,16 +82,16 @@ pub enum BatchError {
         base_sequence: i32,
     },
     /// Only brokers write LogAppendTime.
-    #[error("producers should not set the timestamp type to LogAppendTime")]
+    #[error("Producers should not set the timestamp type to LogAppendTime")]
     LogAppendTime,
     /// An undefined codec, or one that this request's version must not use.
-    #[error("unsupported compression codec {0}")]
+    #[error("Unsupported compression codec {0}")]
     UnsupportedCompression(u8),
     /// The compressed records cannot be read.
-    #[error("cannot decompress the records: {0}")]
+    #[error("Cannot decompress the records: {0}")]
     Compression(CompressionError),
     /// A record's fields do not fit together.
-    #[error("record {index}: {fault}")]
+    #[error("Invalid record {index}: {fault}")]
     MalformedRecord {
         /// Place in the batch, from 0.
         index: i32,
@@ -97,7 +99,7 @@ pub enum BatchError {
         fault: RecordFault,
     },
     /// Bytes are left behind the last record.
-    #[error("incorrect declared batch size, bytes remain behind the last record")]
+    #[error("Incorrect declared batch size: bytes remain after the last record")]
     BytesBehindRecords,
     /// The batch is sound, but some of its records break the topic's rules (KIP-467).
     #[error("{}", .0.message())]
@@ -114,25 +116,27 @@ impl From<CompressionError> for BatchError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// The batch ends within the record.
-    #[error("premature end of the batch")]
+    #[error("unexpected end of batch")]
     Truncated,
     /// A varint of more bytes or bits than its type has.
-    #[error("a varint is too long")]
+    #[error("varint is too long")]
     Varint,
     /// The record's length is negative, or not what its fields add up to.
-    #[error("the record's size is not the sum of its fields")]
+    #[error("record size does not match the size of its fields")]
     Size,
     /// A negative length of something that cannot be null, or below -1 elsewhere.
-    #[error("a length is negative")]
+    #[error("negative length")]
     NegativeLength,
     /// More headers than the record's bytes could hold, or a negative count.
-    #[error("an impossible number of headers")]
+    #[error("invalid header count")]
     HeaderCount,
     /// Offset deltas do not count 0, 1, 2 and so on.
-    #[error("the record's offset delta is not its place in the batch")]
+    #[error("offset delta does not match the record's position in the batch")]
     OffsetDelta,
     /// A compressed message of format v0 or v1 that is not alone, or holds anything but plain messages of the same format.
-    #[error("a compressed message must be alone and hold plain messages of its own format")]
+    #[error(
+        "a compressed message must be the only message in its set and contain uncompressed messages with the same magic version"
+    )]
     Wrapper,
 }
 

@@ -16,18 +16,19 @@ const SEPARATOR: char = '\u{1}';
 /// It is no such message.
 pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
     let malformed = |problem| SaslError { mechanism: NAME, problem };
-    let text = std::str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
-    let (header, rest) = text.split_once(SEPARATOR).ok_or(malformed("it has one part only"))?;
+    let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
+    let (header, rest) =
+        text.split_once(SEPARATOR).ok_or(malformed("missing separator after the GS2 header"))?;
     let header = header.strip_prefix("n,").and_then(|header| header.strip_suffix(','));
-    let acts_as = match header.ok_or(malformed("its beginning"))? {
+    let acts_as = match header.ok_or(malformed("invalid GS2 header"))? {
         "" => "",
-        id => id.strip_prefix("a=").ok_or(malformed("the authorization id"))?,
+        id => id.strip_prefix("a=").ok_or(malformed("invalid authorization id"))?,
     };
     let token = rest.split(SEPARATOR).find_map(|field| {
         let (scheme, token) = field.strip_prefix("auth=")?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
     });
-    let token = token.filter(|token| !token.is_empty()).ok_or(malformed("there is no token"))?;
+    let token = token.filter(|token| !token.is_empty()).ok_or(malformed("missing token"))?;
     Ok((token, acts_as))
 }
 

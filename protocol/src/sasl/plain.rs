@@ -20,15 +20,15 @@ impl<'a> Login<'a> {
     /// Reads `[authorization id] NUL user NUL password`.
     pub fn parse(message: &'a [u8]) -> Result<Login<'a>, SaslError> {
         let malformed = |problem| SaslError { mechanism: NAME, problem };
-        let text = std::str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
+        let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         let mut parts = text.split('\0');
         let (Some(authorization_id), Some(user), Some(password), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(malformed("it has not three parts"));
+            return Err(malformed("expected three NUL-separated fields"));
         };
         if user.is_empty() || password.is_empty() {
-            return Err(malformed("the user or the password is empty"));
+            return Err(malformed("empty user name or password"));
         }
         Ok(Login { authorization_id, user, password })
     }

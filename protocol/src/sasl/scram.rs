@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
+use pbkdf2::pbkdf2_hmac;
 use sha2::{Digest, Sha256, Sha512};
 
 use super::SaslError;
@@ -84,12 +85,14 @@ impl Mechanism {
         }
     }
 
-    /// What a password becomes with a salt: PBKDF2 with one block. It takes milliseconds, on purpose.
+    /// The salted password of RFC 5802: one block of PBKDF2. Takes milliseconds by design.
     pub fn salt_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut salted = vec![0; self.key_bytes()];
         match self {
-            Mechanism::Sha256 => pbkdf2::<Hmac<Sha256>>(password.as_bytes(), salt, iterations),
-            Mechanism::Sha512 => pbkdf2::<Hmac<Sha512>>(password.as_bytes(), salt, iterations),
+            Mechanism::Sha256 => pbkdf2_hmac::<Sha256>(password.as_bytes(), salt, iterations, &mut salted),
+            Mechanism::Sha512 => pbkdf2_hmac::<Sha512>(password.as_bytes(), salt, iterations, &mut salted),
         }
+        salted
     }
 
     /// The keys that a server keeps of a salted password.
@@ -106,22 +109,6 @@ fn hmac_of<M: Mac + KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
     let mut mac = <M as Mac>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(message);
     mac.finalize().into_bytes().to_vec()
-}
-
-fn pbkdf2<M: Mac + KeyInit + Clone>(password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
-    let keyed = <M as Mac>::new_from_slice(password).expect("HMAC takes keys of any length");
-    let mut mac = keyed.clone();
-    mac.update(salt);
-    mac.update(&1u32.to_be_bytes());
-    let mut block = mac.finalize().into_bytes();
-    let mut result = block.to_vec();
-    for _ in 1..iterations {
-        let mut mac = keyed.clone();
-        mac.update(&block);
-        block = mac.finalize().into_bytes();
-        result.iter_mut().zip(&block).for_each(|(sum, byte)| *sum ^= byte);
-    }
-    result
 }
 
 /// Bytes as they stand in messages, and in files of users.
@@ -198,22 +185,23 @@ pub struct ClientFirst<'a> {
 impl<'a> ClientFirst<'a> {
     /// Reads the message.
     pub fn parse(message: &'a [u8]) -> Result<ClientFirst<'a>, SaslError> {
-        let text = std::str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
+        let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         let rest = text
             .strip_prefix("n,")
             .or_else(|| text.strip_prefix("y,"))
-            .ok_or(malformed("it asks for channel binding, or does not say"))?;
-        let (authorization_id, bare) = rest.split_once(',').ok_or(malformed("it ends too early"))?;
+            .ok_or(malformed("channel binding flag is missing or unsupported"))?;
+        let (authorization_id, bare) = rest.split_once(',').ok_or(malformed("truncated GS2 header"))?;
         let authorization_id = match authorization_id {
             "" => String::new(),
-            id => unescaped(id.strip_prefix("a=").ok_or(malformed("the authorization id"))?)?,
+            id => unescaped(id.strip_prefix("a=").ok_or(malformed("invalid authorization id"))?)?,
         };
         let mut fields = bare.split(',');
         let user =
-            fields.next().and_then(|field| field.strip_prefix("n=")).ok_or(malformed("the user's name"))?;
-        let nonce = fields.next().and_then(|field| field.strip_prefix("r=")).ok_or(malformed("the nonce"))?;
+            fields.next().and_then(|field| field.strip_prefix("n=")).ok_or(malformed("missing user name"))?;
+        let nonce =
+            fields.next().and_then(|field| field.strip_prefix("r=")).ok_or(malformed("missing nonce"))?;
         if user.is_empty() || nonce.is_empty() {
-            return Err(malformed("the user's name or the nonce is empty"));
+            return Err(malformed("empty user name or nonce"));
         }
         let is_token = fields.any(|field| field == "tokenauth=true");
         let gs2_header = &text[..text.len() - bare.len()];
@@ -237,13 +225,14 @@ pub struct ClientFinal<'a> {
 impl<'a> ClientFinal<'a> {
     /// Reads the message.
     pub fn parse(message: &'a [u8]) -> Result<ClientFinal<'a>, SaslError> {
-        let text = std::str::from_utf8(message).map_err(|_| malformed("it is not UTF-8"))?;
-        let (without_proof, proof) = text.rsplit_once(",p=").ok_or(malformed("there is no proof"))?;
+        let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
+        let (without_proof, proof) = text.rsplit_once(",p=").ok_or(malformed("missing proof"))?;
         let mut fields = without_proof.split(',');
         let channel_binding = fields.next().and_then(|field| from_base64(field.strip_prefix("c=")?));
-        let channel_binding = channel_binding.ok_or(malformed("the channel binding"))?;
-        let nonce = fields.next().and_then(|field| field.strip_prefix("r=")).ok_or(malformed("the nonce"))?;
-        let proof = BASE64.decode(proof).map_err(|_| malformed("the proof is not base64"))?;
+        let channel_binding = channel_binding.ok_or(malformed("missing or invalid channel binding"))?;
+        let nonce =
+            fields.next().and_then(|field| field.strip_prefix("r=")).ok_or(malformed("missing nonce"))?;
+        let proof = BASE64.decode(proof).map_err(|_| malformed("invalid base64 in proof"))?;
         Ok(ClientFinal { channel_binding, nonce, proof, without_proof })
     }
 }
@@ -275,7 +264,7 @@ fn unescaped(name: &str) -> Result<String, SaslError> {
         let (byte, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),
             (_, Some(rest)) => ('=', rest),
-            _ => return Err(malformed("a name has an equals sign that stands for nothing")),
+            _ => return Err(malformed("invalid escape sequence in name")),
         };
         result.push(byte);
         result.push_str(rest);
@@ -314,15 +303,19 @@ impl Client {
 
     /// The last message, after the server's first. What the server asks for is bounded: it could keep a client busy.
     pub fn answer(&mut self, server_first: &[u8]) -> Result<String, SaslError> {
-        let text = std::str::from_utf8(server_first).map_err(|_| malformed("it is not UTF-8"))?;
+        let text = std::str::from_utf8(server_first).map_err(|_| malformed("invalid UTF-8"))?;
         let field = |name: &str| text.split(',').find_map(|field| field.strip_prefix(name));
-        let nonce =
-            field("r=").filter(|nonce| nonce.starts_with(&self.nonce)).ok_or(malformed("the nonce"))?;
-        let salt = field("s=").and_then(|salt| BASE64.decode(salt).ok()).ok_or(malformed("the salt"))?;
-        let iterations =
-            field("i=").and_then(|count| count.parse().ok()).ok_or(malformed("the iterations"))?;
+        let nonce = field("r=")
+            .filter(|nonce| nonce.starts_with(&self.nonce))
+            .ok_or(malformed("missing or mismatched nonce"))?;
+        let salt = field("s=")
+            .and_then(|salt| BASE64.decode(salt).ok())
+            .ok_or(malformed("missing or invalid salt"))?;
+        let iterations = field("i=")
+            .and_then(|count| count.parse().ok())
+            .ok_or(malformed("missing or invalid iteration count"))?;
         if !(ITERATIONS_MIN..=1_000_000).contains(&iterations) {
-            return Err(malformed("too few or too many iterations"));
+            return Err(malformed("iteration count is out of range"));
         }
         let mechanism = self.mechanism;
         let salted = mechanism.salt_password(&self.password, &salt, iterations);

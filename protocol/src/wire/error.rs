@@ -6,7 +6,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The frame ends before the message does.
-    #[error("message needs {needed} more bytes but the frame has {remaining} left")]
+    #[error("truncated message: {needed} bytes needed, {remaining} remaining")]
     Truncated {
         /// Bytes that the next field needs at least.
         needed: usize,
@@ -14,19 +14,19 @@ pub enum DecodeError {
         remaining: usize,
     },
     /// Bytes follow the end of the message.
-    #[error("{0} bytes follow the end of the message")]
+    #[error("{0} trailing bytes after the message")]
     TrailingBytes(usize),
     /// A length is negative and does not mean null.
-    #[error("length {0} is negative")]
+    #[error("negative length {0}")]
     NegativeLength(i32),
     /// A field that cannot be null in this version is null.
-    #[error("a field that cannot be null is null")]
+    #[error("non-nullable field is null")]
     UnexpectedNull,
     /// A string is longer than Kafka allows (32767 bytes).
-    #[error("a string of {0} bytes is longer than 32767")]
+    #[error("string length {0} exceeds the maximum of 32767 bytes")]
     StringTooLong(usize),
     /// A variable-length integer does not end where it must.
-    #[error("a variable-length integer is too long")]
+    #[error("varint is too long")]
     VarintTooLong,
     /// A tagged field that the schema knows appears in a version that does not have it.
     #[error("tagged field {tag} does not exist in version {version}")]
@@ -37,13 +37,13 @@ pub enum DecodeError {
         version: i16,
     },
     /// Decoding would take more memory than the frame entitles to ([`MEMORY_FACTOR`](super::MEMORY_FACTOR)).
-    #[error("the message would take more memory than its size entitles to")]
+    #[error("decoding the message would exceed the memory limit for its size")]
     TooMuchMemory,
     /// The API key is unknown.
     #[error("unknown API key {0}")]
     UnknownApiKey(i16),
     /// The message does not exist in this version.
-    #[error("{message} has no version {version}")]
+    #[error("unsupported {message} version {version}")]
     UnsupportedVersion {
         /// Kafka's name of the message.
         message: &'static str,
@@ -56,7 +56,7 @@ pub enum DecodeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum EncodeError {
     /// The message does not exist in this version.
-    #[error("{message} has no version {version}")]
+    #[error("unsupported {message} version {version}")]
     UnsupportedVersion {
         /// Kafka's name of the message.
         message: &'static str,
@@ -84,12 +84,12 @@ pub enum EncodeError {
         version: i16,
     },
     /// Unknown tagged fields are set, but the version has no tagged fields.
-    #[error("version {0} has no tagged fields")]
+    #[error("version {0} does not support tagged fields")]
     TagsNotInVersion(i16),
     /// An unknown tagged field has the tag of a known one, or the tags do not ascend.
-    #[error("unknown tagged field {0} is known, or out of order")]
+    #[error("unknown tagged field {0} is out of order or uses the tag of a known field")]
     BadTag(u32),
     /// A string, byte sequence, array or frame is longer than its length field can say.
-    #[error("{0} bytes or elements are more than the length field can say")]
+    #[error("length {0} is too large for the length field")]
     TooLong(usize),
 }

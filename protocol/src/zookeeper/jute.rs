@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum JuteError {
     /// A field goes beyond the end.
-    #[error("{needed} bytes needed, {left} left")]
+    #[error("truncated message: {needed} bytes needed, {left} remaining")]
     Truncated {
         /// Bytes that the field needs.
         needed: usize,
@@ -15,13 +15,13 @@ pub enum JuteError {
         left: usize,
     },
     /// A length that cannot be.
-    #[error("a length of {0}")]
+    #[error("invalid length {0}")]
     Length(i32),
     /// A string that is not UTF-8.
-    #[error("a string is not UTF-8")]
+    #[error("invalid UTF-8 in string")]
     Utf8,
     /// A kind of request that is not known where it stands.
-    #[error("an operation of the unknown kind {0}")]
+    #[error("unknown operation type {0}")]
     Kind(i32),
 }
 

@@ -22,7 +22,7 @@ const COMPLAINT_INTERVAL_MS: u64 = 60_000;
 pub(super) fn are_used_up(error: &io::Error) -> bool {
     let are_used_up = matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
     if are_used_up && is_complaint_due() {
-        tracing::error!(%error, "files of the data directory cannot be opened for now; raise LimitNOFILE, or fs.file-max if it is the system's table");
+        tracing::error!(%error, "cannot open files in the data directory: too many open files; raise LimitNOFILE, or fs.file-max if the system-wide limit is reached");
     }
     are_used_up
 }

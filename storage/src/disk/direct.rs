@@ -287,7 +287,7 @@ impl Disk for DirectDisk {
         if parents.is_empty() {
             return Ok(());
         }
-        blocking(DiskOperation::Sync("sync directory above"), dir, move |_| {
+        blocking(DiskOperation::Sync("sync the parent directory of"), dir, move |_| {
             parents.iter().rev().try_for_each(|parent| sync_directory(parent))
         })
         .await

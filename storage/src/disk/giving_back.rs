@@ -36,7 +36,7 @@ impl GivingBack {
                 thread::sleep((since + DELAY).saturating_duration_since(Instant::now()));
                 match remove(&path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        tracing::warn!(path = %path.display(), %error, "not removed; the next start tries again");
+                        tracing::warn!(path = %path.display(), %error, "cannot remove deleted file; will retry at the next start");
                     }
                     _ => {}
                 }

@@ -51,7 +51,7 @@ impl JournalConfig {
             || self.file_bytes < (FILE_HEADER_BYTES + BLOCK) as u64
         {
             return invalid(format!(
-                "journal file size {} is no sensible multiple of {BLOCK}",
+                "journal file size {} is too small or not a multiple of {BLOCK}",
                 self.file_bytes
             ));
         }
@@ -60,13 +60,13 @@ impl JournalConfig {
         }
         if self.initial_files < 2 || self.max_files < self.initial_files {
             return invalid(format!(
-                "a journal ring needs 2 files or more, not {} growing to {}",
+                "the journal needs at least 2 files and a maximum no lower than that, got {} with a maximum of {}",
                 self.initial_files, self.max_files
             ));
         }
         if self.max_commit_bytes < BLOCK {
             return invalid(format!(
-                "journal commits of {} bytes are below one block",
+                "journal commit size {} is smaller than one block",
                 self.max_commit_bytes
             ));
         }

@@ -362,7 +362,7 @@ impl<D: Disk> Inner<D> {
     /// Ends the journal for good.
     pub fn fail(&self, error: DiskError) -> JournalError {
         if self.progress.ended().is_none() {
-            tracing::error!(%error, dir = %self.dir.display(), "the journal has failed; nothing pending will be acknowledged");
+            tracing::error!(%error, dir = %self.dir.display(), "journal failed; pending writes will not be acknowledged");
             self.notify(JournalEvent::Failed(error.clone()));
         }
         let reason = JournalError::Failed(error);

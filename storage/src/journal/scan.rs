@@ -170,7 +170,7 @@ impl<D: Disk> Scan<D> {
             return Err(StorageError::Corrupt {
                 path: reader.path.clone(),
                 position: place.pos,
-                what: format!("commit {} was read twice with different outcomes", place.header.seq),
+                what: format!("commit {} returned different data on a second read", place.header.seq),
                 partitions: Vec::new(),
             });
         }
@@ -334,7 +334,7 @@ impl<D: Disk> Scan<D> {
             return Err(StorageError::Corrupt {
                 path: path.to_owned(),
                 position: 0,
-                what: format!("it belongs to journal {} and not to {journal_id}", identity.journal_id),
+                what: format!("file belongs to journal {}, expected {journal_id}", identity.journal_id),
                 partitions: Vec::new(),
             });
         }

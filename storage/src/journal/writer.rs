@@ -154,7 +154,7 @@ async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResu
         }
         Err(error) if error.is_out_of_space() => {
             if inner.state.borrow_mut().ring.not_prepared(retired) {
-                tracing::warn!(%error, "no space for another journal file; the ring stays as it is until there is");
+                tracing::warn!(%error, "no space for another journal file; the journal cannot grow until space is freed");
             }
         }
         Err(error) => return Err(error),

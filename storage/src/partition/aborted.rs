@@ -221,7 +221,7 @@ impl<D: Disk> LogInner<D> {
     /// down, unless somebody is changing the log's files; then the next start may have to do it again.
     async fn rebuild_aborted(&self, segment: &SegmentMeta) -> Result<Vec<Aborted>, ReadError> {
         let path = self.segment_file(segment.base_offset, SUFFIX);
-        tracing::warn!(path = %path.display(), "the index of aborted transactions is damaged or missing and is made anew");
+        tracing::warn!(path = %path.display(), "aborted transaction index is corrupt or missing; rebuilding it");
         let segments = self.state.borrow().segments.clone();
         let (mut producers, mut transactions) = (ProducerStates::default(), Transactions::default());
         for segment in segments.iter().take_while(|s| s.base_offset <= segment.base_offset) {
@@ -245,7 +245,7 @@ impl<D: Disk> LogInner<D> {
             && self.has_segment(segment)
             && let Err(error) = self.write_aborted(segment.base_offset, &entries).await
         {
-            tracing::warn!(path = %path.display(), %error, "the index of aborted transactions could not be written");
+            tracing::warn!(path = %path.display(), %error, "cannot write the aborted transaction index");
         }
         Ok(entries)
     }

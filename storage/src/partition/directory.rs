@@ -92,8 +92,7 @@ pub(crate) async fn read_metadata<D: Disk>(disk: &D, directory: &Path) -> DiskRe
 /// The topic id in the metadata file of a directory.
 pub(crate) fn metadata_in(directory: &Path, bytes: &[u8]) -> DiskResult<Uuid> {
     parse_metadata(bytes).ok_or_else(|| {
-        let what =
-            io::Error::new(io::ErrorKind::InvalidData, "not a partition.metadata file with a topic id");
+        let what = io::Error::new(io::ErrorKind::InvalidData, "invalid partition.metadata file: no topic id");
         DiskError::new("read", &directory.join(METADATA_FILE), what)
     })
 }
@@ -153,7 +152,7 @@ pub(crate) async fn copy_segment<D: Disk>(
     while position < bytes {
         let piece = from.read_at(position, WRITE_BYTES.min((bytes - position) as usize)).await?;
         if piece.is_empty() {
-            let what = io::Error::new(io::ErrorKind::UnexpectedEof, "the segment is shorter than it was");
+            let what = io::Error::new(io::ErrorKind::UnexpectedEof, "the segment is shorter than expected");
             return Err(DiskError::new("read", &path, what).into());
         }
         let aligned = block_align(piece.len());

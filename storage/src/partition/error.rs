@@ -17,10 +17,10 @@ pub enum AppendError {
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
     /// The log is being truncated: it follows another leader.
-    #[error("the end of the log is being cut off")]
+    #[error("the log is being truncated")]
     BeingTruncated,
     /// A leader's batch does not continue the log, or is damaged.
-    #[error("a batch of the leader cannot be stored: {0}")]
+    #[error("cannot append a batch from the leader: {0}")]
     Unfit(&'static str),
     /// The caller acts under an epoch that is older than the log's.
     #[error("leader epoch {offered} is older than {current}")]
@@ -40,7 +40,7 @@ pub enum AppendError {
     },
     /// No journal file can hold the batch, and this log's batches all go through the journal.
     #[error(
-        "a batch of {size} bytes exceeds the {limit_bytes} that a journal file can hold (journal_file_bytes)"
+        "a batch of {size} bytes exceeds the journal file capacity of {limit_bytes} bytes (journal_file_bytes)"
     )]
     LargerThanJournal {
         /// The batch. Bytes.
@@ -49,7 +49,7 @@ pub enum AppendError {
         limit_bytes: u64,
     },
     /// The batch is to go straight to the segment because no journal file can hold it, and the segment has yet to be made ready. It is, soon: to be tried again.
-    #[error("the segment is being made ready for a batch of {size} bytes")]
+    #[error("the segment is being prepared for a batch of {size} bytes")]
     SegmentNotReady {
         /// The batch. Bytes.
         size: usize,
@@ -75,14 +75,14 @@ pub enum AppendError {
         current: i16,
     },
     /// A batch outside of transactions, of a producer that has an open one.
-    #[error("producer {producer_id} has an open transaction, to which the batch does not belong")]
+    #[error("producer {producer_id} has an open transaction, but the batch is not part of it")]
     InvalidTransactionState {
         /// The producer.
         producer_id: ProducerId,
     },
     /// The producer is new to the partition, and the shard has no room for its state. Retriable.
     #[error(
-        "too many active producers: producer {producer_id} is refused until others have been idle for five minutes; the limit of {limit} per core follows from the `memory` setting"
+        "too many active producers: producer {producer_id} is rejected until others have been idle for five minutes; the limit of {limit} per core is derived from the `memory` setting"
     )]
     TooManyProducers {
         /// The producer.
@@ -92,12 +92,12 @@ pub enum AppendError {
     },
     /// The topic is being copied from another cluster.
     #[error(
-        "the topic is a copy that still follows its original in another cluster, and takes no records of producers: 'brokerctl migrate finish' ends that"
+        "the topic is being migrated from another cluster and rejects produce requests until 'brokerctl migrate finish' is run"
     )]
     Mirror,
     /// A marker of a transaction coordinator that has been replaced.
     #[error(
-        "a marker for producer {producer_id} comes from coordinator epoch {offered}, which {current} has replaced"
+        "transaction marker for producer {producer_id} has coordinator epoch {offered}, which is older than {current}"
     )]
     CoordinatorFenced {
         /// The producer.
@@ -144,7 +144,9 @@ impl AppendError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// Below the log start offset, or above the log end offset.
-    #[error("offset {offset} is outside of {log_start_offset}..={log_end_offset}")]
+    #[error(
+        "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
+    )]
     OffsetOutOfRange {
         /// What was asked for.
         offset: Offset,

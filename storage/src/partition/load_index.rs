@@ -42,7 +42,7 @@ impl<D: Disk> LogInner<D> {
             if is_second_try || near.named.is_none_or(|named| names_batch(named, chunk.at(position))) {
                 return Ok((position, chunk));
             }
-            tracing::warn!(path = %self.segment_file(base, "index").display(), "the index is wrong and is rebuilt");
+            tracing::warn!(path = %self.segment_file(base, "index").display(), "index is corrupt; rebuilding it");
             self.discard_index(segment).await?;
             is_second_try = true;
         }

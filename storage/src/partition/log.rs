@@ -83,7 +83,7 @@ impl<D: Disk> LogInner<D> {
     /// Takes the log out of service, because of what the message says.
     pub fn take_offline(&self, why: impl Into<Rc<str>>) {
         let why = why.into();
-        tracing::error!(partition = %format_args!("{}-{}", self.topic, self.id.partition), "partition goes offline: {why}");
+        tracing::error!(partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {why}");
         self.state.borrow_mut().taken_offline(why);
     }
 }

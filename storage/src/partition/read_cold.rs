@@ -256,7 +256,7 @@ impl<D: Disk> SegmentRead<'_, D> {
             failed => {
                 shared.read_ahead.borrow_mut().discard(self.key, start);
                 failed?;
-                Err(self.damaged(position, "the file is too short"))
+                Err(self.damaged(position, "the file is truncated"))
             }
         }
     }
@@ -286,7 +286,7 @@ impl<D: Disk> SegmentRead<'_, D> {
         let needed = batch_size_at(have).unwrap_or(0);
         let len = self.read_bytes.max(needed).min(rest);
         if have.len() >= len || needed > rest {
-            return Err(self.damaged(position, "not a whole record batch"));
+            return Err(self.damaged(position, "incomplete record batch"));
         }
         let chunk = self.read_now(position, len).await?;
         if BatchView::parse(&chunk.bytes).is_err() && batch_size_at(&chunk.bytes).is_none() {
@@ -334,7 +334,7 @@ impl<D: Disk> SegmentRead<'_, D> {
     async fn read_now(&self, position: u64, len: usize) -> Result<Chunk, ReadError> {
         let bytes = self.begin(position, position + len as u64).await?;
         if bytes.len() < len {
-            return Err(self.damaged(position, "the file is too short"));
+            return Err(self.damaged(position, "the file is truncated"));
         }
         Ok(Chunk { start: position, bytes })
     }

@@ -89,7 +89,7 @@ impl<D: Disk> LogInner<D> {
                     };
                     if segments[at].size < active.size {
                         return Err(LogFault::Damaged(format!(
-                            "{} has {} bytes, {} were flushed",
+                            "{} has {} bytes, but {} were flushed",
                             self.segment_file(active.base_offset, "log").display(),
                             segments[at].size,
                             active.size
@@ -138,7 +138,7 @@ impl<D: Disk> LogInner<D> {
                 }
                 let name = self.segment_file(segment.base_offset, "log");
                 return Err(LogFault::Damaged(format!(
-                    "{} does not follow the one before it",
+                    "{} is not contiguous with the previous segment",
                     name.display()
                 )));
             }

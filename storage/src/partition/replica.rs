@@ -45,7 +45,7 @@ impl<D: Disk> PartitionLog<D> {
         let base_offset = Offset(batch.base_offset());
         let (last_offset, leader_epoch) = (Offset(batch.last_offset()), LeaderEpoch(batch.leader_epoch()));
         if base_offset < state.log_end || last_offset < base_offset {
-            return Err(AppendError::Unfit("its offsets do not continue the log"));
+            return Err(AppendError::Unfit("its offsets are not contiguous with the log"));
         }
         if leader_epoch.0 < 0 || state.leader_epochs.latest().is_some_and(|latest| leader_epoch < latest) {
             return Err(AppendError::Unfit("its leader epoch is older than the log's"));

@@ -143,7 +143,7 @@ impl<D: Disk> ShardStore<D> {
         };
         if let Err(error) = &done {
             // What is on disk is not what is in memory; a start makes it so.
-            log.take_offline(format!("its end could not be cut off: {error}"));
+            log.take_offline(format!("log truncation failed: {error}"));
             shared.fail(error);
         }
         drop(truncating);
@@ -204,7 +204,7 @@ impl<D: Disk> ShardStore<D> {
         }
         tracing::info!(
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
-            from = log.state.borrow().log_end.0, to = left.end.0, log_start = left.log_start.0, "log cut"
+            from = log.state.borrow().log_end.0, to = left.end.0, log_start = left.log_start.0, "log truncated"
         );
         // The names are gone by now: what was opened beforehand, or meanwhile, does not stay either.
         shared.files.remove_log(log.index);
@@ -304,7 +304,7 @@ impl<D: Disk> LogInner<D> {
             .await?;
             match scanned.end {
                 ScanEnd::Stopped if is_amid => {
-                    let what = format!("offset {to} lies amid a batch, the log cannot end there");
+                    let what = format!("cannot truncate to offset {to}, which is inside a batch");
                     return Err(self.damaged(segment, scanned.position, &what).into());
                 }
                 ScanEnd::Stopped | ScanEnd::Complete => return Ok(scanned.position),

@@ -110,7 +110,7 @@ fn unreadable(path: &Path) -> StorageError {
     StorageError::Corrupt {
         path: PathBuf::from(path),
         position: 0,
-        what: "a checkpoint record of unknown form".to_owned(),
+        what: "unknown checkpoint record format".to_owned(),
         partitions: Vec::new(),
     }
 }

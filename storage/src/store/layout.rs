@@ -36,7 +36,7 @@ impl Layout {
             None => Err(StorageError::Corrupt {
                 path,
                 position: 0,
-                what: "not a layout file".to_owned(),
+                what: "invalid layout file".to_owned(),
                 partitions: Vec::new(),
             }),
         }

@@ -50,7 +50,7 @@ impl<D: Disk> ShardStore<D> {
             self.durable(commit).await?;
         }
         for (id, directory) in &moved {
-            tracing::info!(partition = %id, "removed: the partition has moved to other brokers");
+            tracing::info!(partition = %id, "removed partition that was reassigned to other brokers");
             if let Some(directory) = directory {
                 remove_directory(&self.shared.disk, directory, id.topic_id).await?;
             }

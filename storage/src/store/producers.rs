@@ -179,7 +179,7 @@ impl<D: Disk> Shared<D> {
                 tracing::warn!(
                     shard = self.config.shard,
                     limit = self.config.max_producers,
-                    "too many active producers: new ones are refused; reuse producers in applications, or raise `memory`"
+                    "too many active producers: rejecting new ones; reuse producers in applications, or raise `memory`"
                 );
             }
             refusals.rotate(now_ms);
@@ -213,7 +213,7 @@ impl<D: Disk> Shared<D> {
                 shard = self.config.shard,
                 evicted,
                 limit,
-                "too many producers: the least recently active ones are forgotten, and their retries are no longer deduplicated; raise `memory`"
+                "too many producers: evicting the least recently active ones, whose retries will no longer be deduplicated; raise `memory`"
             );
         }
     }

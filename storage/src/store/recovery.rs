@@ -185,9 +185,9 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
         self.is_damaged |= !scan.damage().is_empty();
         for damage in scan.damage() {
-            let why = format!("commits {:?} of {} are damaged", damage.commits, damage.path.display());
+            let why = format!("commits {:?} of {} are corrupt", damage.commits, damage.path.display());
             if damage.partitions.is_empty() || !damage.is_complete {
-                tracing::error!("{why}; other partitions than {:?} may be hit", damage.partitions);
+                tracing::error!("{why}; partitions other than {:?} may be affected", damage.partitions);
             }
             for id in &damage.partitions {
                 if let Some(log) = self.shared.log_by_id(id) {
@@ -295,7 +295,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             EntryKind::PartitionDeleted => self.reset(&log).await?,
             EntryKind::Truncate => {
                 let why = format!(
-                    "the journal truncates it to {}, which this version does not do",
+                    "the journal contains a truncation to offset {}, which this version does not support",
                     header.base_offset
                 );
                 self.faults.entry(log.index).or_insert(why);
@@ -313,7 +313,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         let may_jump = header.kind == EntryKind::BatchAfterGap;
         if header.base_offset < state.log_end || header.base_offset > state.log_end && !may_jump {
             let why = format!(
-                "the journal goes on at offset {}, but the log ends at {}",
+                "the journal continues at offset {}, but the log ends at {}",
                 header.base_offset, state.log_end
             );
             self.faults.insert(log.index, why);
@@ -321,7 +321,10 @@ impl<'a, D: Disk> Replay<'a, D> {
             return;
         }
         let Ok(batch) = BatchView::parse(&entry.payload) else {
-            self.faults.insert(log.index, format!("the journal's batch at {} is none", header.base_offset));
+            self.faults.insert(
+                log.index,
+                format!("invalid record batch in the journal at offset {}", header.base_offset),
+            );
             return;
         };
         let placed = PlacedBatch {
@@ -355,7 +358,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         if !is_there {
             self.faults.entry(log.index).or_insert_with(|| {
                 format!(
-                    "the acknowledged batch of offsets {} to {} is not in its segment, whose sound part ends at {}",
+                    "the acknowledged batch with offsets {} to {} is missing from its segment, whose valid data ends at {}",
                     header.base_offset, header.last_offset, state.log_end
                 )
             });

@@ -349,9 +349,9 @@ impl<D: Disk> ShardStore<D> {
             tracing::warn!(
                 free_bytes = free,
                 low_space_bytes = limit,
-                "free space: produce is {}",
+                "free disk space: produce requests are {}",
                 match is_low {
-                    true => "refused until there is more",
+                    true => "rejected until space is freed",
                     false => "accepted again",
                 }
             );
@@ -360,7 +360,7 @@ impl<D: Disk> ShardStore<D> {
         if is_reserve_needed && !shared.switches.is_reserve_needed.get() {
             tracing::warn!(
                 free_bytes = free,
-                "free space: the reserve is used up; groups, transactions and znodes cannot write either until there is more"
+                "free disk space: the reserve is exhausted; writes for groups, transactions and znodes also fail until space is freed"
             );
         }
         shared.switches.low_space.set(is_low.then_some(free));

@@ -238,7 +238,7 @@ impl<D: Disk> Shared<D> {
 
     /// A segment could not be written because the file system is full, which passes. Tried again when the clock has moved on.
     pub fn note_out_of_space(&self, error: &StorageError) {
-        tracing::error!(%error, "no space left for segments; produce is refused until there is");
+        tracing::error!(%error, "no space left for segments; produce requests are rejected until space is freed");
         self.switches.low_space.set(Some(0));
         self.switches.is_reserve_needed.set(true);
         self.switches.is_out_of_space.set(true);

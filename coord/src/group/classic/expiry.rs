@@ -9,7 +9,7 @@ impl ClassicOperation<'_> {
     /// Nothing was heard of a member for its session time-out.
     pub(in crate::group) fn session_over(&mut self, member_id: &str) {
         if self.group.pending_join_members.contains(member_id) {
-            debug!(group = %self.group.group_id, member = %member_id, "a member id was not used in time");
+            debug!(group = %self.group.group_id, member = %member_id, "pending member did not join in time");
             self.group.remove(member_id);
             if self.group.state == ClassicGroupState::PreparingRebalance
                 && self.group.has_all_members_joined()
@@ -20,8 +20,8 @@ impl ClassicOperation<'_> {
         }
         let failed = self.group.member(member_id).is_some_and(|member| !member.has_satisfied_heartbeat());
         if failed {
-            info!(group = %self.group.group_id, member = %member_id, "a member's session is over");
-            self.remove_member(member_id, "a member's session is over");
+            info!(group = %self.group.group_id, member = %member_id, "member session timed out");
+            self.remove_member(member_id, "member session timed out");
         }
     }
 
@@ -44,9 +44,9 @@ impl ClassicOperation<'_> {
             return;
         }
         for member_id in std::mem::take(&mut self.group.pending_sync_members) {
-            info!(group = %self.group.group_id, member = %member_id, "removing a member that has not synchronized");
+            info!(group = %self.group.group_id, member = %member_id, "removing member that did not send SyncGroup");
             self.drop_member(&member_id);
         }
-        self.prepare_rebalance("members have not synchronized in time");
+        self.prepare_rebalance("members did not send SyncGroup in time");
     }
 }

@@ -170,7 +170,7 @@ impl<'r> Join<'r> {
             ClassicGroupState::PreparingRebalance
             | ClassicGroupState::CompletingRebalance
             | ClassicGroupState::Stable => {
-                let reason = self.reason("a member rejoins");
+                let reason = self.reason("member rejoined");
                 let member_id = member_id.to_owned();
                 self.update(operation, &member_id);
                 operation.prepare_rebalance_or_complete_join(&reason);
@@ -219,7 +219,7 @@ impl<'r> Join<'r> {
         {
             group.new_member_added = true;
         }
-        let reason = self.reason("a new member joins");
+        let reason = self.reason("new member joined");
         let protocol_type = self.request.protocol_type.clone();
         let waiting = self.waiting;
         let mut member = self.member(member_id.clone());
@@ -248,7 +248,7 @@ impl<'r> Join<'r> {
             former = %former_id,
             member = %member_id,
             state = operation.group.state.name(),
-            "a static member returns with a new id"
+            "static member rejoined with a new member id"
         );
         operation.fail_waiting_join(former_id, former_id, ErrorCode::FENCED_INSTANCE_ID);
         let former = operation.group.members.get_mut(former_id).expect("the static member exists");
@@ -258,7 +258,7 @@ impl<'r> Join<'r> {
         if let Some(waiting) = former_sync {
             operation.fail_sync(waiting, ErrorCode::FENCED_INSTANCE_ID);
         }
-        let reason = self.reason("a static member returns");
+        let reason = self.reason("static member rejoined");
         let (waiting, api_version) = (self.waiting, self.context.api_version);
         let session_timeout_ms = i64::from(self.request.session_timeout_ms);
         let mut member = self.member(member_id.clone());

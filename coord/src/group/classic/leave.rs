@@ -86,7 +86,7 @@ impl ClassicOperation<'_> {
         if codes.contains(&ErrorCode::NONE) {
             match self.group.state {
                 ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                    self.prepare_rebalance("members leave");
+                    self.prepare_rebalance("members left the group");
                 }
                 ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(),
                 ClassicGroupState::Empty | ClassicGroupState::Dead => {}
@@ -117,7 +117,7 @@ impl ClassicOperation<'_> {
             group = %self.group.group_id,
             member = %member_id,
             reason = member.reason.as_deref().unwrap_or("not provided"),
-            "a member leaves"
+            "member left the group"
         );
         self.drop_member(&member_id);
         ErrorCode::NONE

@@ -53,7 +53,7 @@ impl ClassicOperation<'_> {
             group = %self.group.group_id,
             generation = self.group.generation_id,
             reason,
-            "preparing a rebalance"
+            "preparing to rebalance"
         );
         if initial {
             let delay_ms = self.config.group_initial_rebalance_delay_ms.max(0);
@@ -100,7 +100,7 @@ impl ClassicOperation<'_> {
             .values()
             .filter(|member| member.awaiting_join.is_none() && member.group_instance_id.is_none());
         for member_id in absent.map(|member| member.member_id.clone()).collect::<Vec<_>>() {
-            debug!(group = %self.group.group_id, member = %member_id, "removing a member that has not rejoined");
+            debug!(group = %self.group.group_id, member = %member_id, "removing member that did not rejoin");
             self.group.remove(&member_id);
             self.cancel_session(&member_id);
         }
@@ -120,7 +120,7 @@ impl ClassicOperation<'_> {
         group.update_subscribed_topics();
         if group.members.is_empty() {
             group.transition_to(ClassicGroupState::Empty, self.now.wall);
-            info!(group = %group.group_id, generation = group.generation_id, "the group is now empty");
+            info!(group = %group.group_id, generation = group.generation_id, "group is now empty");
             let record = group.metadata_record(self.now.wall, None, |_| Cow::Borrowed(&[]));
             self.output.records.push(record);
             return;
@@ -131,7 +131,7 @@ impl ClassicOperation<'_> {
             group = %group.group_id,
             generation = group.generation_id,
             members = group.members.len(),
-            "a new generation waits for its assignment"
+            "new generation is awaiting its assignment"
         );
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(waiting) = self.group.take_awaiting_join(&member_id) {

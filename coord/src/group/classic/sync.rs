@@ -93,13 +93,13 @@ impl ClassicOperation<'_> {
         let group = &*self.group;
         let without = group.members.keys().filter(|id| !assignments.contains_key(&***id)).count();
         if without > 0 {
-            warn!(group = %group.group_id, members = without, "the leader has assigned nothing to some members");
+            warn!(group = %group.group_id, members = without, "group leader provided no assignment for some members");
         }
         info!(
             group = %group.group_id,
             generation = group.generation_id,
             members = group.members.len(),
-            "the leader has assigned"
+            "received assignment from group leader"
         );
         let assignment_of =
             |member_id: &str| assignments.get(member_id).copied().unwrap_or_default().to_vec();

@@ -69,7 +69,7 @@ pub(super) fn join(
         let message = format!("Member {member_id}'s protocols are not supported: {what}.");
         Refusal::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message)
     };
-    let first = request.protocols.first().ok_or_else(|| inconsistent("there is none"))?;
+    let first = request.protocols.first().ok_or_else(|| inconsistent("the protocol list is empty"))?;
     // All protocols of a consumer carry the same subscription.
     let (_, subscription) =
         consumer_protocol::subscription(&first.metadata).map_err(|error| inconsistent(&error.to_string()))?;

@@ -73,7 +73,7 @@ pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
         protocol: protocol.clone().map(Into::into),
         ..GroupMetadataValue::default()
     };
-    info!(group = draft.group_id, members = stay.len(), "the consumer group becomes a classic group");
+    info!(group = draft.group_id, members = stay.len(), "downgrading consumer group to classic group");
     draft.push(GroupRecord::GroupMetadata(
         GroupMetadataKey { group: draft.group_id.to_owned().into() },
         Some(value),
@@ -171,6 +171,6 @@ pub(super) fn upgrade(
     records.iter().for_each(|record| {
         group.replay(record);
     });
-    info!(group = group_id, members = group.members.len(), "the classic group becomes a consumer group");
+    info!(group = group_id, members = group.members.len(), "upgrading classic group to consumer group");
     Ok((records, group))
 }

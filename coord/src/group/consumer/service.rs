@@ -272,13 +272,13 @@ impl GroupCoordinator {
             return Err(Refusal::unknown_member(group_id, &request.member_id));
         }
         let output = if request.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
-            info!(group = group_id, member = %member_id, "a static member has left for a while");
+            info!(group = group_id, member = %member_id, "static member left temporarily");
             let env = self.environment();
             let mut draft = Draft::new(&env, group_id, Cow::Borrowed(group));
             draft.leave_for_a_while(&member_id);
             Output { records: draft.into_records(), ..Output::default() }
         } else {
-            info!(group = group_id, member = %member_id, "a member has left the consumer group");
+            info!(group = group_id, member = %member_id, "member left the consumer group");
             self.remove_consumer_members(group_id, &[member_id])
         };
         let reply = ConsumerGroupHeartbeatResponse {
@@ -393,14 +393,16 @@ impl GroupCoordinator {
             Timer::ConsumerDowngraded(group_id) => {
                 return self.classic_operation(&group_id, |operation, _| {
                     if operation.group.state() == crate::group::classic::ClassicGroupState::Stable {
-                        operation.prepare_rebalance("the group has become a classic one");
+                        operation.prepare_rebalance("group was downgraded to a classic group");
                     }
                 });
             }
-            Timer::ConsumerSession(group_id, member_id) => (group_id, member_id, "its session is over"),
-            Timer::ConsumerJoin(group_id, member_id) => (group_id, member_id, "it has not joined in time"),
+            Timer::ConsumerSession(group_id, member_id) => (group_id, member_id, "session timed out"),
+            Timer::ConsumerJoin(group_id, member_id) => {
+                (group_id, member_id, "did not send JoinGroup in time")
+            }
             Timer::ConsumerSync(group_id, member_id) => {
-                (group_id, member_id, "it has not synchronized in time")
+                (group_id, member_id, "did not send SyncGroup in time")
             }
             Timer::ConsumerRebalance(group_id, member_id) => {
                 let member =
@@ -408,7 +410,7 @@ impl GroupCoordinator {
                 if member.is_none_or(|member| member.current.state != MemberState::UnrevokedPartitions) {
                     return Output::default();
                 }
-                (group_id, member_id, "it has not given up its partitions in time")
+                (group_id, member_id, "did not revoke its partitions in time")
             }
             Timer::OffsetExpiry
             | Timer::DeletedTopics
@@ -419,7 +421,7 @@ impl GroupCoordinator {
         if !self.consumer_group(&group_id).is_ok_and(|group| group.members.contains_key(&member_id)) {
             return Output::default();
         }
-        info!(group = %group_id, member = %member_id, reason, "removing a member of the consumer group");
+        info!(group = %group_id, member = %member_id, reason, "removing member from consumer group");
         self.remove_consumer_members(&group_id, &[member_id])
     }
 

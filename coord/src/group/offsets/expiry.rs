@@ -132,7 +132,7 @@ impl GroupCoordinator {
                 if !is_over || self.pending.has(group_id, topic, *partition) {
                     keeps_some = true;
                 } else if budget.take(group_id, topic) {
-                    debug!(group = %group_id, %topic, partition, "a committed offset has expired");
+                    debug!(group = %group_id, %topic, partition, "committed offset expired");
                     output.records.push(offset_tombstone(group_id, topic, *partition));
                 } else {
                     return Outcome::Full;
@@ -144,7 +144,7 @@ impl GroupCoordinator {
             if !budget.take(group_id, "") {
                 return Outcome::Full;
             }
-            debug!(group = %group_id, "a group without members and offsets is removed");
+            debug!(group = %group_id, "removing group with no members and no offsets");
             self.group_tombstones(group_id, &mut output.records);
         }
         Outcome::Done

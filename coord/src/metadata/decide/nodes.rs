@@ -16,8 +16,8 @@ pub fn note_directory(
     let is_other = known.is_some_and(|known| known.directory != node.directory);
     if is_other && is_voter {
         return Err(CoordError::InvalidVoterKey(format!(
-            "node {} votes in the metadata quorum with another data directory: it has lost its disk, and has to be removed from the quorum before it \
-             can come back",
+            "Node {} is a voter in the metadata quorum with a different data directory. It has lost its disk and \
+             must be removed from the quorum before it can rejoin.",
             node.id
         )));
     }

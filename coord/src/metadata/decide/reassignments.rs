@@ -79,7 +79,7 @@ pub fn check_reassignment(
         )));
     }
     if brokers.as_slice() != &*state.replicas {
-        let text = "Replicas cannot be moved in this version of the broker.";
+        let text = "Partition reassignment is not supported by this broker version.";
         return Err(CoordError::InvalidReplicaAssignment(text.to_owned()));
     }
     Ok(())

@@ -318,7 +318,7 @@ pub fn reassign_partition(
         Reassignment::Cancel => match state.reassignment_cancelled(rules) {
             Some(next) => Ok(Some(next)),
             None => Err(CoordError::InvalidReplicaAssignment(
-                "None of the replicas from before the reassignment is in sync.".to_owned(),
+                "None of the original replicas is in sync.".to_owned(),
             )),
         },
         Reassignment::To(target) => {
@@ -332,7 +332,8 @@ pub fn reassign_partition(
             }
             if state.reassignment_loses_all(target) {
                 return Err(CoordError::InvalidReplicaAssignment(
-                    "The only replicas that have everything would be dropped.".to_owned(),
+                    "The reassignment would remove the only replicas that have all committed records."
+                        .to_owned(),
                 ));
             }
             Ok(state.reassigned(target, rules))

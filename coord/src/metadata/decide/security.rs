@@ -19,8 +19,8 @@ fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
     }
     if image.brokers().len().max(image.nodes().len()) > 1 {
         return Err(CoordError::UnsupportedVersion(format!(
-            "This cluster was made by an earlier version. When all its nodes have the new one, allow users, ACLs and quotas by: \
-             kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {SECURITY_VERSION}=1"
+            "This cluster was created by an earlier version. After upgrading all nodes, enable users, ACLs and \
+             quotas with: kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {SECURITY_VERSION}=1"
         )));
     }
     Ok(vec![MetadataRecord::FeatureLevel { feature: SECURITY_VERSION.to_owned(), level: 1 }])

@@ -251,7 +251,9 @@ fn place_partitions(
         factor => factor,
     };
     let count = usize::try_from(count).map_err(|_| {
-        CoordError::InvalidPartitions(format!("num.partitions is {count}, which no topic can have."))
+        CoordError::InvalidPartitions(format!(
+            "num.partitions is {count}, which is not a valid number of partitions."
+        ))
     })?;
     new_partitions(image, placement::place(image, count, factor, context.random)?, 0)
 }

@@ -64,7 +64,7 @@ pub(super) fn check_configs(
     match wanted.keys().chain(current.keys()).find(is_refused) {
         None => Ok(()),
         Some(name) => Err(CoordError::InvalidConfig(format!(
-            "{topic} holds the ZooKeeper tree: {name} cannot be changed, only {}.",
+            "{topic} holds the ZooKeeper tree: {name} cannot be changed. Configs that can be changed: {}.",
             ADJUSTABLE.join(", ")
         ))),
     }

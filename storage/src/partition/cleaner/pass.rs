@@ -152,11 +152,7 @@ impl<D: Disk> LogInner<D> {
     /// Leaves the log alone until the next start: it cannot be cleaned, and must not keep others from it.
     pub(crate) fn give_up(&self, why: String) {
         let partition = format!("{}-{}", self.topic, self.id.partition);
-        tracing::error!(
-            partition,
-            why,
-            "the log cannot be compacted and is left as it is until the next start"
-        );
+        tracing::error!(partition, why, "cannot compact the log; skipping it until the next start");
         self.state.borrow_mut().compaction_given_up(why.into());
     }
 
@@ -500,7 +496,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         *is_unchanged &= filtered.is_unchanged;
         if output.size() + filtered.bytes.len() as u64 > i32::MAX as u64 {
             // Batches that were packed more tightly than we pack them; positions in the index have 31 bits.
-            let what = "what is left of its segments is larger than 2 GiB".to_owned();
+            let what = "the compacted segment would exceed 2 GiB".to_owned();
             return Err(Stop::Uncleanable(what));
         }
         self.host.pace(filtered.bytes.len()).await;

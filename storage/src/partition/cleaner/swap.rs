@@ -90,7 +90,7 @@ pub(crate) async fn recover<D: Disk>(
         let cleaned_aborted = file_name(base, CLEANED_ABORTED_SUFFIX);
         let has_aborted = names.clone().any(|name| name == cleaned_aborted);
         complete(disk, directory, (base, end), &doomed, has_aborted, is_empty && !is_first).await?;
-        tracing::info!(directory = %directory.display(), %base, %end, "completed an exchange of segments");
+        tracing::info!(directory = %directory.display(), %base, %end, "completed an interrupted segment swap");
     }
     Ok(has_changed)
 }
@@ -164,7 +164,7 @@ impl<D: Disk> LogInner<D> {
         shared.read_ahead.borrow_mut().forget(self.index);
         if let Err(error) = exchanged {
             self.take_offline(format!(
-                "its segments could not be exchanged, a restart completes that: {error}"
+                "segment swap failed and will be completed at the next start: {error}"
             ));
             self.state.borrow_mut().swap_ended();
             shared.fail(&error);
@@ -176,7 +176,7 @@ impl<D: Disk> LogInner<D> {
             let index = Rc::new(index);
             shared.files.put_index(self.segment_key(&new), index.clone());
             if let Err(error) = self.write_index_files(base, &index).await {
-                tracing::warn!(%error, "an index is not written; it will be rebuilt when it is needed");
+                tracing::warn!(%error, "cannot write index; it will be rebuilt on demand");
             }
         }
         shared.swapped.notify_all();
