@@ -1,4 +1,4 @@
-"""The section "From a plain cluster to an encrypted one" of docs/security.md, on three nodes, beside a producer and a consumer: every acknowledged record is there once
+"""The section "Securing a running cluster" of docs/security.md, on three nodes, beside a producer and a consumer: every acknowledged record is there once
 and in order, and the consumer reads all of them.
 
 usage: encrypt_cluster.py [--rate 200]

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import readme_walk
 
-SECTION = "From nothing to a secured broker"
+SECTION = "Securing a new broker"
 START = "broker --config broker.toml"
 START_SECONDS = 60.0
 STOP_SECONDS = 60.0
