@@ -195,6 +195,7 @@ final class Transactions extends Suite {
             for (boolean commits : List.of(true, false, true)) {
                 transactor.begin();
                 for (TopicPartition partition : partitions) transactor.send(partition, commits ? "committed" : "aborted");
+                transactor.flush();
                 transactor.end(commits);
             }
         }
