@@ -116,7 +116,7 @@ fn a_folder_with_data_of_kafka_is_left_alone() {
     let status = command(dir.path()).arg("--config").arg(file).status().expect("it runs");
     let log = std::fs::read_to_string(dir.path().join("log")).expect("readable");
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("has data of Apache Kafka"), "{log}");
+    assert!(log.contains("contains Apache Kafka data"), "{log}");
     assert_eq!(
         std::fs::read(data.join("orders-0/00000000000000000000.log")).expect("still there"),
         b"records"

@@ -42,7 +42,7 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
 
     // The copy belongs to its original still.
     let (code, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("refused");
-    assert!(code == 1 && message.contains("follows its original"), "{message}");
+    assert!(code == 1 && message.contains("is being migrated from another cluster"), "{message}");
     brokerctl(&old, "produce orders --partition 1", &numbers(101..=150));
     let new = RunningBroker::start_in(new.kill(), &[]);
     let status = json(&new, &migrate.replace("migrate", "migrate status"));

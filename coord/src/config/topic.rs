@@ -484,7 +484,8 @@ mod tests {
             ("compression.zstd.level", "19"),
         ] {
             assert!(
-                refusal(name, value).contains("not available") || refusal(name, value).contains("cannot"),
+                refusal(name, value).contains("not supported")
+                    || refusal(name, value).contains("supports only"),
                 "{name}"
             );
         }

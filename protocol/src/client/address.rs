@@ -105,6 +105,6 @@ mod tests {
             assert!(parse_address(text).is_err_and(|reason| reason.contains("host:port")), "{text}");
         }
         assert!(parse_address("ssl://a:9093").is_err_and(|reason| reason.contains("security.protocol=SSL ")));
-        assert!(parse_address("https://a").is_err_and(|reason| reason.contains("https is not spoken here")));
+        assert!(parse_address("https://a").is_err_and(|reason| reason.contains("unsupported scheme https")));
     }
 }

@@ -79,6 +79,6 @@ mod tests {
         let fresh = Known { committed: None, ..KNOWN };
         assert_eq!(step(Target::Shift(5), fresh).new, None);
         assert_eq!(step(Target::Offset(20), fresh), Step { new: Some(20), note: "" });
-        assert_eq!(step(Target::Offset(50), KNOWN).note, "is there already");
+        assert_eq!(step(Target::Offset(50), KNOWN).note, "already at this offset");
     }
 }

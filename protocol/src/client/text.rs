@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn what_is_no_text_is_refused_with_its_line() {
-        assert!(decode(b"a\nb\xfc\n").is_err_and(|reason| reason.starts_with("line 2 is not UTF-8")));
+        assert!(decode(b"a\nb\xfc\n").is_err_and(|reason| reason.starts_with("line 2 is not valid UTF-8")));
         assert!(decode(b"a\0b\0").is_err_and(|reason| reason.contains("UTF-16")));
         assert!(decode(b"\xFF\xFEa").is_err_and(|reason| reason.contains("UTF-16")));
     }

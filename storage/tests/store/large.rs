@@ -134,7 +134,7 @@ fn a_damaged_large_batch_that_was_acknowledged_takes_its_partition_offline() {
     disk.corrupt(&path, expected[1].len() as u64 - 3 * VALUE_BYTES as u64, 0x55);
     let before = disk.content(&path).unwrap();
     let mut run = Run::open(&disk, config, specs.clone()).unwrap();
-    assert!(run.log(&specs[1]).offline_reason().unwrap().contains("is not in its segment"));
+    assert!(run.log(&specs[1]).offline_reason().unwrap().contains("is missing from its segment"));
     assert_eq!(disk.content(&path).unwrap(), before, "nothing of it is touched");
     let log = run.log(&specs[0]);
     assert_eq!(run.read_all(&log, Offset(0), 1 << 20), expected[0]);
