@@ -13,9 +13,9 @@ use crate::{terminal, units};
 /// Options of `bench compare`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
-    /// The result to compare with, as a run with --json printed it
+    /// Baseline result: a file with the --json output of a run
     a: PathBuf,
-    /// The result to compare
+    /// Result to compare with the baseline
     b: PathBuf,
     /// Print JSON instead of a table
     #[arg(long)]
@@ -97,7 +97,11 @@ enum Unit {
 /// One figure of both results.
 #[derive(Debug, Clone, Serialize)]
 struct Figure {
+    /// Identifies the figure in JSON output.
     name: String,
+    /// The figure's name in the table.
+    #[serde(skip)]
+    label: String,
     unit: Unit,
     better: Better,
     a: f64,
@@ -142,14 +146,14 @@ pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
 }
 
 fn read(path: &Path) -> Result<Past, BenchError> {
-    read_json(path, "what a run of this version with --json printed")
+    read_json(path, "the --json output of a run of this bench version")
 }
 
 impl Comparison {
     fn of(a_path: &Path, a: &Past, b_path: &Path, b: &Past) -> Comparison {
-        let mut figures = figures("", a, b);
+        let mut figures = figures(("", ""), a, b);
         if let (Some(a), Some(b)) = (&a.end_to_end, &b.end_to_end) {
-            figures.extend(self::figures("end to end ", a, b));
+            figures.extend(self::figures(("end to end ", "end-to-end "), a, b));
         }
         Comparison {
             a: a_path.display().to_string(),
@@ -167,7 +171,7 @@ impl Comparison {
             let _ = writeln!(
                 out,
                 "  {:<32} {:>12} {:>12} {:>8}  {}",
-                figure.name,
+                figure.label,
                 figure.unit.text(figure.a),
                 figure.unit.text(figure.b),
                 figure.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
@@ -176,7 +180,7 @@ impl Comparison {
         }
         for Difference { setting, a, b } in &self.differences {
             let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "unset".to_owned());
-            let _ = writeln!(out, "  WARNING: the loads differ in {setting}: {} and {}", value(a), value(b));
+            let _ = writeln!(out, "  WARNING: the runs differ in {setting}: {} vs. {}", value(a), value(b));
         }
         for warning in &self.warnings {
             let _ = writeln!(out, "  WARNING: {warning}");
@@ -208,9 +212,12 @@ impl Figure {
     }
 }
 
-fn figures(prefix: &str, a: &Past, b: &Past) -> Vec<Figure> {
+/// The figures of both results. `prefix` and `label_prefix` precede their names in JSON and in the table.
+fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figure> {
     use Better::{Higher, Lower};
     use Unit::{BytesPerSecond, Nanoseconds, RecordsPerSecond};
+    const CLIENT_CPU: &str = "generator's time per record";
+    const BROKER_CPU: &str = "broker's time per record";
     let latency = |of: fn(&PastLatency) -> f64| (a.latency.as_ref().map(of), b.latency.as_ref().map(of));
     let generator = |past: &Past| past.cpu.as_ref().map(|cpu| cpu.generator.ns_per_record);
     let broker = |past: &Past| past.cpu.as_ref()?.broker.as_ref().map(|cost| cost.ns_per_record);
@@ -226,14 +233,20 @@ fn figures(prefix: &str, a: &Past, b: &Past) -> Vec<Figure> {
         ("latency p99", Nanoseconds, Lower, latency(|latency| latency.p99_ns)),
         ("latency p99.9", Nanoseconds, Lower, latency(|latency| latency.p999_ns)),
         ("latency max", Nanoseconds, Lower, latency(|latency| latency.max_ns)),
-        ("generator's time per record", Nanoseconds, Lower, (generator(a), generator(b))),
-        ("broker's time per record", Nanoseconds, Lower, (broker(a), broker(b))),
+        (CLIENT_CPU, Nanoseconds, Lower, (generator(a), generator(b))),
+        (BROKER_CPU, Nanoseconds, Lower, (broker(a), broker(b))),
     ];
     let figure = |(name, unit, better, pair): (&str, Unit, Better, (Option<f64>, Option<f64>))| match pair {
         // A run that reached nothing must not look as if nobody had asked.
         (Some(a), Some(b)) if a > 0.0 || b > 0.0 => {
             let ratio = (a > 0.0 && b > 0.0).then(|| b / a);
-            Some(Figure { name: format!("{prefix}{name}"), unit, better, a, b, ratio })
+            let label = match name {
+                CLIENT_CPU => "client CPU time per record",
+                BROKER_CPU => "broker CPU time per record",
+                name => name,
+            };
+            let (name, label) = (format!("{prefix}{name}"), format!("{label_prefix}{label}"));
+            Some(Figure { name, label, unit, better, a, b, ratio })
         }
         _ => None,
     };
@@ -258,16 +271,17 @@ fn differences(a: &Past, b: &Past) -> Vec<Difference> {
 fn warnings(a: &Past, b: &Past) -> Vec<String> {
     let mut warnings = Vec::new();
     if a.version != b.version {
-        warnings.push(format!("the results are of versions {} and {} of this program", a.version, b.version));
+        warnings
+            .push(format!("the results are from different bench versions: {} and {}", a.version, b.version));
     }
     for (name, past) in [("A", a), ("B", b)] {
         if past.target_rate.is_some_and(|rate| past.final_backlog as f64 > rate * 0.1) {
             warnings.push(format!(
-                "{name} did not sustain its rate: its latencies grow with the length of the run"
+                "{name} did not sustain its target rate: its latency grows with the run's duration"
             ));
         }
         if past.unfinished > 0 {
-            warnings.push(format!("{} records of {name} never completed", past.unfinished));
+            warnings.push(format!("{name} has {} unacknowledged records", past.unfinished));
         }
         if !past.errors.is_empty() {
             let errors: Vec<&str> = past.errors.keys().map(String::as_str).collect();
@@ -280,7 +294,7 @@ fn warnings(a: &Past, b: &Past) -> Vec<String> {
             .filter_map(|past| past.verification.as_ref())
             .any(PastVerification::is_wrong)
         {
-            warnings.push(format!("{name} read what was not written: see its verification"));
+            warnings.push(format!("{name} failed verification"));
         }
     }
     if let (Some(a), Some(b)) = (&a.limits, &b.limits) {
@@ -289,7 +303,7 @@ fn warnings(a: &Past, b: &Past) -> Vec<String> {
             ("loopback round trip", a.ping_pong_p50_ns, b.ping_pong_p50_ns),
         ] {
             if !SAME_MACHINE.contains(&(b / a)) {
-                warnings.push(format!("the machine itself differed: {what} by a factor of {:.2}", b / a));
+                warnings.push(format!("the hardware limits differ: {what} by a factor of {:.2}", b / a));
             }
         }
     }
@@ -355,7 +369,7 @@ mod tests {
         assert_eq!((p99.ratio, p99.judgement()), (Some(3.0), "A better"));
         let text = comparison.render();
         assert!(text.contains("latency p99.9") && text.contains("3.00  A better"), "{text}");
-        assert!(!text.contains("end to end"), "only one of them has it");
+        assert!(!text.contains("end-to-end"), "only one of them has it");
         let both = compare(&b, &b);
         assert_eq!(figure(&both, "end to end latency p99").ratio, Some(1.0));
     }
@@ -387,8 +401,8 @@ mod tests {
             comparison.differences.iter().map(|difference| difference.setting.as_str()).collect();
         assert_eq!(names, ["acks", "spin"]);
         let text = comparison.render();
-        assert!(text.contains("WARNING: the loads differ in acks: all and 1"), "{text}");
-        assert!(text.contains("spin: unset and true"), "{text}");
+        assert!(text.contains("WARNING: the runs differ in acks: all vs. 1"), "{text}");
+        assert!(text.contains("spin: unset vs. true"), "{text}");
     }
 
     #[test]
@@ -400,7 +414,7 @@ mod tests {
         b.limits = Some(Limits { tcp_bytes_per_second: 1e9, ping_pong_p50_ns: 100, ..Limits::default() });
         let text = compare(&a, &b).render();
         for part in [
-            "5 records of A never",
+            "A has 5 unacknowledged records",
             "B did not sustain",
             "loopback throughput by a factor of 0.50",
             "A had errors",

@@ -35,7 +35,7 @@ impl CpuTime {
         // SAFETY: no memory is passed.
         let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
         parse_stat(&text, ticks_per_second.max(1) as u64)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not the stat file of a process"))
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "cannot parse its stat file in /proc"))
     }
 
     fn since(self, before: CpuTime) -> CpuTime {
@@ -119,7 +119,9 @@ impl CpuCosts {
 pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
     pids.iter().try_for_each(|pid| match CpuTime::of_process(*pid) {
         Ok(_) => Ok(()),
-        Err(error) => Err(BenchError::Option(format!("--broker-pid: process {pid}: {error}"))),
+        Err(error) => Err(BenchError::Option(format!(
+            "--broker-pid: cannot read the CPU time of process {pid}: {error}"
+        ))),
     })
 }
 
@@ -183,6 +185,9 @@ mod tests {
         assert!(CpuMark::now(&[]).since(&before).broker.is_none());
         check_processes(&[pid]).expect("it is this one");
         let error = check_processes(&[pid, u32::MAX]).expect_err("nobody's").to_string();
-        assert!(error.contains("--broker-pid: process 4294967295: No such file"), "{error}");
+        assert!(
+            error.contains("--broker-pid: cannot read the CPU time of process 4294967295: No such file"),
+            "{error}"
+        );
     }
 }

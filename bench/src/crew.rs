@@ -143,12 +143,12 @@ impl Crew<'_> {
         }
         drop(events_in);
         let (collectors, cpu) = self.conduct(&of_side, events, starters, &end_ns);
-        let died = |error| BenchError::Option(format!("a worker died: {error}"));
+        let died = |error| BenchError::Option(format!("a worker thread failed: {error}"));
         let ends: Result<Vec<Vec<W::End>>, BenchError> =
             threads.into_iter().map(|thread| thread.join().map_err(died)?).collect();
         let end_ns = end_ns.load(Ordering::Relaxed);
         let interruption = (end_ns < self.end_ns)
-            .then(|| format!("interrupted after {:.1} s, warm-up included", end_ns as f64 / 1e9));
+            .then(|| format!("interrupted after {:.1} s, including the warm-up", end_ns as f64 / 1e9));
         Ok(Outcome { collectors, ends: ends?.into_iter().flatten().collect(), cpu, end_ns, interruption })
     }
 

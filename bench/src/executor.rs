@@ -40,7 +40,7 @@ pub fn spins() -> bool {
 /// The cores that this process may use, ascending.
 pub fn allowed_cores() -> Result<Vec<usize>, BenchError> {
     sys::allowed_cores()
-        .map_err(|source| BenchError::Limit { what: "the cores of this machine".to_owned(), source })
+        .map_err(|source| BenchError::Limit { what: "the available CPU cores".to_owned(), source })
 }
 
 /// Chooses the cores of a run: those that were asked for, or the last that this process may use.
@@ -51,7 +51,7 @@ pub fn choose_cores(asked: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
         Some(cores) => match cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok(cores.to_vec()),
             Some(core) => Err(BenchError::Option(format!(
-                "--cores: core {core} is none of this process's: {allowed:?}"
+                "--cores: core {core} is not available to this process; available cores: {allowed:?}"
             ))),
         },
     }
@@ -109,7 +109,7 @@ fn builder(placement: Placement) -> LocalExecutorBuilder {
 
 fn refused(error: std::io::Error) -> BenchError {
     BenchError::Option(format!(
-        "cannot start an executor: {error}. It needs io_uring (see the sysctl kernel.io_uring_disabled, and the seccomp profile \
-         in a container) and 512 KiB of locked memory (ulimit -l)"
+        "cannot start an executor: {error}; bench requires io_uring (check the sysctl kernel.io_uring_disabled and, in a \
+         container, the seccomp profile) and 512 KiB of locked memory (ulimit -l)"
     ))
 }

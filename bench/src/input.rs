@@ -12,7 +12,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path, origin: &str) -> Result<T, Be
     let unreadable = |reason: String| BenchError::Input { path: path.to_owned(), reason };
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
     let text = decode(&bytes).map_err(&unreadable)?;
-    serde_json::from_str(&text).map_err(|error| unreadable(format!("{error}; it must be {origin}")))
+    serde_json::from_str(&text).map_err(|error| unreadable(format!("{error}; expected {origin}")))
 }
 
 #[cfg(test)]
@@ -29,6 +29,6 @@ mod tests {
         }
         std::fs::write(file.path(), "[").expect("writable");
         let error = read_json::<Vec<u8>>(file.path(), "a list").expect_err("cut").to_string();
-        assert!(error.ends_with("it must be a list"), "{error}");
+        assert!(error.ends_with("expected a list"), "{error}");
     }
 }

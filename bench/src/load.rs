@@ -17,19 +17,19 @@ use crate::units;
 pub struct TargetArgs {
     #[command(flatten)]
     pub connect: ConnectArgs,
-    /// Topic
+    /// Topic name
     #[arg(long, default_value = "bench")]
     pub topic: String,
-    /// Connections to each broker, of each producer or consumer
+    /// Connections per broker for each producer or consumer
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub connections: u16,
-    /// Cores that make the load, as 1, 0-3 or 0,2 [default: the last]
+    /// CPU cores that generate the load, such as 1, 0-3 or 0,2 [default: the last core]
     #[arg(long, value_name = "CORES")]
     pub cores: Option<String>,
-    /// Never let a core sleep while it waits: takes the client's own wake-up (some 50 µs) out of the latencies, and the whole core
+    /// Busy-poll instead of sleeping: removes the client's wake-up time (about 50 µs) from latencies, but uses 100% of each core
     #[arg(long)]
     pub spin: bool,
-    /// Count the processor time of these processes as the broker's (on the same machine)
+    /// Report the CPU time of these local processes as broker CPU time
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub broker_pid: Vec<u32>,
 }
@@ -60,12 +60,12 @@ impl TargetArgs {
 
 /// The machine's limits, measured in the same run or before.
 #[derive(Debug, Clone, clap::Args)]
-#[command(next_help_heading = "Limits of the machine")]
+#[command(next_help_heading = "Hardware limits")]
 pub struct WithLimitsArgs {
-    /// Measure the machine's limits before the run, and print the result as a share of them
+    /// Measure the hardware limits before the run and report the results relative to them
     #[arg(long)]
     pub with_limits: bool,
-    /// Print the result as a share of the limits in this file, as 'bench limits --json' wrote it
+    /// Report the results relative to the limits in FILE, written by 'bench limits --json'
     #[arg(long, value_name = "FILE", conflicts_with = "with_limits")]
     pub limits: Option<PathBuf>,
     #[command(flatten)]

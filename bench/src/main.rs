@@ -37,14 +37,14 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use protocol::client::text::printable;
 
-/// Puts a broker under load and measures it against what the machine could do at best.
+/// Load generator for Kafka-compatible brokers.
 ///
-/// Any broker that speaks Kafka's protocol will do.
+/// Measures throughput and latency, and can report them relative to the machine's hardware limits.
 ///
-/// Ctrl-C ends a run early, with a report of what was measured until then; once more after a second, and it ends at once.
+/// Ctrl-C stops a run early and reports the results so far. A second Ctrl-C, at least a second later, exits immediately.
 ///
-/// The exit status is 1 if the run could not be done, if records or commits failed for good, if nothing was measured, or if what was read is not
-/// what was written. A rate that was offered and not sustained is a result: 0, as long as every record was written in the end.
+/// The exit status is 1 if the run could not be completed, records or commits failed permanently, nothing was measured, or
+/// verification failed. It is 0 if the target rate was not sustained but every record was eventually written.
 #[derive(Debug, Parser)]
 #[command(name = "bench", version, max_term_width = 110)]
 struct Cli {
@@ -54,17 +54,17 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Commit offsets from the members of a group, one by one, and measure how long each commit takes
+    /// Measure offset commit throughput and latency of a consumer group
     Commits(Box<commits::CommitsArgs>),
-    /// Compare two results, each printed by a run with --json
+    /// Compare two results saved with --json
     Compare(compare::CompareArgs),
-    /// Read a topic and measure how long after their intended send time records arrive
+    /// Consume a topic and measure throughput and end-to-end latency
     Consume(Box<consume::ConsumeArgs>),
-    /// Be a server that acknowledges everything and keeps nothing, to measure the load generator itself
+    /// Run a server that acknowledges and discards all records, to measure the load generator itself
     Discard(discard::DiscardArgs),
-    /// Offer records at a rate and measure latency from the moment each was meant to be sent
+    /// Produce at a target rate and measure latency from each record's scheduled send time
     Produce(Box<produce::ProduceArgs>),
-    /// Measure this machine: loopback TCP, journal write + sync, CRC-32C, encryption
+    /// Measure this machine's hardware limits: loopback TCP, disk writes and reads, CRC-32C, TLS
     Limits {
         #[command(flatten)]
         args: limits::LimitsArgs,

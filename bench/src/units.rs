@@ -8,7 +8,7 @@ use crate::error::BenchError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
     /// The text is not a number followed by a known suffix.
-    #[error("'{text}' is not {what}: {allowed}")]
+    #[error("invalid {what} '{text}': expected {allowed}")]
     Malformed {
         /// What was given.
         text: String,
@@ -35,7 +35,7 @@ pub fn whole_seconds(duration: Duration) -> u64 {
 /// Refuses a measured time that is too short to say anything.
 pub fn check_measured(duration: Duration) -> Result<(), BenchError> {
     if duration < Duration::from_secs(1) {
-        return Err(BenchError::Option("--duration: at least 1s".to_owned()));
+        return Err(BenchError::Option(format!("--duration must be at least 1s, got {duration:?}")));
     }
     Ok(())
 }
@@ -51,9 +51,8 @@ pub enum Rate {
 
 /// Parses `1000`, `50k`, `1M`, `1.5M/s` or `max`.
 pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
-    const ALLOWED: &str = "write records per second as 1000, 50k, 1M, or 'max' for a closed loop";
-    let malformed =
-        || UnitError::Malformed { text: text.to_owned(), what: "a rate of records", allowed: ALLOWED };
+    const ALLOWED: &str = "records per second, such as 1000, 50k or 1M, or 'max' for a closed loop";
+    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "rate", allowed: ALLOWED };
     if text.eq_ignore_ascii_case("max") {
         return Ok(Rate::Max);
     }
@@ -71,8 +70,8 @@ pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
 
 /// Parses `100`, `1KiB`, `16k`, `1MiB`, `1MB` into bytes (`k`, `m`, `g` alone are powers of 1024, as in `KiB`).
 pub fn parse_size(text: &str) -> Result<usize, UnitError> {
-    const ALLOWED: &str = "write bytes as 100, 1KiB, 16k, 1MiB, 1MB or 1GiB";
-    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "a size", allowed: ALLOWED };
+    const ALLOWED: &str = "a number of bytes, such as 100, 1KiB, 16k, 1MiB, 1MB or 1GiB";
+    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "size", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
     let factor: f64 = match suffix.to_ascii_lowercase().as_str() {
         "" | "b" => 1.0,
@@ -90,8 +89,8 @@ pub fn parse_size(text: &str) -> Result<usize, UnitError> {
 
 /// Parses `30`, `30s`, `500ms`, `2m`, `1h` (a bare number is seconds).
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
-    const ALLOWED: &str = "write a duration as 30s, 500ms, 250us, 2m or 1h";
-    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "a duration", allowed: ALLOWED };
+    const ALLOWED: &str = "a value such as 30s, 500ms, 250us, 2m or 1h";
+    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "duration", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
     let factor = match suffix {
         "us" | "µs" => 1e-6,
@@ -109,8 +108,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
 pub fn parse_cores(text: &str) -> Result<Vec<usize>, UnitError> {
     let malformed = || UnitError::Malformed {
         text: text.to_owned(),
-        what: "a set of cores",
-        allowed: "write cores as 1, 0-3 or 0,2,4-5",
+        what: "core list",
+        allowed: "a value such as 1, 0-3 or 0,2,4-5",
     };
     let mut cores = Vec::new();
     for part in text.split(',') {

@@ -28,31 +28,31 @@ use run::WorkerSetup;
 pub struct CommitsArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Topic whose offsets are committed; it gets a partition for each member if it has to be created
+    /// Topic to commit offsets for; created with one partition per member if it does not exist
     #[arg(long, default_value = "bench-commits")]
     topic: String,
-    /// Group
+    /// Consumer group id
     #[arg(long, default_value = "bench")]
     group: String,
-    /// Members of the group, each with a connection of its own and one commit in flight
+    /// Number of group members, each with its own connection and one commit in flight
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     members: u16,
-    /// Partitions in each commit
+    /// Number of partitions per commit
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     partitions_per_commit: u16,
-    /// Cores that make the load, as 1, 0-3 or 0,2 [default: the last]
+    /// CPU cores that generate the load, such as 1, 0-3 or 0,2 [default: the last core]
     #[arg(long, value_name = "CORES")]
     cores: Option<String>,
-    /// Never let a core sleep while it waits: takes the client's own wake-up out of the latencies, and the whole core
+    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each core
     #[arg(long)]
     spin: bool,
-    /// How long to measure, after the warm-up
+    /// Measurement time, excluding the warm-up
     #[arg(long, default_value = "10s", value_parser = units::parse_duration)]
     duration: Duration,
-    /// How long to run before anything counts (whole seconds)
+    /// Warm-up time before measurement starts, rounded up to whole seconds
     #[arg(long, default_value = "2s", value_parser = units::parse_duration)]
     warmup: Duration,
-    /// Count the processor time of these processes as the broker's (on the same machine)
+    /// Report the CPU time of these local processes as broker CPU time
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     broker_pid: Vec<u32>,
     #[command(flatten)]
@@ -130,7 +130,7 @@ fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
     report.settings.extend(reached);
     report.remarks.extend(outcome.interruption);
     report.remarks.push(format!(
-        "closed loop: each of {} members sends its next commit when the last one is answered; latencies count from sending",
+        "closed loop: {} members with one commit in flight each; latency is measured from request to response",
         args.members
     ));
     Ok(report)

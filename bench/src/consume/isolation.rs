@@ -5,10 +5,10 @@ use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 /// Kafka's isolation levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Isolation {
-    /// All, also those of aborted and open transactions
+    /// Read all records, including those of aborted and open transactions
     #[value(name = "read_uncommitted", aliases = ["read-uncommitted", "uncommitted"])]
     ReadUncommitted,
-    /// Committed ones; reading ends where the oldest open transaction begins
+    /// Read only committed records, up to the last stable offset
     #[value(name = "read_committed", aliases = ["read-committed", "committed"])]
     ReadCommitted,
 }

@@ -36,9 +36,9 @@ pub use verification::Verification;
 /// Where reading starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Start {
-    /// With what is written from now on; end-to-end latency is measured
+    /// Start at the log end offset and measure end-to-end latency
     Tail,
-    /// With the oldest record, until what is there now has been read
+    /// Start at the log start offset and read up to the current log end offset
     Beginning,
 }
 
@@ -47,26 +47,26 @@ pub enum Start {
 pub struct ConsumeArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// Where to start
+    /// Starting position
     #[arg(long, value_enum, default_value = "tail")]
     from: Start,
-    /// How long to read, after the warm-up [default: 10s from the tail; until the end from the beginning]
+    /// Measurement time, excluding the warm-up [default: 10s with --from tail, until the log end with --from beginning]
     #[arg(long, value_parser = units::parse_duration)]
     duration: Option<Duration>,
-    /// How long to read before anything counts (whole seconds)
+    /// Warm-up time before measurement starts, rounded up to whole seconds
     #[arg(long, default_value = "0s", value_parser = units::parse_duration)]
     warmup: Duration,
-    /// How many consumers share the partitions [default: one on each core]
+    /// Number of consumers that share the partitions [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     consumers: Option<u16>,
-    /// Let each consumer read all partitions, as if each had a group of its own
+    /// Make every consumer read all partitions, as if each were in its own group
     #[arg(long, conflicts_with = "group")]
     fan_out: bool,
-    /// Read as the members of this group, which nobody else may join meanwhile: from its committed offsets on, or where it has none, as --from
-    /// says; offsets are committed every five seconds and at the end
+    /// Consume as members of this consumer group, which must have no other members. Starts at the committed offsets, or at --from
+    /// where there are none. Offsets are committed every 5 seconds and at the end
     #[arg(long)]
     group: Option<String>,
-    /// Reading to the end fails when no broker has answered for so long; with --duration that ends with its time
+    /// Fail if no broker responds for this long while reading to the log end; ignored with --duration
     #[arg(long, default_value = "60s", value_parser = units::parse_duration)]
     give_up_after: Duration,
     #[command(flatten)]
@@ -79,25 +79,25 @@ pub struct ConsumeArgs {
 
 /// How records are fetched and checked.
 #[derive(Debug, Clone, clap::Args)]
-#[command(next_help_heading = "Reading")]
+#[command(next_help_heading = "Consumer")]
 pub struct FetchArgs {
-    /// Do not check what is read. Otherwise each record's checksum and its number among its producer's are compared, each batch's CRC and offsets too,
-    /// and the exit code is 1 if anything is lost, repeated, out of order or damaged
+    /// Skip verification. By default, record checksums and sequence numbers and batch CRCs and offsets are checked, and the exit
+    /// status is 1 if any record is lost, duplicated, out of order or corrupt
     #[arg(long)]
     pub no_verify: bool,
-    /// Which records of transactions are read [default: read_uncommitted; read_committed beside producers that write in transactions]
+    /// Isolation level [default: read_uncommitted, or read_committed with --transactional]
     #[arg(long, value_enum)]
     pub isolation: Option<Isolation>,
-    /// Largest answer to a fetch
+    /// Maximum size of a fetch response
     #[arg(long, default_value = "16MiB", value_parser = units::parse_size)]
     pub fetch_max_bytes: usize,
-    /// Largest part of one partition in it
+    /// Maximum data per partition in a fetch response
     #[arg(long, default_value = "1MiB", value_parser = units::parse_size)]
     pub partition_max_bytes: usize,
-    /// Bytes that the broker gathers before it answers
+    /// Minimum data the broker accumulates before it responds to a fetch
     #[arg(long, default_value = "1", value_parser = units::parse_size)]
     pub min_bytes: usize,
-    /// How long the broker may gather
+    /// Maximum time the broker waits for --min-bytes, in milliseconds
     #[arg(long, default_value_t = 500)]
     pub max_wait_ms: u32,
 }
@@ -106,9 +106,9 @@ impl FetchArgs {
     /// Refuses what no broker could serve.
     pub fn check(&self) -> Result<(), BenchError> {
         match self.fetch_max_bytes.max(self.partition_max_bytes) {
-            bytes if bytes > 256 << 20 => Err(BenchError::Option(
-                "--fetch-max-bytes and --partition-max-bytes: at most 256MiB".to_owned(),
-            )),
+            bytes if bytes > 256 << 20 => Err(BenchError::Option(format!(
+                "--fetch-max-bytes and --partition-max-bytes must be at most 256MiB, got {bytes}"
+            ))),
             _ => Ok(()),
         }
     }
@@ -266,7 +266,7 @@ pub fn reading_report(
         Report::new("consume", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, latency);
     if end.unstamped > 0 {
         report.remarks.push(format!(
-            "{} records are not of 'bench produce': they are not verified and have no latency",
+            "{} records were not written by 'bench produce' and are excluded from verification and latency",
             end.unstamped
         ));
     }

@@ -167,14 +167,14 @@ impl PartitionTally {
 fn examine(batch: &BatchView<'_>, expected: i64) -> Option<String> {
     let offsets = batch.base_offset()..=batch.last_offset();
     if batch.check_crc().is_err() {
-        return Some(format!("batch at offset {}: the CRC is wrong", batch.base_offset()));
+        return Some(format!("batch at offset {}: CRC mismatch", batch.base_offset()));
     }
     // The first batch of a fetch may begin before the offset that was asked for.
     if !offsets.contains(&expected) {
-        return Some(format!("batch of offsets {offsets:?} where {expected} was due"));
+        return Some(format!("batch has offsets {offsets:?}, expected offset {expected}"));
     }
     if i64::from(batch.record_count()) != batch.next_offset() - batch.base_offset() {
-        return Some(format!("batch of offsets {offsets:?} has {} records", batch.record_count()));
+        return Some(format!("batch with offsets {offsets:?} has {} records", batch.record_count()));
     }
     None
 }
@@ -289,7 +289,7 @@ mod tests {
         // The broker lost records, and its offsets hide it.
         let found = two(batch(0, 0..2, none), batch(2, 3..4, none));
         assert_eq!((found.lost, found.wrong_batches), (1, 0));
-        assert!(found.first.is_some_and(|first| first.contains("offset 2: 1 records")));
+        assert!(found.first.is_some_and(|first| first.contains("offset 2: 1 preceding records")));
         // The same batch twice, at two offsets.
         let found = two(batch(0, 0..2, none), batch(2, 0..2, none));
         assert_eq!((found.duplicated, found.wrong_batches), (2, 0));
@@ -340,7 +340,7 @@ mod tests {
         // The broker does not say that they are aborted.
         let (_, found) = read(true, &[]);
         assert_eq!((found.aborted, found.violations()), (3, 3));
-        assert!(found.text().contains("3 OF ABORTED TRANSACTIONS"), "{}", found.text());
+        assert!(found.text().contains("3 FROM ABORTED TRANSACTIONS"), "{}", found.text());
         // The broker says so of committed ones.
         let wrong = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
         assert_eq!(read(true, &[told, wrong]).0, 0);

@@ -43,9 +43,11 @@ impl Verification {
         }
         self.note(|| {
             let what = match place {
-                Place::After(missing) => format!("{missing} records of its source are missing before it"),
-                Place::Again => "it has been read before".to_owned(),
-                Place::Late | Place::Next => "it comes after its successors".to_owned(),
+                Place::After(missing) => {
+                    format!("{missing} preceding records from the same producer are missing")
+                }
+                Place::Again => "duplicate record".to_owned(),
+                Place::Late | Place::Next => "record out of order".to_owned(),
             };
             format!("{}: {what}", describe())
         });
@@ -54,14 +56,14 @@ impl Verification {
     /// Counts a record of an aborted transaction, for who reads committed ones.
     pub fn aborted(&mut self, describe: impl Fn() -> String) {
         self.aborted += 1;
-        self.note(|| format!("{}: its transaction was aborted", describe()));
+        self.note(|| format!("{}: record of an aborted transaction", describe()));
     }
 
     /// Counts a damaged record.
     pub fn damaged(&mut self, describe: impl Fn() -> String) {
         self.checked += 1;
         self.damaged += 1;
-        self.note(|| format!("{}: its bytes do not have its checksum", describe()));
+        self.note(|| format!("{}: record checksum mismatch", describe()));
     }
 
     /// Sets the number of lost records, for who knows what there should have been: gaps may be records that were never acknowledged, and behind the
@@ -69,7 +71,7 @@ impl Verification {
     pub fn settle_lost(&mut self, lost: u64) {
         self.lost = lost;
         if lost > 0 {
-            self.note(|| format!("{lost} acknowledged records never came"));
+            self.note(|| format!("{lost} acknowledged records were never consumed"));
         }
     }
 
@@ -112,10 +114,10 @@ impl Verification {
             return "nothing to verify".to_owned();
         }
         if self.is_sound() {
-            return format!("{} records: none lost, none twice, all in order, none damaged", self.checked);
+            return format!("{} records: none lost, duplicated, out of order or corrupt", self.checked);
         }
         format!(
-            "{} records: {} LOST, {} TWICE, {} OUT OF ORDER, {} OF ABORTED TRANSACTIONS, {} DAMAGED, {} WRONG BATCHES; first: {}",
+            "{} records: {} LOST, {} DUPLICATED, {} OUT OF ORDER, {} FROM ABORTED TRANSACTIONS, {} CORRUPT, {} INVALID BATCHES; first error: {}",
             self.checked,
             self.lost,
             self.duplicated,
@@ -141,10 +143,7 @@ mod tests {
         assert_eq!((verification.lost, verification.reordered, verification.duplicated), (1, 1, 1));
         assert!(!verification.is_sound());
         let text = verification.text();
-        assert!(
-            text.contains("1 LOST") && text.contains("t-0 at offset 5: 2 records of its source"),
-            "{text}"
-        );
+        assert!(text.contains("1 LOST") && text.contains("t-0 at offset 5: 2 preceding records"), "{text}");
     }
 
     #[test]

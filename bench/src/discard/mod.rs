@@ -22,22 +22,22 @@ use server::Server;
 /// Options of `bench discard`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct DiscardArgs {
-    /// Where to listen; with port 0 the system chooses one
+    /// Address to listen on; port 0 picks a free port
     #[arg(long, default_value = "127.0.0.1:9192")]
     listen: String,
-    /// Partitions that every topic seems to have
+    /// Number of partitions reported for every topic
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     partitions: u32,
-    /// Core of all connections [default: the first]
+    /// CPU core that serves all connections [default: the first core]
     #[arg(long)]
     core: Option<usize>,
-    /// Bytes that each partition seems to hold for consumers; all share the same memory
+    /// Size of the generated log that consumers read; all partitions share one copy in memory
     #[arg(long, default_value = "256MiB", value_parser = units::parse_size)]
     log_bytes: usize,
-    /// Bytes of the values in it, as in 'bench produce'
+    /// Record value size in the generated log, as in 'bench produce'
     #[arg(long, default_value = "1KiB")]
     size: Sizes,
-    /// Bytes of the batches in it
+    /// Record batch size in the generated log
     #[arg(long, default_value = "64KiB", value_parser = units::parse_size)]
     batch_bytes: usize,
 }
@@ -49,7 +49,9 @@ pub fn run(args: &DiscardArgs) -> Result<(), BenchError> {
         None => executor::allowed_cores()?.first().copied().unwrap_or_default(),
     };
     if args.log_bytes > 8 << 30 || args.batch_bytes > 64 << 20 {
-        return Err(BenchError::Option("--log-bytes: at most 8GiB; --batch-bytes: at most 64MiB".to_owned()));
+        return Err(BenchError::Option(
+            "--log-bytes must be at most 8GiB and --batch-bytes at most 64MiB".to_owned(),
+        ));
     }
     let log = PreparedLog::new(args.size.clone(), Filling::Text, args.batch_bytes, args.log_bytes);
     let server = Server::bind(&args.listen, args.partitions, Some(core), log)?;

@@ -66,7 +66,7 @@ impl Server {
         core: Option<usize>,
         log: PreparedLog,
     ) -> Result<Server, BenchError> {
-        let failed = |error| BenchError::Option(format!("--listen {address}: {error}"));
+        let failed = |error| BenchError::Option(format!("cannot listen on {address}: {error}"));
         let listener = TcpListener::bind(address).map_err(failed)?;
         let bound = listener.local_addr().map_err(failed)?;
         let state = State {
@@ -82,11 +82,12 @@ impl Server {
     /// Serves whoever connects, for ever.
     pub fn serve(self) -> Result<(), BenchError> {
         for stream in self.listener.incoming() {
-            let stream = stream.map_err(|error| BenchError::Option(format!("cannot accept: {error}")))?;
+            let stream =
+                stream.map_err(|error| BenchError::Option(format!("cannot accept a connection: {error}")))?;
             let (state, core) = (Arc::clone(&self.state), self.core);
             thread::spawn(move || {
                 if let Err(error) = serve(stream, core, &state) {
-                    terminal::tell(format_args!("a connection ended: {error}"));
+                    terminal::tell(format_args!("connection closed: {error}"));
                 }
             });
         }
@@ -105,7 +106,7 @@ fn serve(mut stream: TcpStream, core: Option<usize>, state: &State) -> io::Resul
         let needed = match whole.map(usize::try_from) {
             None => 4,
             Some(Ok(len)) if len <= LARGEST_REQUEST_BYTES => 4 + len,
-            Some(_) => return Err(malformed("a length prefix that no request has")),
+            Some(_) => return Err(malformed("invalid request size")),
         };
         if end - start < needed {
             // Small requests follow each other in the buffer; a large one moves to its beginning.
@@ -176,7 +177,7 @@ impl State {
                 let producer_id = self.next_producer_id.fetch_add(1, Ordering::Relaxed);
                 reply(id, &InitProducerIdResponse { producer_id, ..Default::default() }, version)
             }
-            other => Err(malformed(format!("{other:?} is not served"))),
+            other => Err(malformed(format!("unsupported request {other:?}"))),
         }
     }
 

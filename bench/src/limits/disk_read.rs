@@ -37,7 +37,7 @@ impl Readable {
         let is_direct = fill(&path, bytes)?;
         if !is_direct {
             remarks.push(
-                "this file system has no direct I/O: the disk's read figure is of cached reads".to_owned(),
+                "the file system does not support direct I/O: read results use the page cache".to_owned(),
             );
         }
         let file = open(&path, OpenOptions::new().read(true), is_direct)?;

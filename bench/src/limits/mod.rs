@@ -30,16 +30,16 @@ pub use tls::TlsLimit;
 /// Options of `bench limits`, and of the measurement that goes with a run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LimitsArgs {
-    /// Folder for the files that are written and read, on the disk that the broker uses
+    /// Directory for temporary files, on the disk that the broker uses
     #[arg(long, visible_alias = "dir", value_name = "DIR", default_value = ".")]
     pub limits_dir: PathBuf,
-    /// How long to measure each limit
+    /// Measurement time per limit
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_seconds)]
     pub limits_seconds: Duration,
-    /// The two cores between which TCP is measured [default: the first and the last]
+    /// The two CPU cores used for the TCP measurements [default: the first and the last core]
     #[arg(long, value_name = "CORES", value_parser = parse_pair)]
     pub limits_cores: Option<(usize, usize)>,
-    /// Records a second for the barest program that receives, syncs and answers them
+    /// Records per second for the baseline: a minimal server that receives, fsyncs and acknowledges each record
     #[arg(long, value_name = "RATE", default_value = "1k", value_parser = parse_rate)]
     pub limits_rate: u32,
 }
@@ -47,7 +47,7 @@ pub struct LimitsArgs {
 fn parse_seconds(text: &str) -> Result<Duration, String> {
     match units::parse_duration(text).map_err(|error| error.to_string())? {
         duration if duration >= Duration::from_millis(1) => Ok(duration),
-        _ => Err(format!("'{text}' is less than 1ms")),
+        _ => Err(format!("duration must be at least 1ms, got '{text}'")),
     }
 }
 
@@ -55,14 +55,14 @@ fn parse_pair(text: &str) -> Result<(usize, usize), String> {
     match units::parse_cores(text).map_err(|error| error.to_string())?.as_slice() {
         [one] => Ok((*one, *one)),
         [one, two] => Ok((*one, *two)),
-        _ => Err(format!("'{text}' names more than two cores")),
+        _ => Err(format!("expected one or two cores, got '{text}'")),
     }
 }
 
 fn parse_rate(text: &str) -> Result<u32, String> {
     match units::parse_rate(text).map_err(|error| error.to_string())? {
         units::Rate::PerSecond(rate) if (1.0..=1e6).contains(&rate) => Ok(rate as u32),
-        _ => Err(format!("'{text}' is not between 1 and 1M")),
+        _ => Err(format!("rate must be between 1 and 1M, got '{text}'")),
     }
 }
 
@@ -128,7 +128,7 @@ impl Limits {
             let what = what.to_owned();
             move |source| BenchError::Limit { what, source }
         };
-        let allowed = sys::allowed_cores().map_err(failed("the cores"))?;
+        let allowed = sys::allowed_cores().map_err(failed("the available CPU cores"))?;
         let cores = match (args.limits_cores, allowed.first(), allowed.last()) {
             (Some(pair), ..) => pair,
             (None, Some(first), Some(last)) => (*first, *last),
@@ -137,14 +137,15 @@ impl Limits {
         let mut limits = Limits { cores: vec![cores.0, cores.1], ..Limits::default() };
         limits.tcp_bytes_per_second =
             tcp::stream(cores, args.limits_seconds).map_err(failed("loopback TCP"))?;
-        let round_trips = tcp::ping_pong(cores, args.limits_seconds).map_err(failed("a TCP round trip"))?;
+        let round_trips =
+            tcp::ping_pong(cores, args.limits_seconds).map_err(failed("the TCP round-trip time"))?;
         limits.ping_pong_p50_ns = round_trips.value_at_quantile(0.5);
         limits.ping_pong_p99_ns = round_trips.value_at_quantile(0.99);
         limits
             .measure_disk(args, cores)
-            .map_err(failed(&format!("the disk of {}", args.limits_dir.display())))?;
+            .map_err(failed(&format!("disk performance in {}", args.limits_dir.display())))?;
         limits.crc32c_bytes_per_second = crc::measure(args.limits_seconds);
-        limits.tls = tls::measure(cores, args.limits_seconds).map_err(failed("encryption"))?;
+        limits.tls = tls::measure(cores, args.limits_seconds).map_err(failed("TLS throughput"))?;
         Ok(limits)
     }
 
@@ -172,7 +173,7 @@ impl Limits {
 
     /// Reads what `bench limits --json` printed.
     pub fn read(path: &Path) -> Result<Limits, BenchError> {
-        read_json(path, "what 'bench limits --json' prints")
+        read_json(path, "the output of 'bench limits --json'")
     }
 
     /// Bytes per second of the fastest way to make large writes durable.
@@ -194,7 +195,7 @@ impl Limits {
     pub fn render(&self) -> String {
         let mut out = String::new();
         let mut row = |name: &str, value: String| {
-            let _ = writeln!(out, "  {name:<34} {value}");
+            let _ = writeln!(out, "  {name:<38} {value}");
         };
         row("loopback TCP, one stream", units::bytes_per_second(self.tcp_bytes_per_second));
         row(
@@ -219,13 +220,13 @@ impl Limits {
         if self.segments_bytes_per_second > 0.0 {
             let write = units::bytes(segments::WRITE_BYTES as f64);
             row(
-                &format!("write {write} + sync, {} new files", segments::WRITERS),
+                &format!("write {write} + fsync, {} new files", segments::WRITERS),
                 units::bytes_per_second(self.segments_bytes_per_second),
             );
         }
         if self.synced_record_p50_ns > 0 {
             row(
-                &format!("{} received, synced, answered", units::bytes(synced::RECORD_BYTES as f64)),
+                &format!("baseline: {} receive, fsync, ack", units::bytes(synced::RECORD_BYTES as f64)),
                 format!(
                     "{}/s   p50 {}   p99 {}   p99.9 {}",
                     self.synced_record_rate,
@@ -245,11 +246,7 @@ impl Limits {
         );
         if self.beside_reads_p50_ns > 0 {
             row(
-                &format!(
-                    "{} synced beside reads of {}",
-                    units::bytes(synced::RECORD_BYTES as f64),
-                    units::bytes(disk_read::READ_BESIDE_BYTES as f64)
-                ),
+                &format!("baseline during {} reads", units::bytes(disk_read::READ_BESIDE_BYTES as f64)),
                 format!(
                     "{}/s   p50 {}   p99 {}   p99.9 {}   reads {}",
                     self.synced_record_rate,
@@ -326,10 +323,10 @@ mod tests {
         );
         assert!(limits.journal.iter().all(|limit| limit.bytes_per_second > 0.0));
         let text = limits.render();
-        assert!(text.contains("1.00 KiB received, synced, answered"), "{text}");
+        assert!(text.contains("baseline: 1.00 KiB receive, fsync, ack"), "{text}");
         assert_eq!(text.matches(" 2000/s ").count(), 2, "{text}");
-        assert!(text.contains("1.00 KiB synced beside reads of 256 KiB"), "{text}");
-        assert!(text.contains("1.00 MiB + sync, 4 new files"), "{text}");
+        assert!(text.contains("baseline during 256 KiB reads"), "{text}");
+        assert!(text.contains("1.00 MiB + fsync, 4 new files"), "{text}");
         assert!(text.contains("TLS, AES-128-GCM, one core"), "{text}");
         assert!(text.contains("TLS, AES-128-GCM, with TCP"), "{text}");
         assert!(text.contains("4.00 KiB + fdatasync") && text.contains("1.00 MiB + O_DSYNC"), "{text}");
@@ -347,6 +344,6 @@ mod tests {
     #[test]
     fn limits_that_are_measured_for_no_time_are_refused() {
         assert_eq!(parse_seconds("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(parse_seconds("0").expect_err("no time"), "'0' is less than 1ms");
+        assert_eq!(parse_seconds("0").expect_err("no time"), "duration must be at least 1ms, got '0'");
     }
 }

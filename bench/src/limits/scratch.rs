@@ -42,7 +42,7 @@ impl Scratch {
     pub(super) fn open(&self, flags: i32, remarks: &mut Vec<String>) -> io::Result<File> {
         match OpenOptions::new().write(true).custom_flags(libc::O_DIRECT | flags).open(self.path()) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                let remark = "this file system has no direct I/O: journal figures are of cached writes";
+                let remark = "the file system does not support direct I/O: write results use the page cache";
                 if !remarks.iter().any(|known| known == remark) {
                     remarks.push(remark.to_owned());
                 }

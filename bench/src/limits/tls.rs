@@ -93,7 +93,7 @@ fn measure_one(cipher: &str, cores: (usize, usize), duration: Duration) -> io::R
     let measured = [aws_lc_rs::key(cipher), ring::key(cipher)].into_iter().flatten();
     let measured = measured.filter_map(|key| Some((in_cache(&*key, duration)?, key)));
     let fastest = measured.max_by(|((one, _), _), ((other, _), _)| one.total_cmp(other));
-    let failed = || io::Error::other(format!("{cipher} is not to be had"));
+    let failed = || io::Error::other(format!("cipher {cipher} is not available"));
     let ((encrypt, decrypt), key) = fastest.ok_or_else(failed)?;
     Ok(TlsLimit {
         cipher: cipher.to_owned(),
@@ -135,7 +135,7 @@ fn in_cache(key: &dyn Key, duration: Duration) -> Option<(f64, f64)> {
 }
 
 fn wrong() -> io::Error {
-    io::Error::other("a record cannot be sealed or opened")
+    io::Error::other("cannot encrypt or decrypt a TLS record")
 }
 
 /// Bytes per second that the first core encrypts and sends to the other one, which does nothing with them.

@@ -5,12 +5,11 @@ use super::random::Random;
 /// Kinds of filler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Filling {
-    /// Events as applications log them, in JSON with frequent and rare words: shrinks to about a third with zstd or gzip, to half with lz4 or
-    /// snappy
+    /// JSON application events; compresses to about a third with zstd or gzip, and to half with lz4 or snappy
     Text,
-    /// Bytes that no codec can shrink
+    /// Incompressible random bytes
     Random,
-    /// Zeros: shrinks to nothing, and shows what a codec costs at least
+    /// All zeros; shows the minimum cost of a codec
     Zeros,
 }
 

@@ -11,8 +11,8 @@ use crate::units::{UnitError, parse_size};
 const DRAWN: usize = 4096;
 /// No value may be larger.
 const LARGEST_BYTES: usize = 512 << 20;
-const ALLOWED: &str = "write 1KiB, 100..2KiB (evenly), lognormal:1KiB:0.5 (median, sigma) or mix:100=9,10KiB=1 (with weights); \
-                       at least 24 bytes, at most 512MiB";
+const ALLOWED: &str = "1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (median, sigma) or mix:100=9,10KiB=1 (weighted), \
+                       with sizes from 24 bytes to 512MiB";
 
 /// A distribution of sizes in bytes.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,7 +32,7 @@ impl FromStr for Sizes {
 
     fn from_str(text: &str) -> Result<Sizes, UnitError> {
         let malformed =
-            || UnitError::Malformed { text: text.to_owned(), what: "a size of records", allowed: ALLOWED };
+            || UnitError::Malformed { text: text.to_owned(), what: "record size", allowed: ALLOWED };
         let size = |text: &str| {
             parse_size(text)
                 .ok()

@@ -51,57 +51,57 @@ use transactions::{TransactionArgs, TransactionsEnd};
 pub struct ProduceArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// Records per second as 1000, 50k or 1M; 'max' sends full batches as fast as the requests in flight allow
+    /// Target rate in records per second, such as 1000, 50k or 1M; 'max' sends full batches as fast as --max-in-flight allows
     #[arg(long, default_value = "100k", value_parser = units::parse_rate)]
     rate: Rate,
-    /// Producers that share the rate, each with connections and, if idempotent, a producer id of its own [default: one on each core]
+    /// Number of producers that share the rate, each with its own connections and, if idempotent, producer id [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     producers: Option<u16>,
-    /// Consumers that share the partitions in the same run: end-to-end latency beside the acknowledgements', and everything that was acknowledged
-    /// must arrive, once, in order, undamaged
+    /// Number of consumers that share the partitions during the run. They measure end-to-end latency and verify that every
+    /// acknowledged record arrives exactly once, in order and intact
     #[arg(long, default_value_t = 0)]
     consumers: u16,
-    /// Bytes of a record's value, at least 24: 1KiB, or 100..2KiB (evenly), lognormal:1KiB:0.5 (median, sigma), mix:100=9,10KiB=1 (with
-    /// weights)
+    /// Record value size in bytes, at least 24: 1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (median, sigma) or
+    /// mix:100=9,10KiB=1 (weighted)
     #[arg(long, default_value = "100")]
     size: Sizes,
-    /// What values are filled with
+    /// Content of record values
     #[arg(long, value_enum, default_value = "text")]
     payload: Filling,
-    /// How many different keys; 0 means none, and partitions in turn
+    /// Number of distinct keys; with 0, records have no key and are partitioned round-robin
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100_000_000))]
     keys: u64,
-    /// Partitions of the topic if it has to be created
+    /// Number of partitions if the topic has to be created
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     partitions: u32,
-    /// Largest record batch, before compression
+    /// Maximum record batch size before compression
     #[arg(long, default_value = "64KiB", value_parser = units::parse_size)]
     batch_bytes: usize,
-    /// How long a record may wait for others to fill a batch
+    /// Maximum time a record waits for its batch to fill, in milliseconds
     #[arg(long, default_value_t = 1.0)]
     linger_ms: f64,
-    /// Who must have a record before it counts as written: 0, 1 or all
+    /// Required acknowledgments: 0, 1 or all
     #[arg(long, default_value = "all", value_parser = parse_acks)]
     acks: i16,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression type: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value_t = Compression::None)]
     compression: Compression,
     /// Use an idempotent producer
     #[arg(long)]
     idempotent: bool,
-    /// Requests in flight on each connection
+    /// Maximum in-flight requests per connection
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     max_in_flight: u16,
-    /// How long to measure, after the warm-up
+    /// Measurement time, excluding the warm-up
     #[arg(long, default_value = "10s", value_parser = units::parse_duration)]
     duration: Duration,
-    /// How long to run before anything counts (whole seconds)
+    /// Warm-up time before measurement starts, rounded up to whole seconds
     #[arg(long, default_value = "2s", value_parser = units::parse_duration)]
     warmup: Duration,
-    /// How long to wait at the end for what has not completed
+    /// Maximum time to wait for outstanding records at the end of the run
     #[arg(long, default_value = "10s", value_parser = units::parse_duration)]
     drain: Duration,
-    /// How long the broker may take for a request
+    /// Timeout of produce requests
     #[arg(long, default_value = "30s", value_parser = units::parse_duration)]
     request_timeout: Duration,
     #[command(flatten)]
@@ -118,18 +118,18 @@ impl ProduceArgs {
     fn check(&self) -> Result<(), BenchError> {
         let refuse = |text: String| Err(BenchError::Option(text));
         if self.batch_bytes > 512 << 20 {
-            return refuse("--batch-bytes: at most 512MiB".to_owned());
+            return refuse(format!("--batch-bytes must be at most 512MiB, got {}", self.batch_bytes));
         }
         units::check_measured(self.duration)?;
         if !(0.0..=60_000.0).contains(&self.linger_ms) {
-            return refuse(format!("--linger-ms {}: between 0 and 60000", self.linger_ms));
+            return refuse(format!("--linger-ms must be between 0 and 60000, got {}", self.linger_ms));
         }
         let needs_order =
             [(self.transactions.transactional, "--transactional"), (self.idempotent, "--idempotent")];
         if let Some((_, option)) = needs_order.into_iter().find(|(is_set, _)| *is_set)
             && (self.acks != -1 || self.max_in_flight > 5)
         {
-            return refuse(format!("{option} needs --acks all and --max-in-flight of at most 5"));
+            return refuse(format!("{option} requires --acks all and --max-in-flight of at most 5"));
         }
         self.fetch.check()
     }
@@ -210,8 +210,8 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let args = &ProduceArgs { producers: Some(producers), ..args.clone() };
     let started_unix_ms = unix_ms();
     let writing =
-        LiveLine { name: if args.consumers > 0 { "written " } else { "" }, unit: "rec", latency: true };
-    let reading = LiveLine { name: "read    ", unit: "rec", latency: true };
+        LiveLine { name: if args.consumers > 0 { "produce " } else { "" }, unit: "rec", latency: true };
+    let reading = LiveLine { name: "consume ", unit: "rec", latency: true };
     let sides = if args.consumers > 0 { vec![writing, reading] } else { vec![writing] };
     let crew = Crew {
         cores,
@@ -245,7 +245,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     report.unfinished = producers.iter().map(|end| end.unfinished + end.gave_up).sum();
     if report.latency_lower_bounds > 0 {
         report.remarks.push(format!(
-            "{} of the latencies are lower bounds: the time from when a record that was never written should have been sent to the end of the run",
+            "{} of the latencies are lower bounds: these records were never acknowledged, so they are measured up to the end of the run",
             units::count(report.latency_lower_bounds as f64)
         ));
     }
@@ -259,7 +259,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
             verification.settle_lost(lost);
             if verification.duplicated > 0 && report.retried > 0 && !args.idempotent {
                 end_to_end.remarks.push(
-                    "the producers are not idempotent and sent records again: repetitions may be their own"
+                    "duplicates may be caused by producer retries, because --idempotent is not set"
                         .to_owned(),
                 );
             }
@@ -268,34 +268,34 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     }
     report.transactions = transactions_of(&producers, report.seconds);
     if report.transactions.is_some() {
-        report.remarks.push(
-            "latencies count from the moment at which a transaction was meant to begin until it was committed"
-                .to_owned(),
-        );
+        report
+            .remarks
+            .push("latency is measured from the scheduled start of a transaction to its commit".to_owned());
     }
     match args.rate {
         Rate::Max if args.transactions.transactional => report.remarks.push(
-            "closed loop: each producer begins its next transaction when the last one has ended".to_owned(),
+            "closed loop: each producer starts its next transaction when the previous one completes"
+                .to_owned(),
         ),
         Rate::Max => report.remarks.push(format!(
-            "closed loop: latencies count from the moment a batch was built, with {} requests in flight per connection",
+            "closed loop: latency is measured from batch creation, with {} in-flight requests per connection",
             args.max_in_flight
         )),
         Rate::PerSecond(rate) => {
             report.target_rate = Some(rate);
             if report.final_backlog as f64 > rate * 0.1 {
                 report.remarks.push(format!(
-                    "NOT SUSTAINED: {} records were still waiting when the schedule ended; latencies grow with the length of the run",
+                    "NOT SUSTAINED: backlog of {} records at the end of the run; latency grows with the run's duration",
                     units::count(report.final_backlog as f64)
                 ));
             }
         }
     }
     if usize::from(args.consumers) > topic.partitions.len() {
-        report.remarks.push(format!("only {} consumers: one for each partition", topic.partitions.len()));
+        report.remarks.push(format!("consumers limited to {}, one per partition", topic.partitions.len()));
     }
     if topic.partitions.len() != args.partitions as usize {
-        report.remarks.push(format!("the topic existed with {} partitions", topic.partitions.len()));
+        report.remarks.push(format!("the topic already existed with {} partitions", topic.partitions.len()));
     }
     Ok(report)
 }

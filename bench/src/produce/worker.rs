@@ -284,8 +284,9 @@ impl Worker {
                 scratch.resize(len, 0);
                 self.payload.write_records(&mut scratch, at, batch.count, false, stamp_and_key);
                 packed.clear();
-                compress(self.plan.compression, None, &scratch[BATCH_HEADER_BYTES..], &mut packed)
-                    .map_err(|error| BenchError::Option(format!("--compression: {error}")))?;
+                compress(self.plan.compression, None, &scratch[BATCH_HEADER_BYTES..], &mut packed).map_err(
+                    |error| BenchError::Option(format!("cannot compress a record batch: {error}")),
+                )?;
                 frame.compressed_batch(*partition, &packed, |out| finish(out, batch.count, &fields));
                 entry.wire_bytes = BATCH_HEADER_BYTES + packed.len();
             }

@@ -30,7 +30,7 @@ pub fn page(report: &Report) -> String {
     }
     out.push_str("</table>\n");
     if let Some(limits) = &report.limits {
-        let _ = write!(out, "<h2>Limits of this machine</h2>\n<pre>{}</pre>\n", escape(&limits.render()));
+        let _ = write!(out, "<h2>Hardware limits</h2>\n<pre>{}</pre>\n", escape(&limits.render()));
     }
     out.push_str("</body></html>\n");
     out
@@ -41,31 +41,30 @@ fn charts(report: &Report) -> Vec<Chart<'static>> {
     // With the run's own consumers, each chart of throughput has a line for either side.
     let both = |value: fn(&Point) -> f64| match reading {
         None => vec![line("completed", report, value)],
-        Some(reading) => vec![line("written", report, value), line("read", reading, value)],
+        Some(reading) => vec![line("produced", report, value), line("consumed", reading, value)],
     };
     let mut charts = vec![
         over_time("Records per second", both(|p| p.records as f64), Scale::Linear, units::count),
         over_time(
-            "Bytes of keys and values per second",
+            "Payload throughput (keys and values)",
             both(|p| p.payload_bytes as f64),
             Scale::Linear,
             units::bytes_per_second,
         ),
     ];
     let title = if report.target_rate.is_some() {
-        "Latency from the intended time to the acknowledgement, by second"
+        "Produce latency over time (scheduled send to acknowledgment)"
     } else {
-        "Latency by second"
+        "Latency over time"
     };
     charts.extend(report.histogram.as_ref().map(|_| latency_over_time(title, report)));
     charts.extend(reading.map(|reading| {
-        latency_over_time("Latency from the intended time to the arrival at a consumer, by second", reading)
+        latency_over_time("End-to-end latency over time (scheduled send to consumer)", reading)
     }));
     if let Some(histogram) = &report.histogram {
-        let mut series =
-            vec![percentiles(if reading.is_some() { "acknowledgement" } else { "latency" }, histogram)];
+        let mut series = vec![percentiles(if reading.is_some() { "produce" } else { "latency" }, histogram)];
         let end_to_end = reading.and_then(|reading| reading.histogram.as_ref());
-        series.extend(end_to_end.map(|histogram| percentiles("end to end", histogram)));
+        series.extend(end_to_end.map(|histogram| percentiles("end-to-end", histogram)));
         charts.push(Chart {
             title: "Latency by percentile",
             x_label: "percentile",
@@ -78,7 +77,12 @@ fn charts(report: &Report) -> Vec<Chart<'static>> {
     }
     if report.target_rate.is_some() {
         let backlog = vec![line("backlog", report, |p| p.backlog as f64)];
-        charts.push(over_time("Backlog: records due and not sent", backlog, Scale::Linear, units::count));
+        charts.push(over_time(
+            "Backlog (records scheduled but not yet sent)",
+            backlog,
+            Scale::Linear,
+            units::count,
+        ));
     }
     charts
 }
@@ -144,7 +148,8 @@ mod tests {
         report.end_to_end = Some(Box::new(super::super::tests::sample()));
         let page = page(&report);
         assert_eq!(page.matches("<svg").count(), 6);
-        for part in [">written<", ">read<", ">acknowledgement<", ">end to end<", "arrival at a consumer"] {
+        for part in [">produced<", ">consumed<", ">produce<", ">end-to-end<", "End-to-end latency over time"]
+        {
             assert!(page.contains(part), "{part} is missing");
         }
     }

@@ -28,14 +28,14 @@ pub struct OutputArgs {
     /// Print the result as JSON instead of a table
     #[arg(long)]
     pub json: bool,
-    /// Write the latency distribution in HdrHistogram's text format (values in milliseconds); for FILE a.hgrm, that of the run's own consumers
-    /// goes to a.end-to-end.hgrm
+    /// Write the latency distribution in HdrHistogram text format, in milliseconds. For a.hgrm, the end-to-end latency measured
+    /// by 'produce --consumers' is written to a.end-to-end.hgrm
     #[arg(long, value_name = "FILE")]
     pub hgrm: Option<PathBuf>,
-    /// Write a page with plots: one self-contained file
+    /// Write a self-contained HTML report with charts
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Print no line per second
+    /// Do not print per-second progress
     #[arg(long)]
     pub quiet: bool,
 }
@@ -123,7 +123,11 @@ pub struct Share {
     pub kind: ShareKind,
     /// The run's figure.
     pub measured: f64,
+    /// Identifies the limit in JSON output.
     pub limit_name: &'static str,
+    /// The limit's name in tables.
+    #[serde(skip)]
+    pub limit_label: &'static str,
     pub limit: f64,
     /// `measured / limit`.
     pub share: f64,
@@ -247,9 +251,17 @@ impl Report {
     /// Adds the limits and what part of them the run reached.
     pub fn compare_with(&mut self, limits: Limits) {
         use ShareKind::{BytesPerSecond, Nanoseconds};
-        let mut share = |what, kind, measured, limit_name, limit: f64| {
+        let mut share = |what, kind, measured, (limit_name, limit_label), limit: f64| {
             if limit > 0.0 && measured > 0.0 {
-                self.shares.push(Share { what, kind, measured, limit_name, limit, share: measured / limit });
+                self.shares.push(Share {
+                    what,
+                    kind,
+                    measured,
+                    limit_name,
+                    limit_label,
+                    limit,
+                    share: measured / limit,
+                });
             }
         };
         // Batches as they are sent: neither a socket nor a disk sees what was compressed.
@@ -258,18 +270,36 @@ impl Report {
             "throughput",
             BytesPerSecond,
             throughput,
-            "loopback TCP, one stream",
+            ("loopback TCP, one stream", "loopback TCP throughput"),
             limits.tcp_bytes_per_second,
         );
         if self.command == "produce" {
             let journal = limits.journal_bytes_per_second();
-            share("throughput", BytesPerSecond, throughput, "journal write + sync", journal);
+            share(
+                "throughput",
+                BytesPerSecond,
+                throughput,
+                ("journal write + sync", "journal write throughput"),
+                journal,
+            );
             let segments = limits.segments_bytes_per_second;
-            share("throughput", BytesPerSecond, throughput, "new files, write + sync", segments);
+            share(
+                "throughput",
+                BytesPerSecond,
+                throughput,
+                ("new files, write + sync", "new-file write throughput"),
+                segments,
+            );
         }
         if self.settings.get("from").is_some_and(|from| from == "beginning") {
             let disk = limits.disk_read_bytes_per_second;
-            share("throughput", BytesPerSecond, throughput, "direct reads from the disk", disk);
+            share(
+                "throughput",
+                BytesPerSecond,
+                throughput,
+                ("direct reads from the disk", "disk read throughput"),
+                disk,
+            );
         }
         // What producers send is decrypted by the broker, what consumers get encrypted.
         if let Some(limit) = self.settings.get("cipher").and_then(|cipher| limits.tls_with(cipher)) {
@@ -284,20 +314,33 @@ impl Report {
                 ],
             };
             for (name, limit) in names_and_limits {
-                share("throughput", BytesPerSecond, throughput, name, limit);
+                share("throughput", BytesPerSecond, throughput, (name, name), limit);
             }
         }
         // Latencies of a closed loop at full throughput say nothing about the way of a single record.
         let is_paced = self.target_rate.is_some() || self.command == "commits";
         if let (Some(latency), Some(write_ns), true) = (&self.latency, limits.journal_p50_ns(), is_paced) {
+            let name = ("round trip + small write + sync", "round trip + small write + fsync");
             let limit = (limits.ping_pong_p50_ns + write_ns) as f64;
-            share("p50", Nanoseconds, latency.p50_ns as f64, "round trip + small write + sync", limit);
-            share("p99", Nanoseconds, latency.p99_ns as f64, "round trip + small write + sync", limit);
+            share("p50", Nanoseconds, latency.p50_ns as f64, name, limit);
+            share("p99", Nanoseconds, latency.p99_ns as f64, name, limit);
         }
         if let (Some(latency), true) = (&self.latency, is_paced) {
             let [p50, p99] = [limits.synced_record_p50_ns, limits.synced_record_p99_ns].map(|ns| ns as f64);
-            share("p50", Nanoseconds, latency.p50_ns as f64, "the barest program's p50", p50);
-            share("p99", Nanoseconds, latency.p99_ns as f64, "the barest program's p99", p99);
+            share(
+                "p50",
+                Nanoseconds,
+                latency.p50_ns as f64,
+                ("the barest program's p50", "baseline p50"),
+                p50,
+            );
+            share(
+                "p99",
+                Nanoseconds,
+                latency.p99_ns as f64,
+                ("the barest program's p99", "baseline p99"),
+                p99,
+            );
         }
         self.limits = Some(limits);
     }
@@ -324,13 +367,13 @@ impl Report {
         let refused: u64 = if self.command == "commits" { self.errors.values().sum() } else { 0 };
         let reading = self.end_to_end.as_deref();
         if self.unfinished > 0 {
-            Some(format!("{} of the records were refused or never answered{}", self.unfinished, names()))
+            Some(format!("{} records were rejected or never acknowledged{}", self.unfinished, names()))
         } else if refused > 0 {
-            Some(format!("{refused} commits were refused or not answered{}", names()))
+            Some(format!("{refused} commits were rejected or got no response{}", names()))
         } else if self.records == 0 {
             Some(format!("no {} were measured{}", self.unit, names()))
         } else if reading.is_some_and(|reading| reading.records == 0) {
-            Some("the run's consumers read nothing".to_owned())
+            Some("the consumers received no records".to_owned())
         } else {
             None
         }
@@ -467,10 +510,10 @@ pub(crate) mod tests {
     fn the_live_line_shows_throughput_percentiles_backlog_and_errors() {
         let report = sample();
         let errors = BTreeMap::from([("CORRUPT_MESSAGE".to_owned(), 12)]);
-        let live = LiveLine { name: "written ", unit: "rec", latency: true };
+        let live = LiveLine { name: "produce ", unit: "rec", latency: true };
         let line = live.text(&report.points[4], &errors);
         for part in
-            ["5 s", "written", "1.00k rec/s", "90.0 kB/s", "p50", "p99.9", "backlog 28", "CORRUPT_MESSAGE 12"]
+            ["5 s", "produce", "1.00k rec/s", "90.0 kB/s", "p50", "p99.9", "backlog 28", "CORRUPT_MESSAGE 12"]
         {
             assert!(line.contains(part), "{part} is missing in: {line}");
         }
@@ -500,7 +543,7 @@ pub(crate) mod tests {
         assert!((shares[2] - p50 / 300_000.0).abs() < 1e-9);
         let text = table::render(&report);
         assert!(
-            text.contains("10.0 %") && text.contains("times round trip + small write + sync (300 µs)"),
+            text.contains("10.0 %") && text.contains("times round trip + small write + fsync (300 µs)"),
             "{text}"
         );
 
@@ -543,7 +586,7 @@ pub(crate) mod tests {
         report.end_to_end = Some(Box::new(reading));
         assert!(report.verdict().expect_err("lost").to_string().contains("3 LOST"));
         let text = table::render(&report);
-        assert!(text.contains("3 LOST") && text.contains("end to end"), "{text}");
+        assert!(text.contains("3 LOST") && text.contains("end-to-end"), "{text}");
     }
 
     #[test]
@@ -555,22 +598,22 @@ pub(crate) mod tests {
 
         report.unfinished = 3;
         let error = verdict(&report).expect_err("unfinished");
-        assert!(error.contains("3 of the records") && error.contains("NOT_LEADER_OR_FOLLOWER"), "{error}");
+        assert!(error.contains("3 records") && error.contains("NOT_LEADER_OR_FOLLOWER"), "{error}");
 
         let mut report = sample();
         report.errors.clear();
         report.records = 0;
-        assert_eq!(verdict(&report), Err("the run failed: no records were measured".to_owned()));
+        assert_eq!(verdict(&report), Err("run failed: no records were measured".to_owned()));
 
         let mut report = sample();
         report.end_to_end = Some(Box::new(Report { records: 0, ..sample() }));
-        assert!(verdict(&report).expect_err("unread").contains("consumers read nothing"));
+        assert!(verdict(&report).expect_err("unread").contains("consumers received no records"));
 
         let mut report = Report { command: "commits", unit: "commits", ..sample() };
         assert!(
             verdict(&report)
                 .expect_err("refused")
-                .contains("10 commits were refused or not answered (NOT_LEADER")
+                .contains("10 commits were rejected or got no response (NOT_LEADER")
         );
         report.errors.clear();
         assert_eq!(verdict(&report), Ok(()));

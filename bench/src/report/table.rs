@@ -11,7 +11,7 @@ pub fn render(report: &Report) -> String {
     let mut out = String::new();
     rows(report, &mut out);
     if let Some(reading) = &report.end_to_end {
-        out.push_str("end to end, as the run's consumers saw it\n");
+        out.push_str("end-to-end (consumers)\n");
         rows(reading, &mut out);
     }
     out
@@ -23,11 +23,7 @@ fn rows(report: &Report, out: &mut String) {
     };
     let offered = match report.target_rate {
         Some(rate) => {
-            format!(
-                " of {} offered ({})",
-                units::count(rate),
-                units::percent(report.records_per_second / rate)
-            )
+            format!(", target {} ({})", units::count(rate), units::percent(report.records_per_second / rate))
         }
         None => String::new(),
     };
@@ -39,7 +35,7 @@ fn rows(report: &Report, out: &mut String) {
         row(
             "throughput",
             format!(
-                "{} of keys and values, {} of batches",
+                "{} payload (keys and values), {} on the wire",
                 units::bytes_per_second(report.payload_bytes_per_second),
                 units::bytes_per_second(report.wire_bytes_per_second)
             ),
@@ -56,7 +52,7 @@ fn rows(report: &Report, out: &mut String) {
     if let Some(Transactions { committed, aborted, per_second, writing, ending }) = &report.transactions {
         let rate = units::count(*per_second);
         row("transactions", format!("{rate} /s, {committed} committed, {aborted} aborted"));
-        for (name, step) in [("all records written", writing), ("then ended", ending)] {
+        for (name, step) in [("produce phase", writing), ("commit or abort phase", ending)] {
             let [p50, p99] = [step.p50_ns, step.p99_ns].map(units::nanos);
             row(name, format!("p50 {p50}   p99 {p99}"));
         }
@@ -77,7 +73,7 @@ fn rows(report: &Report, out: &mut String) {
         row(
             "",
             format!(
-                "mean {}   deviation {}",
+                "mean {}   stddev {}",
                 units::nanos(latency.mean_ns as u64),
                 units::nanos(latency.stddev_ns as u64)
             ),
@@ -87,17 +83,17 @@ fn rows(report: &Report, out: &mut String) {
         row(
             "backlog",
             format!(
-                "{} at the end, {} at most",
+                "final {}, max {}",
                 units::count(report.final_backlog as f64),
                 units::count(report.largest_backlog as f64)
             ),
         );
     }
     if report.unfinished > 0 {
-        row("never completed", format!("{} {unit}", report.unfinished));
+        row("unacknowledged", format!("{} {unit}", report.unfinished));
     }
     if report.retried > 0 {
-        row("sent again", format!("{} {unit}", report.retried));
+        row("retried", format!("{} {unit}", report.retried));
     }
     if report.reconnects > 0 {
         row("reconnects", report.reconnects.to_string());
@@ -109,12 +105,12 @@ fn rows(report: &Report, out: &mut String) {
         row("errors", format!("{name}: {count} {unit}"));
     }
     if let Some(verification) = &report.verification {
-        row("verified", verification.text());
+        row("verification", verification.text());
     }
     if let Some(cpu) = &report.cpu {
-        row("processor time", cpu_text(&cpu.generator, unit));
+        row("client CPU", cpu_text(&cpu.generator, unit));
         if let Some(broker) = &cpu.broker {
-            row("of the broker", cpu_text(broker, unit));
+            row("broker CPU", cpu_text(broker, unit));
         }
     }
     for share in &report.shares {
@@ -123,18 +119,18 @@ fn rows(report: &Report, out: &mut String) {
                 "{}: {} of {} ({})",
                 share.what,
                 units::percent(share.share),
-                share.limit_name,
+                share.limit_label,
                 units::bytes_per_second(share.limit)
             ),
             ShareKind::Nanoseconds => format!(
                 "{}: {:.2} times {} ({})",
                 share.what,
                 share.share,
-                share.limit_name,
+                share.limit_label,
                 units::nanos(share.limit as u64)
             ),
         };
-        row("beside the limit", text);
+        row("vs. hardware limit", text);
     }
     for remark in &report.remarks {
         row("note", remark.clone());
@@ -143,12 +139,13 @@ fn rows(report: &Report, out: &mut String) {
 
 fn cpu_text(cost: &CpuCost, unit: &str) -> String {
     let mut text = format!(
-        "{} of a core, {} for each of the {unit}",
+        "{} of a core, {} per {}",
         units::percent(cost.cores),
-        units::nanos(cost.ns_per_record as u64)
+        units::nanos(cost.ns_per_record as u64),
+        unit.trim_end_matches('s')
     );
     if unit == "records" {
-        text += &format!(", {:.2} s for each GB", cost.seconds_per_gb);
+        text += &format!(", {:.2} s per GB", cost.seconds_per_gb);
     }
     text
 }
@@ -160,8 +157,7 @@ mod tests {
     #[test]
     fn the_table_names_rate_latency_backlog_and_errors() {
         let text = render(&super::super::tests::sample());
-        for part in
-            ["records", "1.00k rec/s of 1.00k offered", "p99.99", "28 at most", "NOT_LEADER_OR_FOLLOWER: 10"]
+        for part in ["records", "1.00k rec/s, target 1.00k", "p99.99", "max 28", "NOT_LEADER_OR_FOLLOWER: 10"]
         {
             assert!(text.contains(part), "{part} is missing in:\n{text}");
         }

@@ -28,20 +28,19 @@ pub const TRANSACTIONAL: i16 = 1 << 4;
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Transactions")]
 pub struct TransactionArgs {
-    /// Write in transactions, each producer one after the other. Latency counts from the moment at which a transaction was meant to begin until it is
-    /// committed
+    /// Produce in transactions, one at a time per producer. Latency is measured from the scheduled start of a transaction to its commit
     #[arg(long)]
     pub transactional: bool,
-    /// Records in each transaction
+    /// Number of records per transaction
     #[arg(long, value_name = "RECORDS", default_value_t = 10, requires = "transactional", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub transaction_records: u32,
-    /// How long a transaction stays open at least
+    /// Minimum time a transaction stays open
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "transactional", value_parser = units::parse_duration)]
     pub transaction_duration: Duration,
-    /// How many of 100 transactions are aborted
+    /// Percentage of transactions to abort
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "transactional", value_parser = parse_percent)]
     pub abort_percent: f64,
-    /// What transactional ids begin with; a hyphen and the producer's number follow. A run with the ids of an earlier one aborts what that has left open
+    /// Prefix of the transactional ids (PREFIX-0, PREFIX-1, ...). Reusing an id aborts any transaction that an earlier run left open
     #[arg(long, value_name = "PREFIX", default_value = "bench", requires = "transactional")]
     pub transactional_id: String,
 }
@@ -63,7 +62,9 @@ impl TransactionArgs {
 
 fn parse_percent(text: &str) -> Result<f64, String> {
     let percent: Option<f64> = text.strip_suffix('%').unwrap_or(text).trim().parse().ok();
-    percent.filter(|percent| (0.0..=100.0).contains(percent)).ok_or_else(|| "write 0 to 100".to_owned())
+    percent
+        .filter(|percent| (0.0..=100.0).contains(percent))
+        .ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
 }
 
 /// Whether a producer's `nth` transaction is one of those that are aborted, which lie at even distances.
