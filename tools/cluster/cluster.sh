@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Three brokers on this machine that are one cluster, for trying things out. Each partition has three replicas, of which two must have a record before it is
-# acknowledged: with one node killed everything goes on, and nothing that was acknowledged is lost.
+# Run a local three-node cluster for testing. Topics have replication factor 3 and min.insync.replicas=2, so the
+# cluster stays available and loses no acknowledged records when one node is killed.
 #
-#   tools/cluster/cluster.sh start [DIR]   starts them, with everything in DIR (default: ./cluster), and waits until they are ready
-#   tools/cluster/cluster.sh stop  [DIR]   stops them in good order
-#   tools/cluster/cluster.sh kill N [DIR]  kills node N without warning, as a crash would
-#   tools/cluster/cluster.sh start [DIR]   starts those that do not run again
-#   tools/cluster/cluster.sh status [DIR]  says which run
+#   tools/cluster/cluster.sh start [DIR]   start the nodes that are not running and wait until they are ready
+#   tools/cluster/cluster.sh stop  [DIR]   shut down all nodes gracefully
+#   tools/cluster/cluster.sh kill N [DIR]  kill node N with SIGKILL to simulate a crash
+#   tools/cluster/cluster.sh status [DIR]  show which nodes are running
 #
-# Clients: 127.0.0.1:9092, :9093, :9094. Between the nodes: 19092-19094. HTTP: 9644-9646. BASE_PORT, NODES, MEMORY and BROKER (the binary) can be set
-# in the environment.
+# DIR holds the data and logs (default: ./cluster).
+# Ports on 127.0.0.1: 9092-9094 for clients, 19092-19094 between nodes, 9644-9646 for HTTP.
+# Environment: BASE_PORT (default: 9092), NODES (3), MEMORY (512M), BROKER (path of the broker binary).
 set -euo pipefail
 
 nodes=${NODES:-3}
@@ -51,7 +51,7 @@ start_node() { # NODE
 }
 
 start() {
-    [[ -x $broker ]] || { echo "no broker at $broker: cargo build --release --bin broker, or set BROKER" >&2; exit 1; }
+    [[ -x $broker ]] || { echo "broker binary not found at $broker: run 'cargo build --release --bin broker' or set BROKER" >&2; exit 1; }
     # Wherever it is, it is no part of a repository.
     [[ -d $dir ]] || { mkdir -p "$dir" && echo '*' >"$dir/.gitignore"; }
     if [[ ! -f $dir/secret ]]; then
@@ -63,7 +63,7 @@ start() {
     done
     for n in "${started[@]}"; do
         until [[ -f $dir/$n/ready.json ]]; do
-            is_running "$n" || { echo "node $n has ended:" >&2; tail -n 5 "$dir/$n/log" >&2; exit 1; }
+            is_running "$n" || { echo "node $n exited during startup:" >&2; tail -n 5 "$dir/$n/log" >&2; exit 1; }
             sleep 0.1
         done
     done
@@ -73,9 +73,9 @@ start() {
 status() {
     for ((n = 1; n <= nodes; n++)); do
         if is_running "$n"; then
-            echo "node $n runs (pid $(<"$dir/$n/pid")), clients at 127.0.0.1:$((base + n - 1)), log in $dir/$n/log"
+            echo "node $n is running (pid $(<"$dir/$n/pid")), listening on 127.0.0.1:$((base + n - 1)), log: $dir/$n/log"
         else
-            echo "node $n does not run"
+            echo "node $n is not running"
         fi
     done
 }
@@ -101,7 +101,7 @@ case $command in
     kill)
         [[ ${2:-} =~ ^[0-9]+$ ]] || usage
         dir=$(realpath -m "${3:-cluster}")
-        is_running "$2" || { echo "node $2 does not run" >&2; exit 1; }
+        is_running "$2" || { echo "node $2 is not running" >&2; exit 1; }
         kill -9 "$(<"$dir/$2/pid")"
         while is_running "$2"; do sleep 0.1; done
         echo "killed node $2"

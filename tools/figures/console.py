@@ -38,15 +38,15 @@ def click(broker: Broker, enough: threading.Event) -> float:
 
 
 def console(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    """1 KiB at 1,000/s beside 10,000 topics and 1,000 groups: alone, and while five pages of the console a second are asked for."""
+    """Produce latency of 1 KiB records at 1,000/s with 10,000 topics and 1,000 groups, with the console idle and at 5 page loads per second."""
     paced = ["--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "1", "--duration", "8s", "--warmup", "1s"]
     with machine.broker("--memory", "1G") as broker, ThreadPoolExecutor(1) as pool:
         fill(broker)
-        figures.latency("1 KiB at 1,000/s, nobody looks at the console", broker.bench("produce", *paced))
+        figures.latency("1 KiB at 1,000/s, console idle", broker.bench("produce", *paced))
         enough = threading.Event()
         clicking = pool.submit(click, broker, enough)
         try:
-            figures.latency("1 KiB at 1,000/s, five pages of the console a second", broker.bench("produce", *paced))
+            figures.latency("1 KiB at 1,000/s, 5 console page loads/s", broker.bench("produce", *paced))
         finally:
             enough.set()
-        figures.add("the slowest page", clicking.result() * 1e3, "ms")
+        figures.add("slowest console page load", clicking.result() * 1e3, "ms")

@@ -1,7 +1,9 @@
-"""Measures the broker and the machine in turns and prints one table; usage: figures.py --bin FOLDER [OPTIONS], or tools/figures/run.
+"""Benchmark the broker and the machine's hardware limits, and print the results as one table.
 
-The broker has a core of its own and so has the client. Whatever else runs on the machine, and on the disk, goes into the figures, so their ratios to the machine's limits of the
-same turn count more than they do.
+Usage: figures.py --bin DIR [OPTIONS], or tools/figures/run.
+
+The broker and the client each get a dedicated core. Other load on the machine or the disk affects the results, so their ratios to the hardware limits of the
+same run are more reliable than the absolute values.
 """
 
 import argparse
@@ -41,12 +43,12 @@ class Figures:
         rate = result["payload_bytes_per_second"]
         self.add(name, rate / GB, "GB/s")
         if limit:
-            self.add(f"{name}, share of {limit_name}", 100 * rate / limit, "%")
+            self.add(f"{name}, relative to {limit_name}", 100 * rate / limit, "%")
         if result["cpu"] and result["cpu"]["broker"]:
-            self.add(f"{name}, broker's processor time", result["cpu"]["broker"]["seconds_per_gb"], "s/GB")
+            self.add(f"{name}, broker CPU time", result["cpu"]["broker"]["seconds_per_gb"], "s/GB")
 
     def table(self):
-        lines = ["| what | median | all |", "|---|---|---|"]
+        lines = ["| metric | median | all runs |", "|---|---|---|"]
         for name, values in self.values.items():
             unit = self.units[name]
             lines.append(f"| {name} | {statistics.median(values):.3g} {unit} | {', '.join(f'{value:.3g}' for value in values)} |")
@@ -62,15 +64,15 @@ def small_write_ns(limits):
 
 
 def machine_limits(machine, figures, options):
-    """What the machine allows: `bench limits`."""
+    """Hardware limits, measured by `bench limits`."""
     limits = machine.limits()
-    figures.add("limits: loopback", limits["tcp_bytes_per_second"] / GB, "GB/s")
-    figures.add("limits: journal", journal_limit(limits) / GB, "GB/s")
-    figures.add("limits: new files, written and synced", limits["segments_bytes_per_second"] / GB, "GB/s")
+    figures.add("limits: loopback TCP", limits["tcp_bytes_per_second"] / GB, "GB/s")
+    figures.add("limits: journal writes", journal_limit(limits) / GB, "GB/s")
+    figures.add("limits: new-file writes", limits["segments_bytes_per_second"] / GB, "GB/s")
     figures.add("limits: direct reads", limits["disk_read_bytes_per_second"] / GB, "GB/s")
-    figures.add("limits: round trip of 100 B + synced write of 4 KiB, p50", (limits["ping_pong_p50_ns"] + small_write_ns(limits)) / MS, "ms")
+    figures.add("limits: 100 B round trip + 4 KiB write with fsync, p50", (limits["ping_pong_p50_ns"] + small_write_ns(limits)) / MS, "ms")
     for key, quantile in (("p50", "p50"), ("p99", "p99"), ("p999", "p99.9")):
-        figures.add(f"limits: the barest program at 1,000/s: {quantile}", limits[f"synced_record_{key}_ns"] / MS, "ms")
+        figures.add(f"limits: baseline latency at 1,000/s: {quantile}", limits[f"synced_record_{key}_ns"] / MS, "ms")
 
 
 def amplification(figures, name, before, after):
@@ -78,7 +80,7 @@ def amplification(figures, name, before, after):
         return after[metric] - before[metric]
 
     written = grown("broker_journal_written_bytes_total") + grown("broker_segment_written_bytes_total")
-    figures.add(f"{name}: bytes on the disk for each byte appended", written / grown("broker_appended_bytes_total"), "")
+    figures.add(f"{name}: write amplification", written / grown("broker_appended_bytes_total"), "")
 
 
 def mean_commit_ms(before, after):
@@ -87,7 +89,7 @@ def mean_commit_ms(before, after):
 
 
 def latency(machine, figures, options):
-    """1 KiB at 1,000/s, acks=all, synced, over 1 to 10,000 partitions."""
+    """Produce latency of 1 KiB records at 1,000/s with acks=all and fsync, on 1 to 10,000 partitions."""
     paced = ["--rate", "1k", "--size", "1KiB", "--linger-ms", "0"]
     with machine.broker("--memory", "1G") as broker:
         for partitions, seconds in ((1, "5s"), (100, "5s"), (1000, "5s"), (10000, "6s")):
@@ -96,7 +98,7 @@ def latency(machine, figures, options):
             after = broker.metrics()
             name = f"1 KiB at 1,000/s, {partitions} partition{'s' if partitions > 1 else ''}"
             figures.latency(name, result)
-            figures.add(f"{name}: a commit, mean", mean_commit_ms(before, after), "ms")
+            figures.add(f"{name}: mean journal commit time", mean_commit_ms(before, after), "ms")
             if partitions == 1:
                 # Segments get what was appended when the flusher comes round.
                 time.sleep(12)
@@ -105,35 +107,35 @@ def latency(machine, figures, options):
     for broker_cores, client_cores in ((machine.broker_cores, machine.client_cores), (machine.client_cores, machine.broker_cores)):
         with machine.broker("--memory", "1G", cores=broker_cores) as broker:
             spinning = broker.bench("produce", *paced, "--topic", "l1", "--partitions", "1", "--duration", "5s", "--warmup", "1s", "--spin", cores=client_cores)
-            figures.latency(f"1 KiB at 1,000/s, 1 partition, a client that spins on core {client_cores}", spinning)
+            figures.latency(f"1 KiB at 1,000/s, 1 partition, busy-polling client on core {client_cores}", spinning)
 
 
 def throughput(machine, figures, options):
-    """The largest rate of produce in large and small batches, and reading from segments."""
+    """Maximum produce throughput with large and small batches, and fetch throughput from disk."""
     limits = machine.limits()
     for connections in (1, 2, 4):
         with machine.broker("--memory", "1G") as broker:
             before = broker.metrics()
             result = broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "900KiB", "--partitions", "8", "--connections", str(connections), "--duration", "5s", "--warmup", "1s")
-            name = f"largest produce, batches of 900 KiB, connections: {connections}"
-            figures.throughput(name, result, min(journal_limit(limits), limits["tcp_bytes_per_second"]), "the journal's limit or loopback")
-            figures.add(f"{name}, share of new files' limit", 100 * result["payload_bytes_per_second"] / limits["segments_bytes_per_second"], "%")
+            name = f"max produce throughput, 900 KiB batches, connections: {connections}"
+            figures.throughput(name, result, min(journal_limit(limits), limits["tcp_bytes_per_second"]), "the lower of the journal and loopback limits")
+            figures.add(f"{name}, relative to the new-file write limit", 100 * result["payload_bytes_per_second"] / limits["segments_bytes_per_second"], "%")
             if connections == 4:
                 amplification(figures, name, before, broker.metrics())
-                for turn in ("reading from segments, every record checked", "the same again"):
-                    figures.throughput(turn, broker.bench("consume", "--from", "beginning"), limits["disk_read_bytes_per_second"], "direct reads")
+                for turn in ("fetch from disk with verification", "fetch from disk with verification, second pass"):
+                    figures.throughput(turn, broker.bench("consume", "--from", "beginning"), limits["disk_read_bytes_per_second"], "the direct read limit")
     with machine.broker("--memory", "1G") as broker:
         before = broker.metrics()
         result = broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "64KiB", "--partitions", "8", "--connections", "2", "--duration", "10s", "--warmup", "1s")
-        figures.throughput("largest produce, batches of 64 KiB", result)
+        figures.throughput("max produce throughput, 64 KiB batches", result)
         rates = [point["payload_bytes"] for point in result["points"] if not point["warmup"]][:-1]
-        figures.add("largest produce, batches of 64 KiB: slowest second by fastest", min(rates) / max(rates), "")
-        figures.add("largest produce, batches of 64 KiB: longest wait", result["latency"]["max_ns"] / MS, "ms")
-        amplification(figures, "largest produce, batches of 64 KiB", before, broker.metrics())
+        figures.add("max produce throughput, 64 KiB batches: ratio of slowest to fastest second", min(rates) / max(rates), "")
+        figures.add("max produce throughput, 64 KiB batches: max latency", result["latency"]["max_ns"] / MS, "ms")
+        amplification(figures, "max produce throughput, 64 KiB batches", before, broker.metrics())
 
 
 def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -> None:
-    """The largest rate of produce while retention deletes as much as comes: with recycled segments, and with new ones."""
+    """Maximum produce throughput while retention deletes data at the same rate, with and without segment recycling."""
     limits = machine.limits()
     load = ["--rate", "max", "--size", "1KiB", "--batch-bytes", "900KiB", "--topic", "r", "--partitions", "4", "--connections", "4"]
     segment_bytes = 256 << 20
@@ -143,28 +145,28 @@ def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -
         with machine.broker("--memory", "1G", "--set", "log_retention_check_interval_ms=1000", "--set", f"log_segment_recycle_ms={recycle_ms}") as broker:
             broker.ask("topics", {"name": "r", "partitions": 4, "configs": {"segment.bytes": segment_bytes, "retention.bytes": segment_bytes}})
             result = broker.bench("produce", *load, "--duration", "10s", "--warmup", f"{warmup}s")
-            figures.throughput(f"largest produce beside retention, {name} segments", result, journal_limit(limits), "overwriting")
+            figures.throughput(f"max produce throughput with retention, {name} segments", result, journal_limit(limits), "the journal limit")
 
 
 def cache(machine, figures, options):
-    """Reading what is in memory."""
+    """Fetch throughput from the cache."""
     with machine.broker("--memory", "6G") as broker:
         broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "64KiB", "--partitions", "8", "--connections", "2", "--duration", "1500ms", "--warmup", "0s")
         loopback = machine.limits()["tcp_bytes_per_second"]
         for name, how in (("1 connection", ["--connections", "1"]), ("2 connections", ["--connections", "2"]), ("4 connections", ["--connections", "4"]), ("4 consumers", ["--consumers", "4"])):
             result = broker.bench("consume", "--from", "beginning", "--no-verify", *how)
-            figures.throughput(f"reading from the cache, {name}", result, loopback, "loopback")
+            figures.throughput(f"fetch from cache, {name}", result, loopback, "the loopback limit")
 
 
 def million(machine, figures, options):
-    """1,000,000 records of 100 B a second, beside a server that keeps nothing, and the largest rate that is kept up."""
+    """Latency at 1,000,000 records/s of 100 B, compared with `bench discard`, and the maximum sustained rate."""
     load = ["--size", "100", "--partitions", "16", "--topic", "m"]
     with Discard(machine) as discard:
-        figures.latency("1 M/s of 100 B, a server that keeps nothing", discard.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
+        figures.latency("1 M/s of 100 B, bench discard", discard.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
     with machine.broker("--memory", "1G") as broker:
         before = broker.metrics()
         figures.latency("1 M/s of 100 B", broker.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
-        figures.add("1 M/s of 100 B: a commit, mean", mean_commit_ms(before, broker.metrics()), "ms")
+        figures.add("1 M/s of 100 B: mean journal commit time", mean_commit_ms(before, broker.metrics()), "ms")
         kept_up = 1.0
         for rate in (1.5, 2.0, 2.5, 3.0, 3.5, 4.0):
             result = broker.bench("produce", "--rate", f"{rate}M", *load, "--duration", "4s", "--warmup", "1s")
@@ -172,11 +174,11 @@ def million(machine, figures, options):
             if result["final_backlog"] > rate * 1e5 or result["records_per_second"] < 0.99e6 * rate:
                 break
             kept_up = rate
-        figures.add("the largest rate of 100 B that is kept up, in steps of 0.5 M/s", kept_up, "M/s")
+        figures.add("max sustained rate of 100 B records, in steps of 0.5 M/s", kept_up, "M/s")
 
 
 def tail(machine, figures, options):
-    """A producer and a consumer at 2,000/s, alone and beside a consumer of everything that was written before, which gives way to them on their core."""
+    """Latency of a producer with a tailing consumer at 2,000/s, alone and during a catch-up read by an idle-priority consumer on the same core."""
     disk = machine.limits()
     # Enough for a scan of 12 s.
     seconds = f"{options.tail_fill_seconds or max(10, round(12 * disk['disk_read_bytes_per_second'] / disk['segments_bytes_per_second']))}s"
@@ -184,15 +186,15 @@ def tail(machine, figures, options):
     scan = ["--topic", "scan", "--from", "beginning"]
     with machine.broker("--memory", "1G") as broker:
         filled = broker.bench("produce", "--topic", "scan", "--rate", "max", "--size", "1KiB", "--batch-bytes", "256KiB", "--partitions", "8", "--connections", "4", "--duration", seconds, "--warmup", "0s")
-        figures.add("what is scanned", filled["payload_bytes"] / GB, "GB")
+        figures.add("catch-up read size", filled["payload_bytes"] / GB, "GB")
         limits = machine.limits("2k")
-        for name, key in (("", "synced_record"), (", beside a reader", "beside_reads")):
+        for name, key in (("", "synced_record"), (", with concurrent reads", "beside_reads")):
             for quantile in ("p50", "p99"):
-                figures.add(f"limits: the barest program at 2,000/s{name}: {quantile}", limits[f"{key}_{quantile}_ns"] / MS, "ms")
-        figures.add("limits: that reader", limits["reads_beside_bytes_per_second"] / GB, "GB/s")
+                figures.add(f"limits: baseline latency at 2,000/s{name}: {quantile}", limits[f"{key}_{quantile}_ns"] / MS, "ms")
+        figures.add("limits: throughput of the concurrent reads", limits["reads_beside_bytes_per_second"] / GB, "GB/s")
         alone = broker.bench("produce", *paced)
-        figures.latency("a tail of 2,000/s alone", alone)
-        figures.throughput("a scan alone", broker.bench("consume", *scan), limits["disk_read_bytes_per_second"], "direct reads")
+        figures.latency("produce at 2,000/s with a tailing consumer", alone)
+        figures.throughput("catch-up read alone", broker.bench("consume", *scan), limits["disk_read_bytes_per_second"], "the direct read limit")
         scanning = broker.bench_aside("consume", *scan)
         try:
             time.sleep(0.5)
@@ -203,26 +205,26 @@ def tail(machine, figures, options):
         finally:
             scanned = finished(scanning)
         if was_over:
-            raise RuntimeError("the scan was over before the tail: give more --tail-fill-seconds")
-        figures.latency("the tail beside a scan", beside)
-        figures.add("the tail beside a scan: p99 by that alone", beside["latency"]["p99_ns"] / alone["latency"]["p99_ns"], "")
-        figures.add("the tail beside a scan: a commit, mean", mean_commit_ms(before, after), "ms")
-        figures.throughput("the scan beside the tail", scanned, limits["disk_read_bytes_per_second"], "direct reads")
+            raise RuntimeError("the catch-up read finished before the producer: increase --tail-fill-seconds")
+        figures.latency("produce during a catch-up read", beside)
+        figures.add("produce during a catch-up read: p99 relative to no catch-up read", beside["latency"]["p99_ns"] / alone["latency"]["p99_ns"], "")
+        figures.add("produce during a catch-up read: mean journal commit time", mean_commit_ms(before, after), "ms")
+        figures.throughput("catch-up read during produce", scanned, limits["disk_read_bytes_per_second"], "the direct read limit")
 
 
 def partitions(machine, figures, options):
-    """Many partitions that are all written to, and the start after kill -9 with them."""
+    """Produce latency with 10,000 active partitions, and the recovery time after kill -9."""
     with machine.broker("--memory", "1G") as broker:
         load = ["--topic", "many", "--partitions", "10000", "--size", "1KiB"]
         result = broker.bench("produce", *load, "--rate", "50k", "--duration", "15s", "--warmup", "0s")
         figures.latency("10,000 partitions, 50,000/s", result)
         rates = [point["payload_bytes"] for point in result["points"]][1:-1]
-        figures.add("10,000 partitions, 50,000/s: slowest second by fastest", min(rates) / max(rates), "")
-        figures.add("start after kill -9 under that", broker.restart_after_kill(), "s")
+        figures.add("10,000 partitions, 50,000/s: ratio of slowest to fastest second", min(rates) / max(rates), "")
+        figures.add("10,000 partitions: recovery time after kill -9", broker.restart_after_kill(), "s")
 
 
 def placement(machine, figures, options):
-    """Two shards: a partition on the shard of the producer's connection, on the other one, and 16 on both."""
+    """Two shards: one partition on the connection's shard (own), one on the other shard (other), and 16 across both (mixed)."""
     cores = f"{machine.broker_cores.split('-')[0]}-{machine.client_cores.split('-')[-1]}"
     wanted = {"own": 2, "other": 2, "mixed": 2}
     with machine.broker("--memory", "1G", "--set", "connection_moves=false", cores=cores) as broker:
@@ -238,9 +240,9 @@ def placement(machine, figures, options):
             if not wanted[where]:
                 continue
             wanted[where] -= 1
-            figures.latency(f"partition on the connection's shard: {where}, 5,000/s of 1 KiB", paced)
+            figures.latency(f"partition placement: {where}, 5,000/s of 1 KiB", paced)
             woken = after["broker_mesh_wakes_sent_total"] - before["broker_mesh_wakes_sent_total"]
-            figures.add(f"partition on the connection's shard: {where}, wake-ups across cores for each record", woken / (4 * 5000), "")
+            figures.add(f"partition placement: {where}, cross-core wake-ups per record", woken / (4 * 5000), "")
         wanted = {"own": 2, "other": 2, "mixed": 2}
         for attempt in range(24):
             if not any(wanted.values()):
@@ -252,11 +254,11 @@ def placement(machine, figures, options):
             where = "mixed" if mixed else place(before, broker.metrics())
             if wanted[where]:
                 wanted[where] -= 1
-                figures.throughput(f"partition on the connection's shard: {where}, largest rate in batches of 64 KiB", full)
+                figures.throughput(f"partition placement: {where}, max throughput with 64 KiB batches", full)
 
 
 def kafka(machine, figures, options):
-    """This broker, which syncs before it acknowledges, beside Apache Kafka with its defaults, which does not; both after each load has been on for some seconds."""
+    """Produce latency of this broker (fsync before acknowledging) and of Apache Kafka with default settings (no fsync), after a warm-up."""
     loads = {
         "1 KiB at 1,000/s": ["--topic", "one", "--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "1"],
         "1 KiB at 1,000/s, 100 partitions": ["--topic", "hundred", "--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "100"],
@@ -272,7 +274,7 @@ def kafka(machine, figures, options):
 
 
 def tls(machine, figures, options):
-    """Produce and fetch over TLS, beside what one core encrypts; with the jars of Apache Kafka the same beside it."""
+    """Produce and fetch throughput over TLS, relative to single-core cipher throughput. Includes Apache Kafka with --kafka-jars."""
     produce = ["--rate", "max", "--size", "1KiB", "--batch-bytes", "256KiB", "--partitions", "8", "--connections", "4", "--warmup", "1s"]
     limits = {limit["cipher"]: limit for limit in machine.limits()["tls"]}
     for cipher, limit in limits.items():
@@ -298,19 +300,19 @@ def tls(machine, figures, options):
                 figures.throughput(f"{load} over TLS: {name}", result)
                 # The client and the disk, or other programs on the machine, may set the rate.
                 whole_core = GB / result["cpu"]["broker"]["seconds_per_gb"]
-                figures.add(f"{load} over TLS: {name}, what a whole core would reach", whole_core / GB, "GB/s")
+                figures.add(f"{load} over TLS: {name}, extrapolated to one full core", whole_core / GB, "GB/s")
                 for kind in kinds:
                     share = 100 * whole_core / limit[f"{kind}_bytes_per_second"]
-                    figures.add(f"{load} over TLS: {name}, that by what one core can {kind.replace('_', ' ')}", share, "%")
+                    figures.add(f"{load} over TLS: {name}, extrapolated throughput relative to the {kind.replace('_', ' ')} limit", share, "%")
 
 
 def transactions(machine, figures, options):
-    """Transactions of 10 records of 100 B: of one producer, of 50, and reading them; with the jars of Apache Kafka the same beside it."""
+    """Transactions of 10 records of 100 B with 1 and 50 producers, and read_committed throughput. Includes Apache Kafka with --kafka-jars."""
     loads = {
-        "one producer": ["--producers", "1", "--partitions", "1", "--topic", "one", "--consumers", "1"],
+        "1 producer": ["--producers", "1", "--partitions", "1", "--topic", "one", "--consumers", "1"],
         "50 producers, open for 100 ms": ["--producers", "50", "--partitions", "1", "--topic", "open", "--transaction-duration", "100ms"],
         "50 producers": ["--producers", "50", "--partitions", "1", "--topic", "fifty"],
-        "50 producers over 16 partitions": ["--producers", "50", "--partitions", "16", "--topic", "spread"],
+        "50 producers, 16 partitions": ["--producers", "50", "--partitions", "16", "--topic", "spread"],
     }
     servers = {"this broker": lambda: machine.broker("--memory", "1G")}
     if options.kafka_jars:
@@ -321,10 +323,10 @@ def transactions(machine, figures, options):
                 served.bench("produce", "--transactional", "--rate", "max", *arguments, "--duration", "4s", "--warmup", "0s")
             for load, arguments in loads.items():
                 result = served.bench("produce", "--transactional", "--rate", "max", *arguments, "--duration", "5s", "--warmup", "1s")
-                figures.latency(f"transactions of {load}, begun to committed: {name}", result)
-                figures.add(f"transactions of {load}: {name}", result["transactions"]["per_second"], "/s")
+                figures.latency(f"transactions, {load}, begin-to-commit latency: {name}", result)
+                figures.add(f"transactions, {load}: {name}", result["transactions"]["per_second"], "/s")
                 if result["end_to_end"]:
-                    figures.latency(f"transactions of {load}, begun to read: {name}", result["end_to_end"])
+                    figures.latency(f"transactions, {load}, end-to-end latency: {name}", result["end_to_end"])
             load = ["--transactional", "--transaction-records", "1000", "--abort-percent", "10", "--producers", "4", "--partitions", "8", "--topic", "read"]
             served.bench("produce", "--rate", "max", *load, "--duration", "5s", "--warmup", "0s")
             rates = {}
@@ -332,7 +334,7 @@ def transactions(machine, figures, options):
                 read = served.bench("consume", "--topic", "read", "--from", "beginning", "--isolation", isolation)
                 rates[isolation] = read["wire_bytes_per_second"]
             ratio = rates["read_committed"] / rates["read_uncommitted"]
-            figures.add(f"reading committed records, a tenth aborted, by reading all: {name}", ratio, "")
+            figures.add(f"read_committed throughput relative to read_uncommitted, 10% aborted: {name}", ratio, "")
 
 
 def place(before, after):
@@ -348,28 +350,28 @@ USUAL = [name for name in SECTIONS if name not in ("kafka", "zookeeper")]
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], epilog="; ".join(f"{name}: {section.__doc__}" for name, section in SECTIONS.items()))
-    parser.add_argument("--bin", required=True, help="folder of the binaries broker and bench")
-    parser.add_argument("--dir", default=".", help="folder on the disk to be measured; everything in it is removed at the end [default: .]")
-    parser.add_argument("--turns", type=int, default=3, help="how often everything is measured [default: 3]")
-    parser.add_argument("--broker-cores", default="0", help="[default: 0]")
-    parser.add_argument("--client-cores", default="1", help="[default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"sections, with commas between them; there are also kafka and zookeeper [default: {','.join(USUAL)}]")
-    parser.add_argument("--kafka-jars", help="folder of the jars of Apache Kafka, for the section kafka")
-    parser.add_argument("--zookeeper-jars", help="folder of the jars of ZooKeeper, for the section zookeeper")
-    parser.add_argument("--zookeeper-classes", help="folder of the compiled client, for the section zookeeper")
-    parser.add_argument("--zookeeper-nodes", type=int, default=1_000_000, help="how many are created to see what memory they take [default: 1000000]")
-    parser.add_argument("--tail-fill-seconds", type=int, help="how long data for the scan is written [default: 10, more on a disk that writes slowly]")
-    parser.add_argument("--json", help="file for all values")
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], epilog="Sections: " + " ".join(f"{name}: {section.__doc__}" for name, section in SECTIONS.items()))
+    parser.add_argument("--bin", required=True, help="directory with the broker and bench binaries")
+    parser.add_argument("--dir", default=".", help="directory on the disk to measure; a temporary subdirectory is created in it and removed at the end [default: .]")
+    parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
+    parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
+    parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the kafka section")
+    parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
+    parser.add_argument("--zookeeper-classes", help="directory with the compiled load client, for the zookeeper section")
+    parser.add_argument("--zookeeper-nodes", type=int, default=1_000_000, help="number of znodes created to measure memory usage [default: 1000000]")
+    parser.add_argument("--tail-fill-seconds", type=int, help="seconds spent producing the data for the catch-up read [default: 10, more on a disk with slow writes]")
+    parser.add_argument("--json", help="also write all values to this JSON file")
     options = parser.parse_args()
     unknown = set(options.only.split(",")) - set(SECTIONS)
     if unknown:
-        parser.error(f"--only: there is no section {', '.join(sorted(unknown))}")
+        parser.error(f"--only: unknown section {', '.join(sorted(unknown))}")
     figures, machine = Figures(), Machine(options.bin, options.dir, options.broker_cores, options.client_cores)
     try:
         for turn in range(options.turns):
             for name in options.only.split(","):
-                print(f"{time.strftime('%H:%M:%S')} turn {turn + 1} of {options.turns}: {name}", file=sys.stderr, flush=True)
+                print(f"{time.strftime('%H:%M:%S')} run {turn + 1} of {options.turns}: {name}", file=sys.stderr, flush=True)
                 SECTIONS[name](machine, figures, options)
     finally:
         machine.remove()

@@ -28,7 +28,7 @@ class Kafka(Served):
 
     def __init__(self, machine, jars, certificates=None):
         if not jars or not glob.glob(os.path.join(jars, "kafka_*.jar")):
-            raise RuntimeError("the jars of Apache Kafka are missing: run this by tools/figures/run, with java and mvn")
+            raise RuntimeError("Apache Kafka jars not found: use tools/figures/run, which requires java and mvn")
         self.folder = tempfile.mkdtemp(prefix="kafka.", dir=machine.folder)
         client_port, controller_port = free_ports(2)
         protocol = "SSL" if certificates else "PLAINTEXT"
@@ -54,14 +54,14 @@ class Kafka(Served):
         with open(self.log, "w") as output:
             storage = [*java, "kafka.tools.StorageTool", "format", "--config", properties, "--cluster-id", CLUSTER_ID]
             if subprocess.run(storage, stdout=output, stderr=output, check=False).returncode != 0:
-                raise RuntimeError(f"Kafka's storage cannot be formatted: {self.said()}")
+                raise RuntimeError(f"cannot format Kafka's storage: {self.said()}")
             process = subprocess.Popen([*java, "kafka.Kafka", properties], stdout=output, stderr=output)
         super().__init__(machine, process, f"127.0.0.1:{client_port}", certificates)
         begun = time.monotonic()
         while "Kafka Server started" not in self.said():
             if self.process.poll() is not None or time.monotonic() > begun + READY_SECONDS:
                 self.process.kill()
-                raise RuntimeError(f"Kafka is not ready: {self.said()}")
+                raise RuntimeError(f"Kafka did not start: {self.said()}")
             time.sleep(0.1)
 
     def said(self):

@@ -121,7 +121,7 @@ class Broker(Served):
         while not (os.path.exists(ready) and os.path.getsize(ready)):
             if self.process.poll() is not None or time.monotonic() > begun + READY_SECONDS:
                 with open(log) as output:
-                    raise RuntimeError(f"the broker is not ready: {output.read()[-2000:]}")
+                    raise RuntimeError(f"the broker did not start: {output.read()[-2000:]}")
             time.sleep(0.01)
         took = time.monotonic() - begun
         with open(ready) as file:

@@ -17,7 +17,7 @@ def times(connections: int) -> list[str]:
 
 
 def cost(figures: Any, name: str, result: dict[str, Any]) -> None:
-    figures.add(f"{name}, processor time for each", result["cpu"]["broker"]["ns_per_record"] / 1e3, "µs")
+    figures.add(f"{name}, CPU time per operation", result["cpu"]["broker"]["ns_per_record"] / 1e3, "µs")
 
 
 def produce(served: Served, figures: Any, server: str) -> None:
@@ -28,7 +28,7 @@ def produce(served: Served, figures: Any, server: str) -> None:
         figures.add(f"{name}, p50", result["latency"]["p50_ns"] / 1e6, "ms")
     for connections, in_flight in ((1, 1), (64, 1), (64, 5), (1000, 1)):
         result = served.bench("produce", *ONE_RECORD, *times(connections), "--rate", "max", "--producers", str(connections), "--max-in-flight", str(in_flight))
-        name = f"small produce in a closed loop, connections: {connections}, in flight on each: {in_flight}: {server}"
+        name = f"small produce in a closed loop, connections: {connections}, in flight per connection: {in_flight}: {server}"
         figures.add(name, result["records_per_second"], "/s")
         cost(figures, name, result)
 
@@ -40,21 +40,21 @@ def fetch(served: Served, figures: Any, server: str) -> None:
             result = served.bench("consume", "--consumers", str(consumers), "--fan-out", *times(1))
         finally:
             finished(writing)
-        cost(figures, f"deliveries of {rate} new records/s, consumers of each: {consumers}: {server}", result)
+        cost(figures, f"fan-out fetch of {rate} records/s, consumers: {consumers}: {server}", result)
 
 
 def commits(served: Served, figures: Any, server: str) -> None:
     for members in (1, 64, 1000):
         result = served.bench("commits", "--members", str(members), "--topic", f"c{members}", "--group", f"c{members}", *times(members))
-        name = f"commits in a closed loop, members: {members}: {server}"
+        name = f"offset commits in a closed loop, members: {members}: {server}"
         figures.add(name, result["records_per_second"], "/s")
         cost(figures, name, result)
 
 
 def small(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    """One record of 900 B a request over 1 to 1,000 connections: produce, fetch, commits; beside a server that keeps nothing, and Apache Kafka if its jars are there."""
+    """Small requests (one 900 B record each) on 1 to 1,000 connections: produce, fetch and offset commits. Includes `bench discard`, and Apache Kafka with --kafka-jars."""
     with Discard(machine, "--partitions", "1") as discard:
-        produce(discard, figures, "a server that keeps nothing")
+        produce(discard, figures, "bench discard")
     servers: dict[str, Callable[[], Served]] = {"this broker": lambda: machine.broker("--memory", "512M")}
     if options.kafka_jars:
         servers["Apache Kafka"] = lambda: Kafka(machine, options.kafka_jars)

@@ -54,7 +54,7 @@ class Clients:
 
     def __init__(self, machine: Machine, jars: str, classes: str) -> None:
         if not jars or not glob.glob(os.path.join(jars, "zookeeper-3*.jar")):
-            raise RuntimeError("the jars of ZooKeeper are missing: run this by tools/figures/run, with java and mvn")
+            raise RuntimeError("ZooKeeper jars not found: use tools/figures/run, which requires java and mvn")
         self.command = ["taskset", "--cpu-list", machine.client_cores, "java", "-Xmx1G", "-XX:+UseSerialGC", "-cp", f"{classes}:{jars}/*", "Znodes"]
 
     def run(self, address: str, *arguments: object) -> dict[str, Any]:
@@ -70,7 +70,7 @@ def served_at(served: ZooKeeper | Broker) -> str:
 
 
 def zookeeper(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    """`set` by one client and by 50, `create` and `get` with 500 unanswered requests, and the memory that nodes of 100 B take."""
+    """ZooKeeper API: `set` with 1 and 50 clients, `create` and `get` with 500 requests in flight, and the memory usage of 100 B znodes."""
     clients = Clients(machine, options.zookeeper_jars, options.zookeeper_classes)
     settings = ["--set", "zookeeper_listen=127.0.0.1:0", "--set", "zookeeper_max_connections_per_address=0", "--set", "zookeeper_memory=1G"]
     servers = {"ZooKeeper": lambda: ZooKeeper(machine, options.zookeeper_jars), "this broker": lambda: machine.broker("--memory", "256M", *settings)}
@@ -84,7 +84,7 @@ def zookeeper(machine: Machine, figures: Any, options: argparse.Namespace) -> No
             if isinstance(served, Broker):
                 producing = start(served.command("produce", "--rate", "100k", "--duration", f"{WARMUP_SECONDS + 7}s", "--warmup", "0s"))
                 try:
-                    figures.latency(f"set, 1 client, while 100,000 records/s are produced: {name}", clients.run(address, "set", 1, 1, WARMUP_SECONDS, 5))
+                    figures.latency(f"set, 1 client, while producing 100,000 records/s: {name}", clients.run(address, "set", 1, 1, WARMUP_SECONDS, 5))
                 finally:
                     finished(producing)
         with serve() as served:
@@ -92,8 +92,8 @@ def zookeeper(machine: Machine, figures: Any, options: argparse.Namespace) -> No
             clients.run(address, "get", 1, 1, 0, 1)
             before = resident_bytes(served)
             result = clients.run(address, "fill", options.zookeeper_nodes)
-            figures.add(f"{options.zookeeper_nodes:,} nodes of 100 B, created: {name}", result["per_second"], "/s")
-            figures.add(f"{options.zookeeper_nodes:,} nodes of 100 B, resident memory: {name}", (resident_bytes(served) - before) / 1e6, "MB")
+            figures.add(f"{options.zookeeper_nodes:,} znodes of 100 B, create rate: {name}", result["per_second"], "/s")
+            figures.add(f"{options.zookeeper_nodes:,} znodes of 100 B, resident memory growth: {name}", (resident_bytes(served) - before) / 1e6, "MB")
             if isinstance(served, Broker):
-                figures.add(f"of that the cache of records: {name}", served.metrics()["broker_cache_bytes"] / 1e6, "MB")
-            figures.add(f"with them in all: {name}", resident_bytes(served) / 1e6, "MB")
+                figures.add(f"record cache size with the znodes: {name}", served.metrics()["broker_cache_bytes"] / 1e6, "MB")
+            figures.add(f"total resident memory with the znodes: {name}", resident_bytes(served) / 1e6, "MB")

@@ -26,15 +26,17 @@ use tree::Disk;
 /// How long the files of a process that was killed may take to be closed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A disk in memory that forgets what was not synced when it is told to, and that can be full.
+/// Mount an in-memory FUSE file system that simulates power loss and a full disk.
+///
+/// Requires root. Reads commands from standard input (off, forget [SEED], room BYTES, room all) and unmounts when it is closed.
 #[derive(Parser)]
 struct Arguments {
-    /// An empty directory that becomes the disk.
+    /// Empty directory to mount the file system on.
     mount_point: PathBuf,
-    /// Room on the disk, in bytes.
+    /// Disk capacity, in bytes.
     #[arg(long, default_value_t = 64 << 30)]
     capacity: u64,
-    /// How long a sync takes, in microseconds.
+    /// Latency of an fsync, in microseconds.
     #[arg(long, default_value_t = 2000)]
     sync_us: u64,
 }
@@ -79,27 +81,28 @@ fn obey(line: &str, disk: &Shared, capacity: u64) -> Result<String, String> {
         }
         ["forget"] => forget(disk, || false),
         ["forget", seed] => {
-            let mut state: u64 = seed.parse().map_err(|_| format!("no number: {seed}"))?;
+            let mut state: u64 =
+                seed.parse().map_err(|_| format!("seed must be an integer, got {seed:?}"))?;
             forget(disk, || coin(&mut state))
         }
         ["room", "all"] => {
             disk.lock().set_capacity(capacity);
-            Ok("as in the beginning".to_owned())
+            Ok("capacity restored".to_owned())
         }
         ["room", bytes] => {
-            let bytes: u64 = bytes.parse().map_err(|_| format!("no number: {bytes}"))?;
+            let bytes: u64 = bytes.parse().map_err(|_| format!("size must be an integer, got {bytes:?}"))?;
             let mut disk = disk.lock();
             let used = disk.space().0 * content::BLOCK as u64;
             disk.set_capacity(used + bytes);
-            Ok(format!("{used} bytes are used, {bytes} are free"))
+            Ok(format!("{used} bytes used, {bytes} bytes free"))
         }
-        _ => Err(format!("no such command: {line}")),
+        _ => Err(format!("unknown command {line:?}")),
     }
 }
 
 fn forget(disk: &Shared, survives: impl FnMut() -> bool) -> Result<String, String> {
     let (bytes, names) = disk.lock_unused(PATIENCE)?.forget(survives);
-    Ok(format!("{bytes} bytes and {names} changes of names were unsynced"))
+    Ok(format!("{bytes} bytes and {names} directory changes were unsynced"))
 }
 
 /// SplitMix64, one bit of it.

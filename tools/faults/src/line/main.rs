@@ -19,14 +19,14 @@ const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// How long a look at nothing takes at most.
 const IDLE: Duration = Duration::from_millis(100);
 
-/// Joins two network interfaces, and passes every frame on after a delay, in both directions.
+/// Bridge two network interfaces and delay every frame in both directions.
 #[derive(Parser)]
 struct Arguments {
-    /// One end.
+    /// First network interface.
     one: String,
-    /// The other end.
+    /// Second network interface.
     other: String,
-    /// The delay in each direction, in milliseconds.
+    /// Delay in each direction, in milliseconds.
     #[arg(long, default_value_t = 100)]
     ms: u64,
 }
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
     match run(&arguments) {
         Ok(never) => match never {},
         Err(error) => {
-            eprintln!("between {} and {}: {error}", arguments.one, arguments.other);
+            eprintln!("cannot bridge {} and {}: {error}", arguments.one, arguments.other);
             ExitCode::FAILURE
         }
     }

@@ -47,7 +47,7 @@ final class OneThread {
     /** Whether the answer is whole now. */
     private boolean receive() throws IOException {
         if (socket.read(answer) < 0) {
-            throw new EOFException("the server has closed the connection");
+            throw new EOFException("connection closed by the server");
         }
         return answer.position() == Integer.BYTES + answer.getInt(0);
     }
@@ -79,7 +79,7 @@ final class OneThread {
                     continue;
                 }
                 if (session.answer.getInt(ERROR_AT) != 0) {
-                    throw new IOException("answered with error " + session.answer.getInt(ERROR_AT));
+                    throw new IOException("request failed with error " + session.answer.getInt(ERROR_AT));
                 }
                 if (session.begun >= from) {
                     took.add(System.nanoTime() - session.begun);

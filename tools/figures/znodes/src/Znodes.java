@@ -76,7 +76,7 @@ public final class Znodes {
             }
             request.send(client, own, code -> {
                 if (code != KeeperException.Code.OK.intValue()) {
-                    System.err.println("answered with " + KeeperException.Code.get(code));
+                    System.err.println("request failed with " + KeeperException.Code.get(code));
                     System.exit(1);
                 }
                 long now = System.nanoTime();
@@ -139,7 +139,7 @@ public final class Znodes {
             if (number < nodes) {
                 client.create("/fill/" + number % PARENTS + "/node-" + number, DATA, EVERYBODY, CreateMode.PERSISTENT, (code, path, context, name) -> {
                     if (code != KeeperException.Code.OK.intValue()) {
-                        System.err.println(path + ": answered with " + KeeperException.Code.get(code));
+                        System.err.println(path + ": request failed with " + KeeperException.Code.get(code));
                         System.exit(1);
                     }
                     done.countDown();
