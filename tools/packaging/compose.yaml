@@ -1,9 +1,9 @@
-# A cluster of three brokers on one machine. First build the image: tools/packaging/package image
+# A three-broker cluster on one machine. Build the image first: tools/packaging/package image
 #
 #   docker compose -f tools/packaging/compose.yaml up -d
 #   brokerctl --bootstrap localhost:19091 cluster
 #
-# Containers reach it at broker-1:9092, this machine at localhost:19091, 19092 and 19093.
+# Other containers connect to broker-1:9092. The host connects to localhost:19091, 19092 and 19093.
 name: broker
 
 x-broker: &broker
@@ -12,7 +12,7 @@ x-broker: &broker
   depends_on:
     secret:
       condition: service_completed_successfully
-  # Container engines forbid io_uring; this profile allows it, and forbids what a broker has no use for.
+  # Container engines block io_uring by default. This profile allows it, and denies system calls that the broker does not use.
   security_opt: ["seccomp=seccomp.json"]
   ulimits: { memlock: -1, nofile: 1048576 }
 
@@ -25,7 +25,7 @@ x-settings: &settings
   BROKER_MIN_INSYNC_REPLICAS: 2
 
 services:
-  # Makes the secret by which the brokers know each other, once.
+  # Generates the cluster secret on the first run. The brokers use it to authenticate each other.
   secret:
     image: broker
     user: root
