@@ -61,8 +61,11 @@ fn told(served: &Served) -> String {
 fn the_documentation_of_rights_says_what_each_request_asks_for() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md");
     let text = std::fs::read_to_string(path).expect("docs/protocol.md exists");
-    let section =
-        text.split("\n## Rights\n").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
+    let section = text
+        .split("\n## Permissions\n")
+        .nth(1)
+        .and_then(|rest| rest.split("\n## ").next())
+        .expect("a section");
     for served in SERVED {
         let row = format!("| {} | {} |", served.key.name(), told(served));
         assert!(section.lines().any(|line| line == row), "{row}");
