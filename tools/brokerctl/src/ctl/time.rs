@@ -1,37 +1,55 @@
-//! Points in time on the command line and in tables: dates of the Gregorian calendar in UTC, without a table of time zones.
+//! Timestamps on the command line and in output. Only UTC and numeric offsets are supported, not named time zones.
 
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::parsing::Parsed;
+use time::{Duration, OffsetDateTime};
 
 const SECOND_MS: i64 = 1000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// Days from 0000-03-01 to 1970-01-01; years are counted from March, so that a leap day comes last.
-const EPOCH_DAYS: i64 = 719_468;
-const ERA_DAYS: i64 = 146_097;
-const ERA_YEARS: i64 = 400;
 
-/// The forms of a point in time, for `--help`.
-pub const MOMENT_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC without zone), -90s, -15m, -2h or -7d \
-                               for so long ago, or milliseconds since 1970";
+/// The Gregorian calendar repeats after 400 years.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_MS: i64 = 146_097 * DAY_MS;
 
-/// The wall clock in ms since 1970.
+const DATE: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day]");
+/// `T12:30`, `T12:30:45` or `T12:30:45.123`; a space may replace the `T`.
+const TIME: &[BorrowedFormatItem<'_>] = format_description!(
+    version = 2,
+    "[first [T][ ]][hour padding:none]:[minute padding:none]\
+     [optional [:[second padding:none][optional [.[subsecond]]]]]"
+);
+/// `Z`, `+0200`, `+02:00` or `+02`.
+const OFFSET: &[BorrowedFormatItem<'_>] = format_description!(
+    version = 2,
+    "[first [Z][z][[offset_hour sign:mandatory][offset_minute]]\
+     [[offset_hour sign:mandatory padding:none][optional [:[offset_minute padding:none]]]]]"
+);
+
+/// The accepted timestamp formats, for `--help` and errors.
+pub const MOMENT_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC if there is no offset), \
+                               -90s, -15m, -2h or -7d relative to now, or milliseconds since the Unix epoch";
+
+/// The wall clock, in milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Reads a point in time as ms since 1970; `now_ms` is what "ago" counts from.
+/// Parses a timestamp into milliseconds since the Unix epoch. Relative times count back from `now_ms`.
 pub fn parse_moment(text: &str, now_ms: i64) -> Result<i64, String> {
-    let found = match text.strip_prefix('-') {
+    let parsed = match text.strip_prefix('-') {
         Some(ago) => duration_ms(ago).and_then(|ago| now_ms.checked_sub(ago)),
-        None if text.bytes().all(|byte| byte.is_ascii_digit()) => text.parse().ok(),
-        None => date_time_ms(text),
+        None => unsigned(text).or_else(|| date_time_ms(text)),
     };
-    found.filter(|at| *at >= 0).ok_or_else(|| format!("'{text}' is no point in time: write {MOMENT_HELP}"))
+    parsed.filter(|at| *at >= 0).ok_or_else(|| format!("invalid timestamp '{text}': expected {MOMENT_HELP}"))
 }
 
-/// Reads a point in time; for options.
+/// [`parse_moment`] relative to the wall clock, as a value parser for options.
 pub fn moment(text: &str) -> Result<i64, String> {
     parse_moment(text, now_ms())
 }
@@ -45,90 +63,38 @@ fn duration_ms(text: &str) -> Option<i64> {
         'd' => DAY_MS,
         _ => return None,
     };
-    number(&text[..text.len() - 1])?.checked_mul(unit)
+    unsigned(&text[..text.len() - 1])?.checked_mul(unit)
 }
 
+/// A decimal number without a sign.
+fn unsigned(text: &str) -> Option<i64> {
+    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+}
+
+/// A date, optionally followed by a time (default: midnight) and then an offset (default: UTC).
 fn date_time_ms(text: &str) -> Option<i64> {
-    let (date, rest) = text.split_at_checked(10)?;
-    let mut fields = date.split('-');
-    let (year, month, day) = (fields.next()?, fields.next()?, fields.next()?);
-    let days = days_from_date(number(year)?, number(month)?, number(day)?)?;
-    let (time, zone_ms) = match rest.strip_prefix(['T', ' ']) {
-        Some(rest) => split_zone(rest)?,
-        None if rest.is_empty() => ("00:00", 0),
-        None => return None,
-    };
-    Some(days * DAY_MS + time_of_day_ms(time)? - zone_ms)
-}
-
-/// The time of day, and how far its zone is ahead of UTC in ms.
-fn split_zone(text: &str) -> Option<(&str, i64)> {
-    if let Some(time) = text.strip_suffix(['Z', 'z']) {
-        return Some((time, 0));
+    let mut parsed = Parsed::new().with_hour_24(0)?.with_offset_hour(0)?;
+    let mut rest = parsed.parse_items(text.as_bytes(), DATE).ok()?;
+    for part in [TIME, OFFSET] {
+        if !rest.is_empty() {
+            rest = parsed.parse_items(rest, part).ok()?;
+        }
     }
-    let Some(at) = text.find(['+', '-']) else {
-        return Some((text, 0));
-    };
-    let (time, zone) = text.split_at(at);
-    let (hours, minutes) = zone[1..].split_once(':').unwrap_or((&zone[1..], "0"));
-    let ahead = number(hours).filter(|hours| *hours < 24)? * HOUR_MS
-        + number(minutes).filter(|minutes| *minutes < 60)? * MINUTE_MS;
-    Some((time, if zone.starts_with('-') { -ahead } else { ahead }))
+    // `time` allows offsets of up to 25 hours, RFC 3339 only of less than a day.
+    let at = OffsetDateTime::try_from(parsed)
+        .ok()
+        .filter(|at| rest.is_empty() && at.offset().whole_hours().abs() < 24)?;
+    Some(at.unix_timestamp() * SECOND_MS + i64::from(at.millisecond()))
 }
 
-/// `12:30`, `12:30:45` or `12:30:45.123`.
-fn time_of_day_ms(text: &str) -> Option<i64> {
-    let mut fields = text.splitn(3, ':');
-    let hours = number(fields.next()?).filter(|hours| *hours < 24)?;
-    let minutes = number(fields.next()?).filter(|minutes| *minutes < 60)?;
-    let (seconds, fraction) = match fields.next() {
-        None => ("0", "0"),
-        Some(seconds) => seconds.split_once('.').unwrap_or((seconds, "0")),
-    };
-    let seconds = number(seconds).filter(|seconds| *seconds < 60)?;
-    number(fraction)?;
-    let millis: i64 = format!("{fraction:0<3}")[..3].parse().ok()?;
-    Some(hours * HOUR_MS + minutes * MINUTE_MS + seconds * SECOND_MS + millis)
-}
-
-fn number(text: &str) -> Option<i64> {
-    (!text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().ok())?
-}
-
-/// Days since 1970-01-01 of a date, if it exists.
-fn days_from_date(year: i64, month: i64, day: i64) -> Option<i64> {
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) || year > 9999 {
-        return None;
-    }
-    let march_year = if month > 2 { year } else { year - 1 };
-    let (era, year_of_era) = (march_year.div_euclid(ERA_YEARS), march_year.rem_euclid(ERA_YEARS));
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    let days = era * ERA_DAYS + day_of_era - EPOCH_DAYS;
-    // The 31st of a shorter month has become a day of the next one.
-    (date_from_days(days) == (year, month, day)).then_some(days)
-}
-
-/// Year, month and day of so many days since 1970-01-01.
-fn date_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days + EPOCH_DAYS;
-    let (era, day_of_era) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    let year = era * ERA_YEARS + year_of_era + i64::from(month <= 2);
-    (year, month, day)
-}
-
-/// A point in time as `2026-01-31T12:30:00.000Z`.
+/// Formats a timestamp as `2026-01-31T12:30:00.000Z`.
 pub fn utc_text(at_ms: i64) -> String {
-    let (days, of_day) = (at_ms.div_euclid(DAY_MS), at_ms.rem_euclid(DAY_MS));
-    let (year, month, day) = date_from_days(days);
-    let (hours, minutes) = (of_day / HOUR_MS, of_day / MINUTE_MS % 60);
-    let (seconds, millis) = (of_day / SECOND_MS % 60, of_day % SECOND_MS);
-    format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{millis:03}Z")
+    // A record can have any timestamp, but `time` ends at the year 9999: count whole cycles separately.
+    let at = OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(at_ms.rem_euclid(CYCLE_MS));
+    let year = i64::from(at.year()) + at_ms.div_euclid(CYCLE_MS) * CYCLE_YEARS;
+    let (month, day) = (u8::from(at.month()), at.day());
+    let (hour, minute, second, millisecond) = at.to_hms_milli();
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z")
 }
 
 #[cfg(test)]
@@ -138,18 +104,31 @@ mod tests {
     const NOW: i64 = 1_700_000_000_000;
 
     #[test]
-    fn dates_with_and_without_time_and_zone_are_read() {
+    fn every_timestamp_format_is_parsed() {
         for (text, ms) in [
             ("1970-01-01", 0),
             ("2000-02-29", 951_782_400_000),
             ("2023-11-14T22:13:20Z", NOW),
+            ("2023-11-14T22:13:20z", NOW),
             ("2023-11-14 22:13:20", NOW),
             ("2023-11-15T00:13:20+02:00", NOW),
+            ("2023-11-15T00:13:20+02", NOW),
+            ("2023-11-15T0:13:20+2", NOW),
+            ("2023-11-15T0:18:20+2:5", NOW),
             ("2023-11-14T17:13:20-05:00", NOW),
+            ("2023-11-14T21:43:20-00:30", NOW),
+            ("2023-11-15T21:13:20+23", NOW),
+            ("1970-01-01T1:2:3", 3_723_000),
+            ("1969-12-31T23:00-01:00", 0),
+            ("9999-12-31T23:59:59.999-01:00", 253_402_304_399_999),
             ("2023-11-14T22:13:20.5Z", NOW + 500),
+            ("2023-11-14T22:13:20.123999999999", NOW + 123),
             ("2023-11-14T22:13", NOW - 20_000),
+            ("2023-11-15T00:13+02:00", NOW - 20_000),
             ("1700000000000", NOW),
+            ("0", 0),
             ("-90s", NOW - 90_000),
+            ("-15m", NOW - 900_000),
             ("-2h", NOW - 7_200_000),
             ("-7d", NOW - 604_800_000),
         ] {
@@ -158,32 +137,72 @@ mod tests {
     }
 
     #[test]
-    fn days_that_do_not_exist_and_garbage_are_refused() {
-        for text in [
-            "2023-11-14T17:13:20-0500",
-            "",
-            "soon",
-            "2023-02-29",
-            "2024-13-01",
-            "2024-04-31",
-            "2024-01-01T25:00",
-            "-5",
-            "-5y",
-            "2024-01-01T10",
-            "2024-1-1",
-            "日本語日本語日本語",
+    fn an_offset_needs_no_colon() {
+        for (text, ms) in [
+            ("2026-01-31T12:30:00+0200", 1_769_855_400_000),
+            ("2023-11-14T17:13:20-0500", NOW),
+            ("2023-11-15T03:43:20.250+0530", NOW + 250),
+            ("2023-11-14T21:53:20-0020", NOW),
+            ("2023-11-14T22:13:20+0000", NOW),
         ] {
-            assert!(parse_moment(text, NOW).is_err(), "{text} was accepted");
+            assert_eq!(parse_moment(text, NOW), Ok(ms), "{text}");
         }
     }
 
     #[test]
-    fn every_day_of_eight_centuries_is_written_and_read_again() {
-        for day in -100_000..192_000 {
-            let (year, month, dom) = date_from_days(day);
-            assert_eq!(days_from_date(year, month, dom), Some(day));
+    fn invalid_timestamps_are_rejected() {
+        for text in [
+            "",
+            "soon",
+            "2023-02-29",
+            "2100-02-29",
+            "2024-13-01",
+            "2024-04-31",
+            "2024-01-00",
+            "1969-12-31",
+            "2024-01-01T24:00",
+            "2024-01-01T25:00",
+            "2024-01-01T10:60",
+            "2016-12-31T23:59:60Z",
+            "2024-01-01T10:00:00.",
+            "2024-01-01T10:00+24:00",
+            "2024-01-01T10:00+0260",
+            "2024-01-01T10:00+020",
+            "2024-01-01T10:00Z ",
+            "2024-01-01Z",
+            "2024-01-01T",
+            "2024-01-01T10",
+            "2024-1-1",
+            "-5",
+            "-5y",
+            "-s",
+            "99999999999999999999",
+            "日本語日本語日本語",
+        ] {
+            let error = parse_moment(text, NOW).expect_err(text);
+            assert!(error.starts_with(&format!("invalid timestamp '{text}'")), "{error}");
         }
-        assert_eq!(utc_text(NOW + 7), "2023-11-14T22:13:20.007Z");
-        assert_eq!(utc_text(0), "1970-01-01T00:00:00.000Z");
+    }
+
+    #[test]
+    fn every_day_of_eight_centuries_survives_formatting_and_parsing() {
+        for day in -100_000..192_000 {
+            let at_ms = day * DAY_MS + 45_296_789;
+            assert_eq!(date_time_ms(&utc_text(at_ms)), Some(at_ms));
+        }
+    }
+
+    #[test]
+    fn any_record_timestamp_can_be_formatted() {
+        for (ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (NOW + 7, "2023-11-14T22:13:20.007Z"),
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (253_402_300_800_000, "10000-01-01T00:00:00.000Z"),
+            (i64::MAX, "292278994-08-17T07:12:55.807Z"),
+            (i64::MIN, "-292275055-05-16T16:47:04.192Z"),
+        ] {
+            assert_eq!(utc_text(ms), text);
+        }
     }
 }
