@@ -72,9 +72,13 @@ fn a_bundle_tells_of_everything_and_of_no_secret() {
         log.path().display()
     );
     let text = brokerctl(&broker, &line, "");
-    for part in
-        ["LOG FOLDER", "==== brokerctl topic describe orders", "broker_uptime_seconds", "newest", "failed: "]
-    {
+    for part in [
+        "LOG DIRECTORY",
+        "==== brokerctl topic describe orders",
+        "broker_uptime_seconds",
+        "newest",
+        "failed: ",
+    ] {
         assert!(text.contains(part), "{part} is missing in {text}");
     }
     assert!(
@@ -284,7 +288,7 @@ fn the_cluster_shows_its_broker_and_its_log_folder() {
     assert_eq!((&cluster["controller"], &cluster["brokers"][0]["id"]), (&7.into(), &7.into()));
     assert_eq!(cluster["brokers"][0]["address"], broker.kafka.to_string());
     assert!(cluster["log_dirs"][0]["path"].as_str().is_some_and(|path| path.contains("data")), "{cluster}");
-    assert!(brokerctl(&broker, "cluster", "").contains("LOG FOLDER"));
+    assert!(brokerctl(&broker, "cluster", "").contains("LOG DIRECTORY"));
 }
 
 #[test]

@@ -34,10 +34,10 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     brokerctl(&old, "group reset billing --topic orders:1 --to-offset 60 --execute", "");
     let migrate = format!("migrate --from {}", old.kafka);
     let plan = brokerctl(&new, &format!("{migrate} --dry-run"), "");
-    assert!(plan.contains("create and copy") && plan.ends_with("Nothing has been changed.\n"), "{plan}");
+    assert!(plan.contains("create and copy") && plan.ends_with("No changes were made.\n"), "{plan}");
     assert_eq!(json(&new, "topic list").as_array().map(Vec::len), Some(1));
     let done = brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
-    assert!(done.contains("checked: 99 records are the same in both clusters"), "{done}");
+    assert!(done.contains("checked: 99 records identical in both clusters"), "{done}");
     assert_eq!(bounds(&new, "orders"), [(2, 3), (2, 100)]);
 
     // The copy belongs to its original still.
@@ -65,7 +65,7 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     brokerctl(&new, "produce orders --partition 1 --idempotent", "151\n");
     assert_eq!(brokerctl(&new, "consume orders --group billing", ""), numbers(61..=151));
     let (code, message) = try_brokerctl(&new, &format!("{migrate} finish"), "").expect_err("nothing is left");
-    assert!(code == 4 && message.contains("all have been switched"), "{message}");
+    assert!(code == 4 && message.contains("all selected topics have been switched"), "{message}");
     let (code, _) = try_brokerctl(&new, &format!("{migrate} --once"), "").expect_err("nothing is left");
     assert_eq!(code, 4);
 }
@@ -236,7 +236,7 @@ fn a_topic_that_was_not_copied_fails_the_migration_unless_it_is_excluded() {
     let migrate = format!("migrate --from {}", old.kafka);
     for step in ["--once", "finish --quiet 0"] {
         let (code, message) = try_brokerctl(&new, &format!("{migrate} {step}"), "").expect_err(step);
-        assert!(code == 1 && message.contains("records of payments that are not copied"), "{message}");
+        assert!(code == 1 && message.contains("has uncopied records in payments,"), "{message}");
     }
     let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic payments"), "");
     assert!(finished.starts_with("switched 1 topic"), "{finished}");
@@ -265,7 +265,7 @@ fn nothing_is_switched_if_a_topic_is_created_while_finish_waits() {
         brokerctl(&old, "produce orders", "2\n");
         let (code, message) = finishing.join().expect("no panic").expect_err("a topic is not copied");
         assert!(
-            code == 1 && message.contains("(payments)") && message.contains("nothing has been switched"),
+            code == 1 && message.contains("(payments)") && message.contains("no topics were switched"),
             "{message}"
         );
     });

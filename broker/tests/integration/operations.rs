@@ -122,19 +122,19 @@ fn partitions_move_to_a_broker_that_joins_and_one_that_is_decommissioned_holds_n
     assert_eq!(replicas_of(&json(through, "cluster"), 4), 0);
 
     let moved = brokerctl(through, "partition move orders:0,1 --to 4,1,2", "");
-    assert_eq!(moved, "orders-0 is on 4,1,2\norders-1 is on 1,2,4\n");
+    assert_eq!(moved, "orders-0 reassigned to 4,1,2\norders-1 reassigned to 1,2,4\n");
     wait_until(|| replicas(&fourth, "orders").0[..2] == [vec![4, 1, 2], vec![1, 2, 4]]);
-    assert!(brokerctl(through, "partition list", "").contains("Nothing is being moved"));
+    assert!(brokerctl(through, "partition list", "").contains("No reassignments are in progress"));
     assert_eq!(try_brokerctl(through, "partition cancel orders:0", "").expect_err("nothing to cancel").0, 4);
     let (code, _) =
         try_brokerctl(through, "partition move orders:0 --to 4,9", "").expect_err("no such broker");
     assert_eq!(code, 1);
 
     let plan = brokerctl(through, "broker decommission 3", "");
-    assert!(plan.contains("Nothing has been changed"), "{plan}");
+    assert!(plan.contains("No changes were made"), "{plan}");
     assert!(replicas_of(&json(through, "cluster"), 3) > 0);
     let done = brokerctl(through, "broker decommission 3 --execute", "");
-    assert!(done.contains("broker 3 holds nothing any more") && done.contains("votes"), "{done}");
+    assert!(done.contains("Broker 3 has no replicas left") && done.contains("is a voter"), "{done}");
     wait_until(|| replicas_of(&json(through, "cluster"), 3) == 0);
     assert!(replicas(through, "orders").1);
     assert!(!replicas(through, "__consumer_offsets").0.concat().contains(&3));
@@ -212,7 +212,7 @@ fn a_fourth_node_takes_the_vote_of_one_that_leaves_be_it_the_active_controller()
     let fourth = cluster.join(4, &[]);
     wait_until(|| quorum(&fourth) == (vec![1, 2, 3], vec![4]));
     assert_eq!(try_brokerctl(&fourth, "quorum add 9", "").expect_err("nobody").0, 4);
-    assert_eq!(brokerctl(&fourth, "quorum add 4", ""), "node 4 votes in the metadata quorum\n");
+    assert_eq!(brokerctl(&fourth, "quorum add 4", ""), "added node 4 as a voter of the metadata quorum\n");
     assert_eq!(quorum(&fourth), (vec![1, 2, 3, 4], vec![]));
     let leader = json(&fourth, "cluster")["quorum"]["leader"].as_i64().expect("there is one");
     brokerctl(&fourth, &format!("quorum remove {leader}"), "");
@@ -292,19 +292,20 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     }
     let shown = brokerctl(through, "partition list", "");
     assert!(
-        shown.contains("orders") && shown.contains("Broker 3 sends 10000 bytes per second and receives"),
+        shown.contains("orders")
+            && shown.contains("Broker 3 throttles replication to 10000 bytes per second as leader and 10000"),
         "{shown}"
     );
     assert!(is_moving(through, "orders"));
     let freed = brokerctl(through, "partition unthrottle", "");
     assert_eq!(freed.lines().count(), 3, "{freed}");
     wait_until(|| !is_moving(through, "orders"));
-    assert_eq!(brokerctl(through, "partition unthrottle", ""), "Nothing is throttled.\n");
+    assert_eq!(brokerctl(through, "partition unthrottle", ""), "No throttles are set.\n");
 
     // Nothing of it is left behind a move that was waited for.
     brokerctl(through, "partition move orders --to 2", "");
     let moved = brokerctl(through, "partition move orders --to 3,2 --throttle 100000000", "");
-    assert_eq!(moved, "orders-0 is on 3,2\n");
+    assert_eq!(moved, "orders-0 reassigned to 3,2\n");
     assert_eq!((listed("leader"), listed("follower")), (None, None));
-    assert_eq!(brokerctl(through, "partition list", ""), "Nothing is being moved.\n");
+    assert_eq!(brokerctl(through, "partition list", ""), "No reassignments are in progress.\n");
 }

@@ -21,27 +21,27 @@ use std::{
 
 use line::Line;
 
-/// Show what segment and index files hold and check it: CRCs, offsets, records, index entries, aborted transactions.
+/// Print segment and index files and verify their CRCs, offsets, records, index entries and aborted transactions
 ///
-/// Works on files alone, with the broker stopped or running. The exit status is not zero if anything is damaged.
+/// Reads the files directly, whether the broker is stopped or running. Exits with code 1 if a file is corrupt.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LogDumpArgs {
-    /// Files (.log, .index, .timeindex, .txnindex), partition directories or whole data directories.
+    /// Files (.log, .index, .timeindex, .txnindex), partition directories or data directories
     #[arg(required = true)]
     pub paths: Vec<PathBuf>,
-    /// Print every record: offset, timestamp, key, value and headers.
+    /// Print each record's offset, timestamp, key, value and headers
     #[arg(long)]
     pub records: bool,
-    /// Print one JSON object per line.
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Print only damage and the summary of each file.
+    /// Print only corruption and a summary of each file
     #[arg(long)]
     pub quiet: bool,
-    /// Print only batches that reach this offset.
+    /// Print only batches that end at or after this offset
     #[arg(long, value_name = "OFFSET")]
     pub from: Option<i64>,
-    /// Print only batches that start at or before this offset.
+    /// Print only batches that start at or before this offset
     #[arg(long, value_name = "OFFSET")]
     pub to: Option<i64>,
 }
@@ -61,10 +61,10 @@ pub enum LogDumpError {
     #[error("cannot write the dump: {0}")]
     Write(#[from] io::Error),
     /// Nothing to dump.
-    #[error("{} holds no segment or index file (named by 20 digits, .log, .index, .timeindex or .txnindex)", .0.display())]
+    #[error("no segment or index files found at {}: expected a 20-digit name ending in .log, .index, .timeindex or .txnindex", .0.display())]
     NoFiles(PathBuf),
     /// Everything was printed, and some of it is damaged.
-    #[error("{0} of the files are damaged")]
+    #[error("found corruption in {0} file(s)")]
     Damaged(usize),
 }
 

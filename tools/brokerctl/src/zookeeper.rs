@@ -17,7 +17,7 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum ZookeeperError {
     /// No server could be reached.
-    #[error("no server of ZooKeeper's protocol at {address}: {source}")]
+    #[error("cannot connect to a ZooKeeper server at {address}: {source}")]
     Connect {
         /// Where.
         address: String,
@@ -25,7 +25,7 @@ pub enum ZookeeperError {
         source: io::Error,
     },
     /// The connection broke. What was under way may have happened.
-    #[error("the connection to {address} broke: {source}")]
+    #[error("lost the connection to {address}: {source}")]
     Connection {
         /// Where.
         address: String,
@@ -33,7 +33,7 @@ pub enum ZookeeperError {
         source: io::Error,
     },
     /// The server says something that cannot be read.
-    #[error("the answer of {address} cannot be read: {source}")]
+    #[error("invalid response from {address}: {source}")]
     Protocol {
         /// Where.
         address: String,
@@ -96,7 +96,7 @@ impl Zookeeper {
 
     fn open(address: &str, request: &ConnectRequest<'_>, timeout: Duration) -> Result<Self, ZookeeperError> {
         let failed = |source| ZookeeperError::Connect { address: address.to_owned(), source };
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
         let mut stream = None;
         for candidate in address.to_socket_addrs().map_err(failed)? {
             match TcpStream::connect_timeout(&candidate, timeout) {
@@ -282,7 +282,7 @@ fn what_of(request: &Request<'_>) -> String {
         | Request::DescribeNode { path }
         | Request::CountDescendants { path } => (*path).to_owned(),
         Request::RestoreNode(copy) => copy.path.to_owned(),
-        Request::Auth { scheme, .. } => format!("credentials ({scheme})"),
+        Request::Auth { scheme, .. } => format!("authentication with scheme {scheme}"),
         _ => "request".to_owned(),
     }
 }

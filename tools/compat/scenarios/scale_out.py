@@ -117,7 +117,7 @@ def main():
         described = operator.describe()
         leaving = next(node for node in (3, 2, 1) if node != described["quorum"]["leader"])
         said = operator.brokerctl("broker", "decommission", str(leaving), "--execute")
-        report.check(f"broker {leaving} holds nothing any more" in said, f"broker {leaving} is decommissioned")
+        report.check(f"Broker {leaving} has no replicas left" in said, f"broker {leaving} is decommissioned")
         operator.brokerctl("quorum", "add", "4")
         operator.brokerctl("quorum", "remove", str(leaving))
         stays = [node for node in (1, 2, 3, 4) if node != leaving]

@@ -24,8 +24,8 @@ STOP_SECONDS = 60.0
 # What the output of a line shows.
 EXPECTED = [
     (r"brokerctl topic create", r"orders: created"),
-    (r"brokerctl user set alice", r"user 'alice' can log in"),
-    (r"brokerctl acl add User:bob", r"2 entries added"),
+    (r"brokerctl user set alice", r"user 'alice': password set"),
+    (r"brokerctl acl add User:bob", r"2 ACLs added"),
     (r"consume orders", r"^(\d+\n){10}$"),
 ]
 

@@ -120,13 +120,13 @@ fn a_second_run_updates_stale_nodes_and_destroys_nothing_unasked() {
     assert_eq!(get(&mut new, "/app/a", false), Ok("2".to_owned()));
 
     znodes(&target, "set /app/b newer", "").expect("set");
-    assert_fails(import(&source, &target, "/"), "/app/b: it differs and may be newer");
+    assert_fails(import(&source, &target, "/"), "/app/b: differs from the source and may be newer");
     assert_eq!(get(&mut new, "/app/b", false), Ok("newer".to_owned()));
     import(&source, &target, "/ --overwrite").expect("imported");
     assert_eq!(get(&mut new, "/app/b", false), Ok("1".to_owned()));
 
     znodes(&source, "rm /app/gone", "").expect("deleted");
-    assert_fails(import(&source, &target, "/"), "/app/gone: only the target has it");
+    assert_fails(import(&source, &target, "/"), "/app/gone: exists only on the target");
     assert_eq!(import(&source, &target, "/ --delete").expect("imported")["deleted"], 1);
     assert_eq!(children(&mut new, "/app", false), ["a", "b", "lock"]);
     assert_eq!(get(&mut new, "/other", false), Ok(String::new()));

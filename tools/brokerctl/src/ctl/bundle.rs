@@ -25,19 +25,19 @@ const HIDDEN: &str = "(hidden)";
 /// Options of `bundle`.
 #[derive(Debug, Args)]
 pub struct BundleArgs {
-    /// Write it to this file [default: standard output]
+    /// Output file [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Describe these topics, too: names or patterns (may be repeated)
+    /// Also describe the topics that match this name or pattern (repeatable)
     #[arg(long, value_name = "PATTERN")]
     topic: Vec<String>,
-    /// Ask this HTTP port of a broker for its metrics, too: host:port (may be repeated)
+    /// Also collect status and metrics from this HTTP listener, as host:port (repeatable)
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     admin: Vec<String>,
-    /// Add the end of this file, such as a broker's log (may be repeated)
+    /// Include the last lines of this file, such as a broker log (repeatable)
     #[arg(long, value_name = "FILE")]
     log: Vec<PathBuf>,
-    /// So many lines of each of these files
+    /// Number of lines to include from each --log file
     #[arg(long, default_value_t = 2000)]
     lines: usize,
 }
@@ -48,7 +48,7 @@ pub fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resul
     let failed = |source| CtlError::Io { what: path.display().to_string(), source };
     let mut file = File::create(path).map_err(failed)?;
     write(args, global, &mut file).map_err(failed)?;
-    writeln!(out, "{}: read it before you send it", path.display()).map_err(CtlError::stdout)
+    writeln!(out, "wrote {}; review it before sharing it", path.display()).map_err(CtlError::stdout)
 }
 
 fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Result<()> {
@@ -79,7 +79,7 @@ fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Res
     }
     for path in &args.log {
         let text = tail(path, args.lines).unwrap_or_else(|error| format!("failed: {error}"));
-        section(out, &format!("the end of {}", path.display()), &text)?;
+        section(out, &format!("last lines of {}", path.display()), &text)?;
     }
     Ok(())
 }

@@ -12,9 +12,9 @@ use crate::client::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, 
 
 const EXAMPLES: &str = "\
 Examples:
-  brokerctl config get topic orders                      what has been set, here or for the broker
-  brokerctl config get topic orders --all                all settings
-  brokerctl config get broker 1 log.retention.ms -v      one setting, with default, type and explanation
+  brokerctl config get topic orders                      configs set on the topic or the broker
+  brokerctl config get topic orders --all                all configs
+  brokerctl config get broker 1 log.retention.ms -v      one config, with default, type and documentation
   brokerctl config set topic orders retention.ms=3600000 cleanup.policy+=compact
   brokerctl config set broker all log.retention.ms=86400000
   brokerctl config unset topic orders retention.ms";
@@ -29,13 +29,13 @@ const ALL_BROKERS: &str = "all";
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum ConfigCommand {
-    /// Show settings
+    /// Show configs
     #[command(after_help = EXAMPLES)]
     Get(GetArgs),
-    /// Give settings values
+    /// Set configs
     #[command(after_help = EXAMPLES)]
     Set(SetArgs),
-    /// Take settings away, so that the next level's value holds again
+    /// Remove config overrides, reverting to the inherited or default values
     #[command(after_help = EXAMPLES)]
     Unset(UnsetArgs),
 }
@@ -43,10 +43,10 @@ pub enum ConfigCommand {
 /// Whose configuration.
 #[derive(Debug, Args)]
 struct Whose {
-    /// What has the configuration
+    /// Resource type
     #[arg(value_enum)]
     kind: ResourceKind,
-    /// The topic's name, the broker's id ('all': for all brokers), or the group's id
+    /// Topic name, broker id ('all' for the cluster-wide default) or group id
     name: String,
 }
 
@@ -56,7 +56,7 @@ impl Whose {
             (ResourceKind::Broker, ALL_BROKERS) => String::new(),
             (ResourceKind::Broker, id) if id.parse::<i32>().is_err() => {
                 return Err(CtlError::Usage(format!(
-                    "'{id}' is no broker: write its id ('brokerctl cluster' shows them), or 'all'"
+                    "broker id must be an integer or 'all', got '{id}'; 'brokerctl cluster' lists the brokers"
                 )));
             }
             (_, name) => name.to_owned(),
@@ -70,13 +70,13 @@ impl Whose {
 pub struct GetArgs {
     #[command(flatten)]
     whose: Whose,
-    /// Only these settings [default: those that somebody has set]
-    #[arg(value_name = "SETTING")]
+    /// Configs to show [default: those that are set explicitly]
+    #[arg(value_name = "CONFIG")]
     settings: Vec<String>,
-    /// All settings, also those that have their defaults
+    /// Show all configs, including defaults
     #[arg(long, short, conflicts_with = "settings")]
     all: bool,
-    /// Show default, type and explanation too
+    /// Also show each config's default, type and documentation
     #[arg(long, short)]
     verbose: bool,
 }
@@ -86,10 +86,10 @@ pub struct GetArgs {
 pub struct SetArgs {
     #[command(flatten)]
     whose: Whose,
-    /// NAME=VALUE; NAME+=ITEM and NAME-=ITEM change a list
+    /// Configs to set; NAME+=ITEM appends to a list and NAME-=ITEM removes from it
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_change)]
     changes: Vec<ConfigChange>,
-    /// Only check whether it could be done
+    /// Validate the change without applying it
     #[arg(long)]
     check: bool,
 }
@@ -99,23 +99,23 @@ pub struct SetArgs {
 pub struct UnsetArgs {
     #[command(flatten)]
     whose: Whose,
-    /// The settings
-    #[arg(required = true, value_name = "SETTING")]
+    /// Configs to remove
+    #[arg(required = true, value_name = "CONFIG")]
     settings: Vec<String>,
-    /// Only check whether it could be done
+    /// Validate the change without applying it
     #[arg(long)]
     check: bool,
 }
 
 fn parse_change(text: &str) -> Result<ConfigChange, String> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("'{text}' is not NAME=VALUE"))?;
+    let (name, value) = text.split_once('=').ok_or_else(|| format!("expected NAME=VALUE, got '{text}'"))?;
     let (name, operation) = match (name.strip_suffix('+'), name.strip_suffix('-')) {
         (Some(name), _) => (name, ConfigOperation::Append),
         (_, Some(name)) => (name, ConfigOperation::Subtract),
         (None, None) => (name, ConfigOperation::Set),
     };
     if name.is_empty() {
-        return Err(format!("'{text}' is not NAME=VALUE"));
+        return Err(format!("expected NAME=VALUE, got '{text}'"));
     }
     Ok(ConfigChange { name: name.to_owned(), operation, value: value.to_owned() })
 }
@@ -148,7 +148,7 @@ fn get(args: &GetArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), C
     if let Some(setting) = args.settings.iter().find(unknown) {
         let hint = nearest(setting, entries.iter().map(|entry| entry.name.as_str()));
         let hint = hint.map(|known| format!("; did you mean '{known}'?")).unwrap_or_default();
-        return Err(CtlError::NotFound(format!("{resource} has no setting '{setting}'{hint}")));
+        return Err(CtlError::NotFound(format!("{resource} has no config '{setting}'{hint}")));
     }
     match args.settings.is_empty() {
         true => entries.retain(|entry| args.all || entry.is_set()),
@@ -161,7 +161,7 @@ fn get(args: &GetArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), C
             let row =
                 |entry: &ConfigEntry| vec![entry.name.clone(), value_text(entry), entry.source.to_owned()];
             let rows: Vec<Vec<String>> = entries.iter().map(row).collect();
-            write_table(out, &["SETTING", "VALUE", "FROM"], &rows)
+            write_table(out, &["CONFIG", "VALUE", "SOURCE"], &rows)
         }
     }
     .map_err(CtlError::stdout)
@@ -170,7 +170,7 @@ fn get(args: &GetArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), C
 fn value_text(entry: &ConfigEntry) -> String {
     match &entry.value {
         Some(value) => value.clone(),
-        None if entry.is_sensitive => "(secret)".to_owned(),
+        None if entry.is_sensitive => "(sensitive)".to_owned(),
         None => "(none)".to_owned(),
     }
 }
@@ -187,12 +187,12 @@ fn json_entry(entry: &ConfigEntry) -> serde_json::Value {
 
 fn write_verbose(entry: &ConfigEntry, out: &mut dyn Write) -> std::io::Result<()> {
     writeln!(out, "{} = {}", printable(&entry.name), printable(&value_text(entry)))?;
-    let fixed = if entry.is_read_only { ", fixed while the broker runs" } else { "" };
-    writeln!(out, "  {}, from {}{fixed}", entry.kind, entry.source)?;
+    let fixed = if entry.is_read_only { ", read-only" } else { "" };
+    writeln!(out, "  type: {}, source: {}{fixed}", entry.kind, entry.source)?;
     // Below the resource's own value: what would hold without it, down to the default.
     for (name, value, source) in entry.synonyms.iter().skip(usize::from(entry.is_set())) {
         let value = value.as_deref().unwrap_or("(none)");
-        writeln!(out, "  else {} = {} ({source})", printable(name), printable(value))?;
+        writeln!(out, "  fallback: {} = {} ({source})", printable(name), printable(value))?;
     }
     for line in wrapped(entry.documentation.as_deref().unwrap_or_default(), DOCUMENTATION_WIDTH) {
         writeln!(out, "  {}", printable(&line))?;
@@ -219,14 +219,14 @@ fn alter(
         return writeln!(out, "{value}").map_err(CtlError::stdout);
     }
     let text = |change: &ConfigChange| match change.operation {
-        ConfigOperation::Set => format!("{}={}", change.name, change.value),
-        ConfigOperation::Append => format!("{}+={}", change.name, change.value),
-        ConfigOperation::Subtract => format!("{}-={}", change.name, change.value),
-        ConfigOperation::Unset => format!("{} no more", change.name),
+        ConfigOperation::Set => format!("set {}={}", change.name, change.value),
+        ConfigOperation::Append => format!("set {}+={}", change.name, change.value),
+        ConfigOperation::Subtract => format!("set {}-={}", change.name, change.value),
+        ConfigOperation::Unset => format!("unset {}", change.name),
     };
     let done: Vec<String> = changes.iter().map(text).collect();
-    let verb = if check { "could have" } else { "has now" };
-    let line = format!("{resource}: {verb} {}", done.join(", "));
+    let verb = if check { "would " } else { "" };
+    let line = format!("{resource}: {verb}{}", done.join(", "));
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
 }
 

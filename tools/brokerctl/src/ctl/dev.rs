@@ -32,17 +32,17 @@ const LAST_WORDS: usize = 5;
 /// What to do with it.
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
-    /// Start the nodes that do not run, and wait until they are ready
+    /// Start all stopped nodes and wait until they are ready
     Start(StartArgs),
-    /// Stop all nodes in good order; their data stays
+    /// Stop all nodes gracefully and keep their data
     Stop(FolderArgs),
-    /// Say which nodes run
+    /// Show which nodes are running
     Status(FolderArgs),
     /// Stop all nodes and delete their data
     Purge {
         #[command(flatten)]
         folder: FolderArgs,
-        /// Do not ask. Nobody is asked anyway unless input and output are a terminal
+        /// Skip the confirmation prompt (shown only on a terminal)
         #[arg(long, short)]
         yes: bool,
     },
@@ -51,8 +51,8 @@ pub enum DevCommand {
 /// Where it is.
 #[derive(Debug, Args)]
 pub struct FolderArgs {
-    /// The folder that has everything [default: ~/.local/share/brokerctl/dev]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for the cluster's data and logs [default: ~/.local/share/brokerctl/dev]
+    #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
@@ -61,17 +61,17 @@ pub struct FolderArgs {
 pub struct StartArgs {
     #[command(flatten)]
     folder: FolderArgs,
-    /// How many brokers [default: 1]
+    /// Number of brokers [default: 1]
     #[arg(long, short, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: Option<u16>,
-    /// Where clients find the first broker; the others follow [default: 9092]
+    /// Client port of the first broker; the others use the following ports [default: 9092]
     #[arg(long, short, value_parser = clap::value_parser!(u16).range(1024..=55_000))]
     port: Option<u16>,
-    /// Memory of each broker
+    /// Memory budget of each broker
     #[arg(long, default_value = "512M")]
     memory: String,
-    /// The broker's program [default: the one beside brokerctl, or on the PATH]
-    #[arg(long, value_name = "PROGRAM")]
+    /// Broker executable [default: 'broker' next to brokerctl, or on the PATH]
+    #[arg(long, value_name = "FILE")]
     broker: Option<PathBuf>,
 }
 
@@ -119,7 +119,7 @@ pub fn run(
             let dev = Dev::find(folder)?;
             let dir = dev.dir.display().to_string();
             if global.is_conversation && !yes && !ask::agrees(input, &format!("Delete all data in {dir}?"))? {
-                return Err(CtlError::Refused("nothing has been deleted".to_owned()));
+                return Err(CtlError::Refused("canceled; nothing was deleted".to_owned()));
             }
             dev.stop()?;
             fs::remove_dir_all(&dev.dir).map_err(failed(&dev.dir))?;
@@ -138,7 +138,8 @@ impl FolderArgs {
         let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/share"));
         let data = || std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).or_else(home);
         let dir = self.dir.clone().or_else(|| Some(data()?.join("brokerctl/dev")));
-        let dir = dir.ok_or_else(|| CtlError::Usage("there is no home folder: use --dir".to_owned()))?;
+        let dir =
+            dir.ok_or_else(|| CtlError::Usage("cannot determine the home directory; use --dir".to_owned()))?;
         // The nodes have another working directory, perhaps.
         std::path::absolute(&dir).map_err(failed(&dir))
     }
@@ -149,7 +150,7 @@ impl Dev {
         let dir = folder.dir()?;
         let text = fs::read_to_string(dir.join(FILE)).map_err(|_| {
             CtlError::NotFound(format!(
-                "there is no cluster in {}: 'brokerctl dev start' makes one",
+                "no cluster found in {}; create one with 'brokerctl dev start'",
                 dir.display()
             ))
         })?;
@@ -168,7 +169,7 @@ impl Dev {
                 || args.port.is_some_and(|wanted| wanted != port)
             {
                 return Err(CtlError::Refused(format!(
-                    "the cluster in {} has {} from port {port} on: 'brokerctl dev purge' makes room for another one, or --dir",
+                    "the cluster in {} already has {} starting at port {port}; delete it with 'brokerctl dev purge', or use another --dir",
                     dir.display(),
                     count_text(nodes.into(), "node")
                 )));
@@ -177,7 +178,7 @@ impl Dev {
         }
         let is_empty = fs::read_dir(&dir).map_or(true, |mut files| files.next().is_none());
         if !is_empty {
-            return Err(CtlError::Usage(format!("{} has other things in it", dir.display())));
+            return Err(CtlError::Usage(format!("directory {} is not empty", dir.display())));
         }
         fs::create_dir_all(&dir).map_err(failed(&dir))?;
         let shape = Shape { nodes: args.nodes.unwrap_or(1), port: args.port.unwrap_or(9092) };
@@ -235,7 +236,7 @@ impl Dev {
                     let lines: Vec<&str> = log.lines().collect();
                     let last = lines[lines.len().saturating_sub(LAST_WORDS)..].join("\n");
                     return Err(CtlError::Data(format!(
-                        "node {node} does not start. Its last words:\n{last}"
+                        "node {node} failed to start; its log ends with:\n{last}"
                     )));
                 }
                 sleep(LOOK);
@@ -289,7 +290,9 @@ impl Dev {
             let deadline = Instant::now() + PATIENCE;
             while self.pid(node).is_some() {
                 if Instant::now() > deadline {
-                    return Err(CtlError::Refused(format!("node {node} (pid {pid}) does not stop")));
+                    return Err(CtlError::Refused(format!(
+                        "timed out waiting for node {node} (pid {pid}) to stop"
+                    )));
                 }
                 sleep(LOOK);
             }
@@ -309,9 +312,12 @@ impl Dev {
             }
             let text = match pid {
                 Some(pid) => {
-                    format!("node {node} runs (pid {pid}), clients at {address}, log in {}", log.display())
+                    format!(
+                        "node {node} is running (pid {pid}), listening on {address}, logging to {}",
+                        log.display()
+                    )
                 }
-                None => format!("node {node} does not run"),
+                None => format!("node {node} is not running"),
             };
             writeln!(out, "{text}").map_err(CtlError::stdout)?;
         }
@@ -331,7 +337,8 @@ fn program(named: Option<&Path>) -> Result<PathBuf, CtlError> {
     let on_path = std::env::split_paths(&path).map(|folder| folder.join("broker"));
     beside.into_iter().chain(on_path).find(|program| program.is_file()).ok_or_else(|| {
         CtlError::NotFound(
-            "there is no program 'broker' beside brokerctl or on the PATH: name it with --broker".to_owned(),
+            "cannot find the 'broker' executable next to brokerctl or on the PATH; specify it with --broker"
+                .to_owned(),
         )
     })
 }

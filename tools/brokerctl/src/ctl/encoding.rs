@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde_json::{Value, json};
 
 use super::raw_json::RawJson;
@@ -9,16 +10,16 @@ use super::raw_json::RawJson;
 /// What the bytes of a key or value mean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Encoding {
-    /// Text, passed on as it is
+    /// Text, unchanged
     #[default]
     String,
-    /// Any bytes, as hexadecimal digits
+    /// Bytes as hexadecimal digits
     Hex,
-    /// JSON, checked, and written on one line
+    /// JSON, validated and printed on one line
     Json,
-    /// A whole number in 4 bytes, as Kafka's IntegerSerializer writes it
+    /// 4-byte big-endian integer, as written by Kafka's IntegerSerializer
     Int32,
-    /// A whole number in 8 bytes, as Kafka's LongSerializer writes it
+    /// 8-byte big-endian integer, as written by Kafka's LongSerializer
     Int64,
 }
 
@@ -27,7 +28,7 @@ impl Encoding {
     pub fn show<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         match self {
             Encoding::String => Ok(bytes.into()),
-            Encoding::Hex => Ok(hex(bytes).into_bytes().into()),
+            Encoding::Hex => Ok(HEXLOWER.encode(bytes).into_bytes().into()),
             Encoding::Json => Ok(parse_json(bytes)?.compact().into_bytes().into()),
             Encoding::Int32 => Ok(fixed(bytes).map(i32::from_be_bytes)?.to_string().into_bytes().into()),
             Encoding::Int64 => Ok(fixed(bytes).map(i64::from_be_bytes)?.to_string().into_bytes().into()),
@@ -50,9 +51,9 @@ impl Encoding {
         match self {
             Encoding::String | Encoding::Json => Ok(match std::str::from_utf8(bytes) {
                 Ok(text) => Value::from(text),
-                Err(_) => json!({ "hex": hex(bytes) }),
+                Err(_) => json!({ "hex": HEXLOWER.encode(bytes) }),
             }),
-            Encoding::Hex => Ok(json!({ "hex": hex(bytes) })),
+            Encoding::Hex => Ok(json!({ "hex": HEXLOWER.encode(bytes) })),
             Encoding::Int32 => Ok(fixed(bytes).map(i32::from_be_bytes)?.into()),
             Encoding::Int64 => Ok(fixed(bytes).map(i64::from_be_bytes)?.into()),
         }
@@ -84,7 +85,8 @@ impl Encoding {
             return unhex(digits.as_bytes()).map(Some);
         }
         let text = value.number().map(str::to_owned).or_else(|| value.get());
-        let text = text.ok_or_else(|| format!("{value} is neither text nor a number nor {{\"hex\": …}}"))?;
+        let text =
+            text.ok_or_else(|| format!("expected a string, a number or {{\"hex\": …}}, got {value}"))?;
         Ok(Some(self.read(text.as_bytes())?.into_owned()))
     }
 }
@@ -97,32 +99,22 @@ fn hex_object(value: RawJson<'_>) -> Option<String> {
 }
 
 fn parse_json(bytes: &[u8]) -> Result<RawJson<'_>, String> {
-    RawJson::parse(bytes).map_err(|error| format!("it is no JSON: {error}"))
+    RawJson::parse(bytes).map_err(|error| format!("invalid JSON: {error}"))
 }
 
 fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
-    bytes.try_into().map_err(|_| format!("a number of {N} bytes was expected, not {} bytes", bytes.len()))
+    bytes.try_into().map_err(|_| format!("expected an integer of {N} bytes, got {} bytes", bytes.len()))
 }
 
 fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &[u8]) -> Result<T, String> {
     let text = String::from_utf8_lossy(text);
-    text.trim().parse().map_err(|error| format!("'{text}' is no number that fits: {error}"))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    text.trim().parse().map_err(|error| format!("invalid integer '{text}': {error}"))
 }
 
 fn unhex(text: &[u8]) -> Result<Vec<u8>, String> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let pair = |pair: &[u8]| match pair {
-        [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-        _ => None,
-    };
-    let bytes: Option<Vec<u8>> = text.chunks(2).map(pair).collect();
-    bytes.ok_or_else(|| {
-        format!("'{}' is not made of pairs of hexadecimal digits", String::from_utf8_lossy(text))
-    })
+    HEXLOWER_PERMISSIVE
+        .decode(text)
+        .map_err(|_| format!("expected pairs of hexadecimal digits, got '{}'", String::from_utf8_lossy(text)))
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use super::time::utc_text;
 
 /// What the verbs mean, for `--help`.
 pub const VERBS: &str = "\
-Format verbs:
+Format specifiers:
   %t topic      %p partition   %o offset    %T timestamp (ms)    %D timestamp (date and time in UTC)
-  %k key        %K its length in bytes (-1: null)
-  %s value      %S its length in bytes (-1: null)    %R the same as 4 bytes, big-endian
-  %h headers as name=value,…   %H{name} the value of one header  %% percent sign
-  \\n \\r \\t \\0 \\\\ \\xHH as in C
-%k and %s are written as --key-type and --value-type say; null as --null says. Control characters of records other than tabs and line
-breaks are escaped on a terminal; a file or a program gets them as they are.";
+  %k key        %K key length in bytes (-1 for null)
+  %s value      %S value length in bytes (-1 for null)    %R value length as 4 big-endian bytes
+  %h headers as name=value,…   %H{name} value of one header    %% percent sign
+  \\n \\r \\t \\0 \\\\ \\xHH escapes as in C
+%k and %s are decoded according to --key-type and --value-type; --null sets the text for null.
+On a terminal, control characters other than tab and newline are escaped. Files and pipes get them unchanged.";
 
 /// One piece of a format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,8 +102,10 @@ impl Format {
                         continue;
                     }
                     Some('H') => Piece::Header(header_name(&mut chars)?),
-                    Some(verb) => verb_piece(verb).ok_or_else(|| format!("there is no verb %{verb}"))?,
-                    None => return Err("the format ends in the middle of a verb".to_owned()),
+                    Some(verb) => {
+                        verb_piece(verb).ok_or_else(|| format!("unknown format specifier %{verb}"))?
+                    }
+                    None => return Err("incomplete format specifier: use %% for a percent sign".to_owned()),
                 },
                 '\\' => {
                     plain.push(escape(&mut chars)?);
@@ -185,7 +187,7 @@ fn verb_piece(verb: char) -> Option<Piece> {
 fn header_name(chars: &mut std::str::Chars<'_>) -> Result<String, String> {
     let rest = chars.as_str();
     let name = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
-    let (name, rest) = name.ok_or("%H needs the header's name: %H{name}")?;
+    let (name, rest) = name.ok_or("%H requires a header name: %H{name}")?;
     *chars = rest.chars();
     Ok(name.to_owned())
 }
@@ -202,10 +204,10 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
             let digits: String = chars.by_ref().take(2).collect();
             let valid = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| valid);
-            byte.ok_or_else(|| format!("\\x{digits} is no byte: two hexadecimal digits are needed"))
+            byte.ok_or_else(|| format!("invalid escape \\x{digits}: expected two hexadecimal digits"))
         }
-        Some(other) => Err(format!("there is no escape \\{other}")),
-        None => Err("the text ends in the middle of an escape".to_owned()),
+        Some(other) => Err(format!("unknown escape \\{other}")),
+        None => Err("incomplete escape: use \\\\ for a backslash".to_owned()),
     }
 }
 
@@ -213,7 +215,7 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
 pub fn one_byte(text: &str) -> Result<u8, String> {
     match unescape(text)?[..] {
         [byte] => Ok(byte),
-        _ => Err(format!("'{text}' is not one byte")),
+        _ => Err(format!("expected a single byte, got '{text}'")),
     }
 }
 
@@ -304,8 +306,8 @@ mod tests {
 
     #[test]
     fn unknown_verbs_and_escapes_are_refused_by_name() {
-        assert_eq!(Format::parse("%q"), Err("there is no verb %q".to_owned()));
-        assert_eq!(Format::parse("\\q"), Err("there is no escape \\q".to_owned()));
+        assert_eq!(Format::parse("%q"), Err("unknown format specifier %q".to_owned()));
+        assert_eq!(Format::parse("\\q"), Err("unknown escape \\q".to_owned()));
         for bad in ["%H", "%H{x", "%", "\\", "\\x4", "\\xzz", "\\x+1"] {
             assert!(Format::parse(bad).is_err(), "{bad} was accepted");
         }

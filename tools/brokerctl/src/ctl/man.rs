@@ -12,10 +12,10 @@ use super::CtlError;
 /// Options of `man`.
 #[derive(Debug, Args)]
 pub struct ManArgs {
-    /// Write the pages of brokerctl and of all its subcommands to this folder, such as /usr/local/share/man/man1
-    #[arg(long, value_name = "FOLDER")]
+    /// Write the pages of brokerctl and all subcommands to this directory, such as /usr/local/share/man/man1
+    #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Print the page of this subcommand, such as 'group reset' [default: that of brokerctl]
+    /// Subcommand whose page to print, such as 'group reset' [default: brokerctl itself]
     #[arg(conflicts_with = "dir")]
     subcommand: Vec<String>,
 }
@@ -24,13 +24,13 @@ pub fn run(args: &ManArgs, mut root: Command, out: &mut dyn Write) -> Result<(),
     if let Some(dir) = &args.dir {
         let failed = |source| CtlError::Io { what: format!("cannot write to {}", dir.display()), source };
         fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(root, dir)).map_err(failed)?;
-        return writeln!(out, "written to {}", dir.display()).map_err(CtlError::stdout);
+        return writeln!(out, "wrote man pages to {}", dir.display()).map_err(CtlError::stdout);
     }
     root.build();
     let mut command = &root;
     for name in &args.subcommand {
         let found = command.find_subcommand(name);
-        command = found.ok_or_else(|| CtlError::Usage(format!("there is no subcommand '{name}'")))?;
+        command = found.ok_or_else(|| CtlError::Usage(format!("unknown subcommand '{name}'")))?;
     }
     Man::new(command.clone()).render(out).map_err(CtlError::stdout)
 }

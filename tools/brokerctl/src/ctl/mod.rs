@@ -70,14 +70,14 @@ pub use error::CtlError;
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  the broker refused, or the data is not as it should be
-  2  the command line is wrong
-  3  no broker could be reached, the connection broke, or a partition has no leader
-  4  the topic, partition, group or setting does not exist
-  5  a file or the terminal could not be read or written";
+  0  success
+  1  the broker rejected the request, or the data is invalid
+  2  invalid command line
+  3  no broker is reachable, the connection was lost, or a partition has no leader
+  4  the topic, partition, group or config does not exist
+  5  I/O error on a file or the terminal";
 
-/// Operates a broker from a shell: topics, groups, configuration, and records in and out.
+/// Manage a cluster and its topics, groups and configs; produce and consume records
 #[derive(Debug, Parser)]
 #[command(name = "brokerctl", version, max_term_width = 110, after_help = EXIT_CODES)]
 pub struct Cli {
@@ -92,10 +92,10 @@ pub struct Cli {
 pub struct GlobalArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Print JSON for programs instead of tables for people
+    /// Print JSON instead of tables
     #[arg(long, global = true)]
     json: bool,
-    /// Seconds that a request may take, and that reading and writing wait for a partition's leader
+    /// Request timeout in seconds; also how long produce and consume wait for a partition leader
     #[arg(long, global = true, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
     /// Whether a person sees the output, on a terminal that records could steer.
@@ -123,65 +123,65 @@ enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// List and describe groups with their lag, move and delete what they have committed
+    /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Show transactions, and end those that hang
+    /// List transactions and abort hanging ones
     #[command(subcommand)]
     Txn(txn::TxnCommand),
-    /// Show and change the configuration of topics, brokers and groups
+    /// Describe and alter topic, broker and group configs
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Delete old records before their time
+    /// Delete the records before an offset or timestamp
     #[command(subcommand)]
     Records(records::RecordsCommand),
-    /// Show brokers, the metadata quorum, partitions that lack replicas, and log folders
+    /// Show brokers, the metadata quorum, unhealthy partitions and log directories
     Cluster(cluster::ClusterArgs),
-    /// Move partitions between brokers, and have leaders elected
+    /// Reassign partitions and elect leaders
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Take brokers out of the cluster
+    /// Decommission and unregister brokers
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Add and remove voters of the metadata quorum
     #[command(subcommand)]
     Quorum(quorum::QuorumCommand),
-    /// Create and remove users
+    /// Manage SCRAM users
     #[command(subcommand)]
     User(security::user::UserCommand),
-    /// Show and change what users may do
+    /// Manage ACLs
     #[command(subcommand)]
     Acl(security::acl::AclCommand),
-    /// Show and change how much users and clients may have
+    /// Manage client quotas
     #[command(subcommand)]
     Quota(security::quota::QuotaCommand),
-    /// Move topics and groups here from another cluster, such as one of Apache Kafka
+    /// Migrate topics and consumer groups from another cluster, such as Apache Kafka
     Migrate(Box<migrate::MigrateArgs>),
-    /// Show and change the nodes that ZooKeeper's clients see, here or in a ZooKeeper
+    /// Read, write and import znodes on this broker or on a ZooKeeper server
     Znodes(znodes::ZnodesArgs),
-    /// Run a cluster of a few brokers on this machine, for trying things out
+    /// Run a local development cluster
     #[command(subcommand)]
     Dev(dev::DevCommand),
-    /// Gather what a bug report needs, without secrets, in one text file
+    /// Collect diagnostics for a bug report in one text file, with secrets redacted
     Bundle(bundle::BundleArgs),
-    /// Write connections down once, and choose one by its name
+    /// Manage connection profiles
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Write lines as records
+    /// Produce records, one per input line
     Produce(produce::ProduceArgs),
-    /// Read records, by default from the oldest to what is there now
+    /// Consume records, by default from the earliest offset to the current end
     Consume(consume::ConsumeArgs),
-    /// Look into a broker's files, without a broker
+    /// Inspect log files offline
     #[command(subcommand)]
     Log(LogCommand),
-    /// Print alert rules for Prometheus, or a dashboard for Grafana
+    /// Generate Prometheus alert rules or a Grafana dashboard
     #[command(subcommand)]
     Generate(generate::GenerateCommand),
-    /// Print manual pages, or write them to a folder: 'brokerctl man | man -l -'
+    /// Generate man pages: 'brokerctl man | man -l -'
     Man(man::ManArgs),
-    /// Print a completion script: 'brokerctl completions bash > /etc/bash_completion.d/brokerctl'
+    /// Generate a shell completion script: 'brokerctl completions bash > /etc/bash_completion.d/brokerctl'
     Completions {
-        /// The shell to complete for
+        /// Target shell
         shell: clap_complete::Shell,
     },
 }
@@ -203,7 +203,7 @@ impl Command {
 
 #[derive(Debug, Subcommand)]
 enum LogCommand {
-    /// Show what segment and index files hold, and check it
+    /// Print and verify segment and index files
     Dump(LogDumpArgs),
 }
 

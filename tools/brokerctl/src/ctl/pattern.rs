@@ -20,9 +20,9 @@ impl Pattern {
     pub fn parse(text: &str) -> Result<Pattern, String> {
         let regex = text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
         let names = match regex {
-            Some(regex) => {
-                Some(NamePattern::compile(regex).map_err(|why| format!("no regular expression: {why}"))?)
-            }
+            Some(regex) => Some(
+                NamePattern::compile(regex).map_err(|why| format!("invalid regular expression: {why}"))?,
+            ),
             None if text.contains(['*', '?']) => Some(NamePattern::compile(&of_glob(text))?),
             None => None,
         };
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_broken_regular_expression_is_refused_with_the_reason() {
-        assert!(Pattern::parse("/(/").is_err_and(|why| why.contains("no regular expression")));
+        assert!(Pattern::parse("/(/").is_err_and(|why| why.contains("invalid regular expression")));
         assert_eq!(Pattern::parse("a(b").expect("a name").name(), Some("a(b"));
     }
 }

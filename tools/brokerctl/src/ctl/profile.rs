@@ -11,19 +11,23 @@ use crate::ctl::table::{cell, write_table};
 use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
-Where a command goes, by the first of these that says it: --bootstrap and --command-config, the profile of --profile or
-BROKERCTL_PROFILE, the variables BOOTSTRAP_SERVERS and BROKERCTL_COMMAND_CONFIG, the profile in use.
-The file is ~/.config/broker/profiles.toml, or the one that BROKERCTL_PROFILES names; 'bench' reads it, too.";
+Connection settings, in order of precedence:
+  1. --bootstrap and --command-config
+  2. the profile named by --profile or BROKERCTL_PROFILE
+  3. the environment variables BOOTSTRAP_SERVERS and BROKERCTL_COMMAND_CONFIG
+  4. the current profile ('brokerctl profile use')
+Profiles are stored in ~/.config/broker/profiles.toml, or in the file named by BROKERCTL_PROFILES.
+'bench' reads the same file.";
 
 /// What to do with profiles.
 #[derive(Debug, Subcommand)]
 #[command(after_help = NOTES)]
 pub enum ProfileCommand {
-    /// Show all profiles, and which is in use
+    /// List profiles and mark the current one
     List,
-    /// Make a profile of --bootstrap and --command-config, or change it: 'profile set staging --bootstrap broker-1:9093'
+    /// Create or update a profile from --bootstrap and --command-config: 'profile set staging --bootstrap broker-1:9093'
     Set(NameArgs),
-    /// Use a profile for all commands that do not say where they go
+    /// Set the current profile, which applies to commands without connection options
     Use(UseArgs),
     /// Remove a profile
     Remove(NameArgs),
@@ -32,17 +36,17 @@ pub enum ProfileCommand {
 /// Which profile.
 #[derive(Debug, Args)]
 pub struct NameArgs {
-    /// Its name
+    /// Profile name
     name: String,
 }
 
 /// Options of `profile use`.
 #[derive(Debug, Args)]
 pub struct UseArgs {
-    /// Its name
+    /// Profile name
     #[arg(required_unless_present = "none")]
     name: Option<String>,
-    /// Use none any more
+    /// Unset the current profile
     #[arg(long, conflicts_with = "name")]
     none: bool,
 }
@@ -86,7 +90,7 @@ fn list(profiles: &Profiles, global: &GlobalArgs, out: &mut dyn Write) -> Result
             vec![name, if is_in_use { "yes" } else { "" }.to_owned(), cell(bootstrap), cell(file)]
         })
         .collect();
-    write_table(out, &["PROFILE", "IN USE", "BOOTSTRAP", "COMMAND CONFIG"], &rows).map_err(CtlError::stdout)
+    write_table(out, &["PROFILE", "CURRENT", "BOOTSTRAP", "COMMAND CONFIG"], &rows).map_err(CtlError::stdout)
 }
 
 fn set(mut profiles: Profiles, name: &str, global: &GlobalArgs) -> Result<String, CtlError> {
@@ -100,11 +104,11 @@ fn set(mut profiles: Profiles, name: &str, global: &GlobalArgs) -> Result<String
         profile.command_config = Some(file);
     }
     if profile == Profile::default() {
-        return Err(CtlError::Usage("give --bootstrap, --command-config or both".to_owned()));
+        return Err(CtlError::Usage("specify --bootstrap, --command-config or both".to_owned()));
     }
     profiles.set(name, &profile)?;
     save(&profiles)?;
-    Ok(format!("profile '{name}' is in {}", profiles.file().display()))
+    Ok(format!("saved profile '{name}' to {}", profiles.file().display()))
 }
 
 fn choose(mut profiles: Profiles, name: Option<&str>) -> Result<String, CtlError> {
@@ -114,10 +118,12 @@ fn choose(mut profiles: Profiles, name: Option<&str>) -> Result<String, CtlError
     let overriding =
         overriding.into_iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     Ok(match (name, overriding) {
-        (None, _) => "no profile is in use".to_owned(),
-        (Some(name), None) => format!("profile '{name}' is in use"),
+        (None, _) => "unset the current profile".to_owned(),
+        (Some(name), None) => format!("switched to profile '{name}'"),
         (Some(name), Some(variable)) => {
-            format!("profile '{name}' is in use, but not in this shell: the variable {variable} beats it")
+            format!(
+                "switched to profile '{name}', but the environment variable {variable} overrides it in this shell"
+            )
         }
     })
 }
@@ -126,10 +132,13 @@ fn remove(mut profiles: Profiles, name: &str) -> Result<String, CtlError> {
     if !profiles.remove(name) {
         // Says which there are, or that this one is a file of its own.
         let file = profiles.get(name)?.command_config.unwrap_or_default();
-        return Err(CtlError::Refused(format!("'{name}' is the file {}: remove that", file.display())));
+        return Err(CtlError::Refused(format!(
+            "profile '{name}' is defined by the file {}; delete that file to remove it",
+            file.display()
+        )));
     }
     save(&profiles)?;
-    Ok(format!("profile '{name}' is removed"))
+    Ok(format!("removed profile '{name}'"))
 }
 
 fn save(profiles: &Profiles) -> Result<(), CtlError> {
@@ -163,7 +172,7 @@ mod tests {
         let config = config.display();
         brokerctl(&format!("set staging --bootstrap a,b:1 --command-config {config}")).expect("made");
         brokerctl("set local --bootstrap localhost").expect("made");
-        assert!(brokerctl("use staging").expect("there").starts_with("profile 'staging' is in use"));
+        assert!(brokerctl("use staging").expect("there").starts_with("switched to profile 'staging'"));
         let listed = brokerctl("list").expect("listed");
         let rows: Vec<Vec<&str>> = listed.lines().map(|row| row.split_whitespace().collect()).collect();
         assert_eq!(rows[1], ["local", "localhost:9092", "-"]);
@@ -176,7 +185,7 @@ mod tests {
         for (line, told) in [
             ("use staging", "there are local"),
             ("remove staging", "there are local"),
-            ("set other", "give --bootstrap"),
+            ("set other", "specify --bootstrap"),
             ("set other --command-config /does/not/exist", "/does/not/exist"),
             ("use", "NAME"),
         ] {

@@ -9,15 +9,15 @@ use super::{CtlError, GlobalArgs};
 use crate::client::{Client, QuorumMember};
 
 const NOTES: &str = "\
-'brokerctl cluster --verbose' shows the members. A node has to run and to follow the metadata log (an observer) before it can vote. With
-Apache Kafka a voter is better added by kafka-metadata-quorum, which reads the listener of the new controller from its configuration.";
+'brokerctl cluster --verbose' lists the voters and observers. A node must be running as an observer before it can become a voter. \
+On Apache Kafka, add voters with kafka-metadata-quorum instead, which reads the new controller's listener from its configuration.";
 
 /// What to do with the metadata quorum.
 #[derive(Debug, Subcommand)]
 pub enum QuorumCommand {
-    /// Let a node vote that follows the metadata log
+    /// Promote an observer to voter
     Add(AddArgs),
-    /// Take a node's vote: before it is stopped for good, or when it has lost its disk
+    /// Remove a voter, before shutting it down permanently or after it has lost its disk
     Remove(RemoveArgs),
 }
 
@@ -25,7 +25,7 @@ pub enum QuorumCommand {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct AddArgs {
-    /// The node's id
+    /// Node id
     id: i32,
 }
 
@@ -33,7 +33,7 @@ pub struct AddArgs {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct RemoveArgs {
-    /// The node's id
+    /// Node id
     id: i32,
 }
 
@@ -55,8 +55,8 @@ pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) ->
     };
     match (global.json, votes) {
         (true, _) => writeln!(out, "{}", json!({ "node": id, "votes": votes })),
-        (false, true) => writeln!(out, "node {id} votes in the metadata quorum"),
-        (false, false) => writeln!(out, "node {id} votes no more in the metadata quorum"),
+        (false, true) => writeln!(out, "added node {id} as a voter of the metadata quorum"),
+        (false, false) => writeln!(out, "removed node {id} from the voters of the metadata quorum"),
     }
     .map_err(CtlError::stdout)
 }
@@ -65,7 +65,7 @@ fn member(client: &mut Client, id: i32) -> Result<QuorumMember, CtlError> {
     let members = client.quorum()?.map(|quorum| quorum.members).unwrap_or_default();
     members.into_iter().find(|member| member.id == id).ok_or_else(|| {
         CtlError::NotFound(format!(
-            "node {id} does not follow the metadata log: start it first, and let it join"
+            "node {id} is neither a voter nor an observer of the metadata quorum; start it and wait for it to join"
         ))
     })
 }

@@ -33,15 +33,17 @@ pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> 
             last_stable_offset,
         })?;
         if version != VERSION {
-            return report.damage(format!("version {version}, not {VERSION}"));
+            return report.damage(format!("unsupported version {version}, expected {VERSION}"));
         }
         if producer_id < 0 || first_offset < 0 || first_offset >= last_offset {
             return report.damage(format!(
-                "producer id {producer_id} from offset {first_offset} to {last_offset} is no transaction"
+                "invalid transaction: producer id {producer_id}, offsets {first_offset} to {last_offset}"
             ));
         }
         if last_stable_offset > last_offset + 1 {
-            report.damage(format!("last stable offset {last_stable_offset} is behind the transaction"))?;
+            report.damage(format!(
+                "last stable offset {last_stable_offset} is beyond the end of the transaction"
+            ))?;
         }
         if previous.is_some_and(|previous| last_offset <= previous) {
             report.damage(format!("last offset {last_offset} does not increase"))?;
@@ -49,8 +51,9 @@ pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> 
         previous = Some(last_offset);
         let is_there = |batches: &Vec<Batch>| is_aborted_at(batches, producer_id, last_offset);
         if last_offset < base_offset || !batches.as_ref().is_none_or(is_there) {
-            report
-                .damage(format!("the segment has no abort of producer id {producer_id} at {last_offset}"))?;
+            report.damage(format!(
+                "the segment has no abort marker for producer id {producer_id} at offset {last_offset}"
+            ))?;
         }
         Ok(())
     })

@@ -114,7 +114,7 @@ pub(super) fn dump<const N: usize, W: Write>(
         report.position += N as u64;
     }
     if !cut.is_empty() && preallocated == 0 {
-        report.damage(format!("{} bytes are no whole entry", cut.len()))?;
+        report.damage(format!("truncated entry of {} bytes", cut.len()))?;
     }
     let sound = report.sound;
     output.print(&Line::IndexSummary { path: &name, entries: used as u64, sound })?;

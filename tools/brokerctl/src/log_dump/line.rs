@@ -163,7 +163,7 @@ impl Blob<'_> {
     }
 
     fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        data_encoding::HEXLOWER.encode(self.0)
     }
 }
 
@@ -214,12 +214,12 @@ impl fmt::Display for Line<'_> {
                 write!(f, "DAMAGED {path} at position {position}: {reason}")
             }
             Self::Padding { position, bytes } => {
-                write!(f, "{bytes} zero bytes from position {position}: room that is not written yet")
+                write!(f, "{bytes} zero bytes from position {position}: unwritten padding")
             }
             Self::OldBytes { path, position, bytes } => {
                 write!(
                     f,
-                    "{path}: {bytes} bytes from position {position} are taken for what is left of a deleted segment"
+                    "{path}: {bytes} bytes from position {position} are assumed to be leftover data in a recycled segment file"
                 )
             }
             Self::SegmentSummary { path, batches, records, bytes, sound } => {

@@ -46,7 +46,7 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
                 break;
             }
             Found::NoBatch { reason, rest } => {
-                damage(output, format!("{reason}; {rest} bytes from here on cannot be read"))?;
+                damage(output, format!("{reason}; the remaining {rest} bytes cannot be read"))?;
                 break;
             }
             Found::Batch(bytes) => bytes,
@@ -59,8 +59,10 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             output.detail(&Line::Batch(BatchLine::new(&batch, position, checked.is_ok())))?;
         }
         if batch.base_offset() < next_offset {
-            let reason =
-                format!("base offset {} where {next_offset} or more should follow", batch.base_offset());
+            let reason = format!(
+                "base offset {} is out of order, expected at least {next_offset}",
+                batch.base_offset()
+            );
             damage(output, reason)?;
         }
         match &checked {

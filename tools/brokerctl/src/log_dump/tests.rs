@@ -127,7 +127,7 @@ fn a_flipped_bit_is_reported_with_its_batch_and_the_rest_is_still_read() {
     fs::write(&path, &bytes).unwrap();
     let (text, result) = dumped(&LogDumpArgs { quiet: true, ..args(&path) });
     assert!(matches!(result, Err(LogDumpError::Damaged(1))));
-    assert!(text.contains(&format!("at position {size}: the record batch is corrupt")), "{text}");
+    assert!(text.contains(&format!("at position {size}: The record batch is corrupt")), "{text}");
     assert!(text.contains("3 batches, 6 records"), "{text}");
     assert_eq!(text.lines().count(), 2, "{text}");
 }
@@ -142,7 +142,7 @@ fn garbage_and_a_cut_tail_end_the_segment_where_they_begin() {
         let (text, result) = dumped(&args(&path));
         assert!(matches!(result, Err(LogDumpError::Damaged(1))));
         assert!(text.contains(&format!("at position {}: ", good.len())), "{text}");
-        assert!(text.contains(&format!("{} bytes from here on", tail.len())), "{text}");
+        assert!(text.contains(&format!("the remaining {} bytes", tail.len())), "{text}");
         assert!(text.contains("1 batches, 2 records"), "{text}");
     }
 }
@@ -154,7 +154,7 @@ fn offsets_that_go_back_are_damage() {
     fs::write(&path, [batch(2, Compression::None), batch(3, Compression::None)].concat()).unwrap();
     let (text, result) = dumped(&args(&path));
     assert!(result.is_err());
-    assert!(text.contains("base offset 3 where 4 or more should follow"), "{text}");
+    assert!(text.contains("base offset 3 is out of order, expected at least 4"), "{text}");
 }
 
 #[test]
@@ -221,13 +221,13 @@ fn a_damaged_index_of_aborted_transactions_is_named_with_the_place() {
     let path = data.path().join("00000000000000000000.txnindex");
     let good = (0, [9, 0, 2, 3]);
     for (bad, reason) in [
-        ((1, [9, 0, 2, 3]), "version 1, not 0"),
-        ((0, [9, 3, 3, 3]), "producer id 9 from offset 3 to 3 is no transaction"),
-        ((0, [0, 0, 0, 0]), "producer id 0 from offset 0 to 0 is no transaction"),
+        ((1, [9, 0, 2, 3]), "unsupported version 1, expected 0"),
+        ((0, [9, 3, 3, 3]), "invalid transaction: producer id 9, offsets 3 to 3"),
+        ((0, [0, 0, 0, 0]), "invalid transaction: producer id 0, offsets 0 to 0"),
         ((0, [9, 0, 2, 3]), "last offset 2 does not increase"),
-        ((0, [9, 0, 3, 5]), "last stable offset 5 is behind the transaction"),
-        ((0, [8, 0, 3, 4]), "the segment has no abort of producer id 8 at 3"),
-        ((0, [9, 0, 4, 4]), "the segment has no abort of producer id 9 at 4"),
+        ((0, [9, 0, 3, 5]), "last stable offset 5 is beyond the end of the transaction"),
+        ((0, [8, 0, 3, 4]), "the segment has no abort marker for producer id 8 at offset 3"),
+        ((0, [9, 0, 4, 4]), "the segment has no abort marker for producer id 9 at offset 4"),
     ] {
         aborted_partition(data.path(), &[good, bad]);
         let (text, result) = dumped(&LogDumpArgs { quiet: true, ..args(&path) });
@@ -239,7 +239,7 @@ fn a_damaged_index_of_aborted_transactions_is_named_with_the_place() {
     let bytes = fs::read(&path).unwrap();
     fs::write(&path, &bytes[..50]).unwrap();
     let (text, _) = dumped(&args(&path));
-    assert!(text.contains("at position 34: 16 bytes are no whole entry"), "{text}");
+    assert!(text.contains("at position 34: truncated entry of 16 bytes"), "{text}");
 }
 
 #[test]
@@ -258,7 +258,9 @@ fn old_bytes_are_no_damage_in_the_last_segment_of_a_partition_that_recycles() {
         fs::write(data.path().join("recycled"), "").unwrap();
         let (text, result) = dumped(&args(data.path()));
         assert!(
-            result.is_ok() && text.contains("left of a deleted segment") && text.contains("1 batches"),
+            result.is_ok()
+                && text.contains("leftover data in a recycled segment")
+                && text.contains("1 batches"),
             "{text}"
         );
         fs::write(data.path().join("00000000000000000012.log"), "").unwrap();

@@ -15,20 +15,20 @@ use crate::ctl::table::{count_text, list_text, write_table};
 const ROUNDS_MAX: usize = 5;
 
 const NOTES: &str = "\
-Nothing is changed without --execute. Each replica goes to the broker that has least to do, on a rack that the partition's other
-replicas are not on, where there is one. Producers and consumers go on meanwhile. A broker that is down can be decommissioned, too:
-its partitions are copied from their other replicas.
+Without --execute, only the plan is shown. Each replica moves to the least loaded broker, preferably in a rack that has no other \
+replica of the partition. Producers and consumers keep running. A broker that is down can also be decommissioned: its partitions \
+are copied from their other replicas.
 
-At the end the broker holds nothing. Stop it, then have it forgotten with 'brokerctl broker unregister'. A node that votes in the
-metadata quorum goes on voting as long as it runs, unless its vote is taken with 'brokerctl quorum remove'; the command says so.";
+When the broker has no replicas left, stop it and run 'brokerctl broker unregister'. If it is a voter of the metadata quorum, the \
+command says so: it remains one until you run 'brokerctl quorum remove'.";
 
 /// Options of `broker decommission`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct DecommissionArgs {
-    /// The broker's id
+    /// Broker id
     id: i32,
-    /// Do it; without it only show what would be moved where
+    /// Reassign the replicas instead of only showing the plan
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub fn run(
         (_, moves, _) = planned(client, args.id)?;
     }
     Err(CtlError::Refused(format!(
-        "broker {} keeps getting new partitions: stop whatever creates topics, and decommission it again",
+        "new partitions keep being assigned to broker {}; stop creating topics and run the command again",
         args.id
     )))
 }
@@ -67,7 +67,7 @@ pub fn run(
 fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBroker), CtlError> {
     let brokers = client.describe_cluster()?.brokers;
     let leaving = brokers.iter().find(|broker| broker.id == id).cloned();
-    let leaving = leaving.ok_or_else(|| CtlError::NotFound(format!("there is no broker {id}")))?;
+    let leaving = leaving.ok_or_else(|| CtlError::NotFound(format!("broker {id} does not exist")))?;
     // What is being moved counts by where it will be.
     let mut topics = client.topics()?;
     for moving in client.reassignments()? {
@@ -80,8 +80,8 @@ fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBr
     }
     let moves = plan(&topics, &brokers, id).map_err(|partition| {
         CtlError::Refused(format!(
-            "{partition} has a replica on broker {id}, and there is no other broker that is up and does not hold it: add one, or \
-             make do with fewer replicas ('brokerctl partition move {}:{} --to …')",
+            "cannot move {partition} off broker {id}: no other live broker is without a replica of it; add a broker, or \
+             reduce the replication factor with 'brokerctl partition move {}:{} --to …'",
             partition.topic, partition.partition
         ))
     })?;
@@ -99,17 +99,17 @@ fn show(topics: &[Topic], moves: &Moves, id: i32, json: bool, out: &mut dyn Writ
         return writeln!(out, "{}", json!(moves.iter().map(row).collect::<Vec<_>>()));
     }
     if moves.is_empty() {
-        return writeln!(out, "broker {id} holds nothing.");
+        return writeln!(out, "Broker {id} has no replicas.");
     }
     let row = |(partition, to): (&TopicPartition, &Vec<i32>)| {
         let TopicPartition { topic, partition: index } = partition;
         vec![topic.clone(), index.to_string(), list_text(now(partition)), list_text(to)]
     };
     let rows: Vec<Vec<String>> = moves.iter().map(row).collect();
-    write_table(out, &["TOPIC", "PARTITION", "REPLICAS", "TO"], &rows)?;
+    write_table(out, &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS"], &rows)?;
     writeln!(
         out,
-        "{} would move. Nothing has been changed. To do it, add --execute.",
+        "{} would be reassigned. No changes were made. Add --execute to apply them.",
         count_text(moves.len(), "partition")
     )
 }
@@ -135,14 +135,14 @@ fn tell_end(
     }
     let next = match (votes, leaving.is_fenced) {
         (true, _) => {
-            "It votes in the metadata quorum: keep it running for that, or take its vote before it is stopped for good ('brokerctl quorum remove')."
+            "It is a voter of the metadata quorum: keep it running, or run 'brokerctl quorum remove' before shutting it down permanently."
         }
-        (false, true) => "It is down, and has been forgotten.",
-        (false, false) => "Stop it, then have it forgotten:",
+        (false, true) => "It is down and has been unregistered.",
+        (false, false) => "Stop it, then unregister it:",
     };
     let command = match (votes, leaving.is_fenced) {
         (false, false) => format!("\n  brokerctl broker unregister {id}"),
         _ => String::new(),
     };
-    writeln!(out, "broker {id} holds nothing any more. {next}{command}").map_err(CtlError::stdout)
+    writeln!(out, "Broker {id} has no replicas left. {next}{command}").map_err(CtlError::stdout)
 }

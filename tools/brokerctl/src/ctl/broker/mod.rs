@@ -18,11 +18,11 @@ use super::{CtlError, GlobalArgs};
 /// What to do with brokers.
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
-    /// Move everything off a broker, so that it can be stopped for good
+    /// Move all replicas off a broker so that it can be shut down permanently
     Decommission(decommission::DecommissionArgs),
-    /// Have the cluster forget a broker that has been stopped for good
+    /// Unregister a broker that has been shut down permanently
     Unregister {
-        /// The broker's id
+        /// Broker id
         id: i32,
     },
 }
@@ -35,7 +35,7 @@ pub fn run(command: &BrokerCommand, global: &GlobalArgs, out: &mut dyn Write) ->
             client.unregister_broker(*id)?;
             match global.json {
                 true => writeln!(out, "{}", json!({ "broker": id, "unregistered": true })),
-                false => writeln!(out, "broker {id}: forgotten"),
+                false => writeln!(out, "broker {id}: unregistered"),
             }
             .map_err(CtlError::stdout)
         }

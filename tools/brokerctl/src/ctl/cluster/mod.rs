@@ -28,10 +28,11 @@ use health::PartitionHealth;
 use problems::Complaints;
 
 const NOTES: &str = "\
-Partitions are shown if they have no leader, lack replicas or are being moved; LAG is how many records each follower lacks, by broker.
-The quorum keeps the metadata: its leader is the active controller, observers follow without a vote.
---check and --wait end with exit code 1 if a broker is down, a partition has no leader or lacks replicas in sync, a broker refuses produce, \
-or the groups of some partition of __consumer_offsets are not coordinated.";
+A partition is listed if it is offline, under-replicated or being reassigned. LAG shows, as broker:records, how far each follower is \
+behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
+
+--check and --wait exit with code 1 if the quorum has no leader, a broker is down, a partition is offline or under-replicated, a \
+broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator.";
 
 /// Between two looks at a cluster that is waited for.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
@@ -40,13 +41,13 @@ const WAIT_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct ClusterArgs {
-    /// Show every partition, every member of the quorum, and the features
+    /// Show all partitions, quorum members and feature levels
     #[arg(long, short)]
     verbose: bool,
-    /// Fail unless the cluster is well: for scripts
+    /// Exit with code 1 if the cluster is unhealthy
     #[arg(long)]
     check: bool,
-    /// Wait until the cluster is well, and fail if it is not within so many seconds; 30s, 5m and 1h are understood, too
+    /// Wait up to this long for the cluster to become healthy, then fail; seconds, or a duration such as 30s, 5m or 1h
     #[arg(long, value_name = "SECONDS", value_parser = parse_wait)]
     wait: Option<u64>,
 }
@@ -62,7 +63,7 @@ fn parse_wait(text: &str) -> Result<u64, String> {
     let seconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
     seconds
         .filter(|seconds| *seconds <= 86_400)
-        .ok_or_else(|| "write seconds, such as 30 or 30s, up to a day".to_owned())
+        .ok_or_else(|| "expected seconds or a duration such as 30s, 5m or 1h, at most 24h".to_owned())
 }
 
 /// The cluster as its brokers tell.
@@ -105,7 +106,7 @@ pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     let problems = cluster.problems();
     match args.check || args.wait.is_some() {
         true if !problems.is_empty() => {
-            Err(CtlError::Refused(format!("the cluster is not well: {}", problems.join("; "))))
+            Err(CtlError::Refused(format!("the cluster is unhealthy: {}", problems.join("; "))))
         }
         _ => Ok(()),
     }
@@ -327,7 +328,7 @@ impl Cluster {
             ]
         };
         let rows: Vec<Vec<String>> = self.brokers.iter().map(row).collect();
-        write_table(out, &["BROKER", "ADDRESS", "RACK", "STATE", "LEADS", "REPLICAS"], &rows)?;
+        write_table(out, &["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS"], &rows)?;
         let complaints = self.complaints.sentences();
         if !complaints.is_empty() {
             writeln!(out, "\n{}", complaints.join("\n"))?;
@@ -355,7 +356,7 @@ impl Cluster {
             };
             writeln!(out)?;
             let rows: Vec<Vec<String>> = self.log_dirs.iter().map(row).collect();
-            write_table(out, &["BROKER", "LOG FOLDER", "REPLICAS", "SIZE", "FREE", "VOLUME"], &rows)?;
+            write_table(out, &["BROKER", "LOG DIRECTORY", "REPLICAS", "SIZE", "FREE", "CAPACITY"], &rows)?;
         }
         Ok(())
     }
@@ -373,7 +374,7 @@ impl Cluster {
             write!(out, "   observers {}", list_text(&observers))?;
         }
         let furthest = quorum.members.iter().map(|member| quorum.lag(member)).max().unwrap_or_default();
-        writeln!(out, "   lag at most {furthest}")?;
+        writeln!(out, "   max lag {furthest}")?;
         if !self.shows_all {
             return Ok(());
         }
@@ -392,7 +393,7 @@ impl Cluster {
             ]
         };
         let rows: Vec<Vec<String>> = quorum.members.iter().map(row).collect();
-        write_table(out, &["NODE", "ROLE", "LOG END", "LAG", "DIRECTORY"], &rows)
+        write_table(out, &["NODE", "ROLE", "LOG END OFFSET", "LAG", "DIRECTORY ID"], &rows)
     }
 
     fn write_partitions(&self, out: &mut dyn Write) -> std::io::Result<()> {
@@ -421,7 +422,7 @@ impl Cluster {
         if rows.is_empty() {
             return Ok(());
         }
-        let header = ["TOPIC", "PARTITION", "LEADER", "REPLICAS", "IN SYNC", "LAG", "STATE"];
+        let header = ["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "LAG", "STATE"];
         write_table(out, &header, &rows)
     }
 }

@@ -35,8 +35,9 @@ impl Complaints {
     /// One sentence for each broker and kind.
     pub fn sentences(&self) -> Vec<String> {
         let refusals = self.produce_refusals.iter();
-        let mut sentences: Vec<String> =
-            refusals.map(|(broker, cause)| format!("broker {broker} refuses produce: {cause}")).collect();
+        let mut sentences: Vec<String> = refusals
+            .map(|(broker, cause)| format!("broker {broker} is rejecting produce requests: {cause}"))
+            .collect();
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
         for Uncoordinated { partition, broker, code } in &self.uncoordinated {
             by_cause.entry((*broker, code.code())).or_default().push(*partition);
@@ -45,7 +46,7 @@ impl Complaints {
             let (count, list) = (count_text(partitions.len(), "partition"), list_text(&partitions));
             let why = code_text(ErrorCode(code), None);
             sentences.push(format!(
-                "broker {broker} does not coordinate the groups of {count} of {OFFSETS_TOPIC} ({list}): {why}"
+                "the group coordinator on broker {broker} is unavailable for {count} of {OFFSETS_TOPIC} ({list}): {why}"
             ));
         }
         sentences
@@ -62,7 +63,7 @@ impl Cluster {
         let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);
         problems.extend(down.map(|broker| format!("broker {} is down", broker.known.id)));
         let counts = [
-            (self.count(|health| health.is_offline), "without leader"),
+            (self.count(|health| health.is_offline), "offline"),
             (self.count(|health| health.is_under_replicated), "under-replicated"),
             (self.count(|health| health.is_under_min_isr), "under min.insync.replicas"),
         ];
@@ -90,8 +91,9 @@ mod tests {
         };
         let sentences = complaints.sentences();
         assert_eq!(sentences.len(), 3);
-        assert_eq!(sentences[0], "broker 1 refuses produce: the disk is full");
-        let start = "broker 2 does not coordinate the groups of 2 partitions of __consumer_offsets (0,3): ";
+        assert_eq!(sentences[0], "broker 1 is rejecting produce requests: the disk is full");
+        let start =
+            "the group coordinator on broker 2 is unavailable for 2 partitions of __consumer_offsets (0,3): ";
         assert!(
             sentences[1].starts_with(start) && sentences[1].contains("NOT_COORDINATOR"),
             "{}",

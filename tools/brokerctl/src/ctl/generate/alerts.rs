@@ -37,174 +37,179 @@ const fn critical(
 
 /// About each broker.
 pub static OF_BROKERS: &[Alert] = &[
-    critical("BrokerDown", "up{job=\"JOB\"} == 0", "1m", "the process is gone, or its core 0 is stuck"),
+    critical(
+        "BrokerDown",
+        "up{job=\"JOB\"} == 0",
+        "1m",
+        "the broker process is down, or its shard 0 is unresponsive",
+    ),
     critical(
         "PartitionsDamaged",
         "broker_log_offline_partitions > 0",
         "0s",
-        "damaged data: the partitions answer KAFKA_STORAGE_ERROR, the log names them and the place of the damage",
+        "partitions with corrupt data are offline and return KAFKA_STORAGE_ERROR; the broker log names them and the location of the corruption",
     ),
     critical(
         "DiskFull",
         "broker_disk_low_space > 0",
         "0s",
-        "produce is refused, see [the disk is full](troubleshoot.md#the-disk-is-full)",
+        "the broker rejects produce requests because [the disk is full](troubleshoot.md#the-disk-is-full)",
     ),
     alert(
         "DiskAlmostFull",
         "broker_disk_free_bytes < 2 * 1024 ^ 3",
         "5m",
-        "free space is below twice the default of `low_space_bytes`: produce will soon be refused",
+        "free disk space is below twice the default `low_space_bytes`; produce requests will soon be rejected",
     ),
     alert(
         "JournalFull",
         "broker_journal_used_ratio > 0.8",
         "5m",
-        "segments are written more slowly than producers send: the disk is the limit",
+        "producers write faster than the journal is flushed to segments; disk throughput is the bottleneck",
     ),
     alert(
         "JournalSlow",
         "rate(broker_journal_commit_time_ms_sum[5m]) / rate(broker_journal_commit_time_ms_count[5m]) > 20",
         "10m",
-        "synced writes of the journal take more than 20 ms on average: what the disk adds to each acknowledgement",
+        "journal commits (write and fsync) take more than 20 ms on average, which delays every acknowledgment",
     ),
     alert(
         "AppendsWait",
         "broker_appends_waiting > 0",
         "5m",
-        "producers are slowed down to the pace of the flusher",
+        "appends are waiting for the journal to be flushed to segments, which slows down producers",
     ),
     alert(
         "MemoryShort",
         "rate(broker_memory_waits_total[5m]) > 0",
         "5m",
-        "sockets are not read for want of memory, see [memory](configure.md#memory)",
+        "the broker pauses reading from connections because its [memory](configure.md#memory) budget for requests is exhausted",
     ),
     alert(
         "ProduceRefused",
         "rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]) > 0",
         "5m",
-        "producers are refused",
+        "produce requests are failing",
     ),
     alert(
         "FetchRefused",
         "rate(kafka_server_brokertopicmetrics_failedfetchrequests_total[5m]) > 0",
         "5m",
-        "consumers are refused",
+        "fetch requests are failing",
     ),
     alert(
         "ProduceSlow",
         "rate(kafka_network_requestmetrics_totaltimems_sum{request=\"Produce\"}[5m]) / rate(kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}[5m]) > 100",
         "10m",
-        "produce requests take more than 100 ms on average; set it to what you promise",
+        "mean produce latency is above 100 ms; adjust the threshold to your latency objective",
     ),
     alert(
         "ConnectionsNearLimit",
         "sum by (job, instance) (kafka_server_socket_server_metrics_connection_count) > 90000",
         "5m",
-        "at `max_connections` (100,000) further ones are closed at once",
+        "the connection count is approaching `max_connections` (default 100,000), beyond which new connections are closed",
     ),
     alert(
         "ConnectionsRefused",
         "rate(kafka_server_socket_server_metrics_connection_refused_total[5m]) > 0",
         "1m",
-        "clients are closed at once, see [too many clients](troubleshoot.md#too-many-clients-connect)",
+        "the broker rejects new connections because a [connection limit](troubleshoot.md#too-many-clients-connect) is reached",
     ),
     alert(
         "LoginsFail",
         "rate(kafka_server_socket_server_metrics_failed_authentication_total[5m]) > 0",
         "5m",
-        "somebody has a wrong password or certificate, or guesses; the logger `audit` says who and from where",
+        "clients fail to authenticate because of invalid credentials or password guessing; the `audit` logger records the user and address",
     ),
     alert(
         "CertificateExpires",
         "broker_certificate_expiry_seconds < 14 * 86400",
         "0s",
-        "in less than 14 days new connections with TLS will fail; put a new certificate in the place of the old one",
+        "the TLS certificate expires in less than 14 days, after which new connections fail; replace the certificate file",
     ),
     alert(
         "CertificateRefused",
         "increase(broker_certificates_refused_total[1h]) > 0",
         "0s",
-        "a changed certificate cannot be used, and the former one still is; the log says why",
+        "an updated certificate could not be loaded and the previous one is still in use; the broker log has the cause",
     ),
     alert(
         "TokenKeysUnreachable",
         "rate(broker_token_key_fetches_failed_total[10m]) > 0",
         "1h",
-        "the keys of tokens cannot be fetched, and new ones are not known; the log says why",
+        "the OAUTHBEARER signing keys cannot be fetched, so new keys are unknown; the broker log has the cause",
     ),
     alert(
         "GarbageReceived",
         "rate(kafka_server_socket_server_metrics_connection_garbage_total[5m]) > 0",
         "5m",
-        "somebody speaks something else to the port, or a scanner is about",
+        "the broker receives malformed requests, from a client with the wrong protocol or from a port scanner",
     ),
     alert(
         "CompactionBehind",
         "kafka_log_logcleanermanager_max_dirty_percent > 95",
         "6h",
-        "compaction does not keep up, see [compaction](configure.md#compaction)",
+        "log [compaction](configure.md#compaction) is falling behind",
     ),
     alert(
         "CompactionDamaged",
         "kafka_log_logcleanermanager_uncleanable_partitions_count > 0",
         "0s",
-        "a damaged segment of a compacted topic: the log names the file and the byte; the partition is served, but grows",
+        "a compacted partition has a corrupt segment; it stays available but keeps growing, and the broker log names the file and position",
     ),
     alert(
         "CompactionStands",
         "kafka_log_logcleanermanager_time_since_last_run_ms > 150000",
         "2h",
-        "one pass takes that long, or compaction stands still",
+        "a compaction pass is taking very long, or compaction has stalled",
     ),
     alert(
         "ClockDoubted",
         "broker_clock_doubted_seconds != 0",
         "1h",
-        "the wall clock keeps jumping: nothing is deleted by it, see [the wall clock is set](troubleshoot.md#the-wall-clock-is-set); `broker_clock_jumps_total` counts",
+        "the [wall clock keeps jumping](troubleshoot.md#the-wall-clock-is-set), which delays time-based retention and compaction; `broker_clock_jumps_total` counts the jumps",
     ),
     alert(
         "CoreRescued",
         "increase(broker_guard_rescues_total[1h]) > 0",
         "0s",
-        "a core slept over its work and was woken up: please report it",
+        "a shard missed a wakeup and was woken by the watchdog; please report this as a bug",
     ),
     alert(
         "ConnectionsKeepMoving",
         "rate(kafka_server_socket_server_metrics_connection_moved_away_total[1h]) > 0.1",
         "6h",
-        "traffic keeps changing between cores; it costs little, but please report it",
+        "connections keep moving between shards; the overhead is small, but please report it",
     ),
     critical(
         "CoordinatorFailed",
         "kafka_server_group_coordinator_metrics_num_partitions{state=\"failed\"} > 0",
         "0s",
-        "a partition of `__consumer_offsets` cannot be loaded: its groups are told COORDINATOR_NOT_AVAILABLE, the log says why",
+        "a partition of `__consumer_offsets` failed to load and its groups get COORDINATOR_NOT_AVAILABLE; the broker log has the cause",
     ),
     alert(
         "CoordinatorMissing",
         "kafka_server_group_coordinator_metrics_num_partitions{state=\"missing\"} > 0",
         "1m",
-        "this broker leads a partition of `__consumer_offsets` and does not coordinate its groups: `brokerctl cluster` names it; please report it",
+        "the broker leads a partition of `__consumer_offsets` but runs no group coordinator for it; `brokerctl cluster` names the partition; please report this as a bug",
     ),
     alert(
         "GroupChangesRefused",
         "increase(kafka_server_group_coordinator_metrics_append_refused_total[5m]) > 0",
         "0s",
-        "changes of groups cannot be kept: low space, or a group too large for `max.message.bytes` of `__consumer_offsets`",
+        "group state cannot be written: disk space is low, or a group exceeds `max.message.bytes` of `__consumer_offsets`",
     ),
     alert(
         "GroupFallsBehind",
         "sum by (job, consumergroup) (delta(kafka_consumergroup_lag_sum[15m])) > 0 and sum by (job, consumergroup) (kafka_consumergroup_lag_sum) > 1000",
         "30m",
-        "the lag of a group keeps growing: its consumers are down or too slow, `brokerctl group describe` shows which",
+        "a consumer group's lag keeps growing because its consumers are down or too slow; see `brokerctl group describe`",
     ),
     alert(
         "TransactionsLate",
         "sum by (job) (kafka_server_replicamanager_partitions_with_late_transactions_count) > 0",
         "5m",
-        "transactions that nobody ends: consumers of committed records stand still there, see [a transaction hangs](troubleshoot.md#a-transaction-hangs)",
+        "[hanging transactions](troubleshoot.md#a-transaction-hangs) block `read_committed` consumers",
     ),
 ];
 
@@ -214,67 +219,67 @@ pub static OF_CLUSTERS: &[Alert] = &[
         "NoActiveController",
         "sum by (job) (kafka_controller_active_controller_count) != 1",
         "1m",
-        "no majority of the voters is up, or nothing is elected: nothing can be created or changed, and no leader replaced",
+        "there is no active controller, because a majority of voters is down or elections fail; metadata changes and leader elections are blocked",
     ),
     critical(
         "PartitionsWithoutLeader",
         "max by (job) (kafka_controller_offline_partitions_count) > 0",
         "0s",
-        "all brokers that had everything of them are down",
+        "partitions are offline because all replicas that have every committed record are down",
     ),
     critical(
         "TooFewInSync",
         "sum by (job) (kafka_server_replicamanager_under_min_isr_partition_count) > 0",
         "0s",
-        "producers with acks=all are refused (NOT_ENOUGH_REPLICAS)",
+        "partitions are below `min.insync.replicas` and reject produce requests with acks=all (NOT_ENOUGH_REPLICAS)",
     ),
     alert(
         "UnderReplicated",
         "sum by (job) (kafka_server_replicamanager_under_replicated_partitions) > 0",
         "5m",
-        "a broker is down or does not keep up: `brokerctl cluster` shows which replicas lack how much",
+        "partitions are under-replicated because a broker is down or lagging; `brokerctl cluster` shows the lag of each replica",
     ),
     alert(
         "BrokerFenced",
         "max by (job) (kafka_controller_fenced_broker_count) > 0",
         "5m",
-        "a broker is registered and not there",
+        "a registered broker is fenced: it is down or cannot reach the active controller",
     ),
     alert(
         "ReplicasUnsteady",
         "sum by (job) (rate(kafka_server_replicamanager_isr_shrinks_total[5m])) > 0",
         "15m",
-        "replicas get out of sync and back: a slow disk, a slow network",
+        "replicas keep leaving and rejoining the ISR, usually because of a slow disk or network",
     ),
     alert(
         "InSyncChangesFail",
         "sum by (job) (rate(kafka_server_replicamanager_failed_isr_updates_total[5m])) > 0",
         "5m",
-        "leaders do not reach the active controller",
+        "ISR updates fail because partition leaders cannot reach the active controller",
     ),
     alert(
         "FollowerBehind",
         "broker_replication_follower_max_behind_ms > 8000",
         "1m",
-        "a follower is about to leave the in-sync replicas, at `replica_lag_time_max_ms` (10 s)",
+        "a follower's lag is approaching `replica_lag_time_max_ms` (default 10 s), at which it is removed from the ISR",
     ),
     alert(
         "LeadersUneven",
         "max by (job) (kafka_controller_preferred_replica_imbalance_count) > 0",
         "1h",
-        "leaders are not spread as they should be: `brokerctl partition elect`",
+        "some partitions are not led by their preferred replica; run `brokerctl partition elect`",
     ),
     alert(
         "MetadataStands",
         "max by (job) (kafka_server_raft_metrics_high_watermark) - on (job) group_right () kafka_server_raft_metrics_high_watermark > 100",
         "5m",
-        "a node does not follow the metadata",
+        "a node is lagging behind the metadata log",
     ),
 ];
 
 /// The rules as Prometheus reads them.
 pub fn rules(job: &str) -> String {
-    let mut text = String::from("# Made by 'brokerctl generate alert-rules'.\ngroups:\n");
+    let mut text = String::from("# Generated by 'brokerctl generate alert-rules'.\ngroups:\n");
     for (group, alerts) in [("broker", OF_BROKERS), ("cluster", OF_CLUSTERS)] {
         let _ = writeln!(text, "  - name: {group}\n    rules:");
         for alert in alerts {
@@ -297,7 +302,7 @@ pub fn rules(job: &str) -> String {
 
 /// The table of the documentation.
 pub fn table(alerts: &[Alert]) -> String {
-    let mut text = String::from("| alert | when | what it means |\n|---|---|---|\n");
+    let mut text = String::from("| alert | condition | description |\n|---|---|---|\n");
     for Alert { name, expr, lasting, is_critical, meaning } in alerts {
         let name = if *is_critical { format!("**{name}**") } else { (*name).to_owned() };
         let lasting = if *lasting == "0s" { String::new() } else { format!(" for {lasting}") };
@@ -335,7 +340,7 @@ mod tests {
         if std::env::var_os("UPDATE_DOCS").is_some() {
             let mut from = 0;
             for table in &tables {
-                let start = from + page[from..].find("| alert | when |").expect("there are two tables");
+                let start = from + page[from..].find("| alert | condition |").expect("there are two tables");
                 let end = page[start..].find("\n\n").map_or(page.len(), |end| start + end + 1);
                 page.replace_range(start..end, table);
                 from = start + table.len();
@@ -354,7 +359,10 @@ mod tests {
     fn names_of_jobs_and_words_of_the_documentation_are_text_in_the_rules() {
         let text = rules("it's \"mine\"");
         assert!(text.contains("expr: 'up{job=\"it''s \\\"mine\\\"\"} == 0'\n"), "{text}");
-        assert!(text.contains("summary: 'produce is refused, see the disk is full'\n"), "{text}");
+        assert!(
+            text.contains("summary: 'the broker rejects produce requests because the disk is full'\n"),
+            "{text}"
+        );
         assert!(!text.contains("troubleshoot.md") && !text.contains('`'));
     }
 

@@ -29,16 +29,16 @@ pub static ROWS: &[(&str, &[Panel])] = &[
             panel(
                 "Brokers up",
                 "none",
-                &[("sum(up{job=~\"$job\"})", "up"), ("count(up{job=~\"$job\"})", "all")],
+                &[("sum(up{job=~\"$job\"})", "up"), ("count(up{job=~\"$job\"})", "total")],
             ),
             panel(
-                "Partitions with problems",
+                "Unhealthy partitions",
                 "none",
                 &[
-                    ("max(kafka_controller_offline_partitions_count{job=~\"$job\"})", "without a leader"),
+                    ("max(kafka_controller_offline_partitions_count{job=~\"$job\"})", "offline"),
                     (
                         "sum(kafka_server_replicamanager_under_min_isr_partition_count{job=~\"$job\"})",
-                        "too few in sync",
+                        "under min ISR",
                     ),
                     (
                         "sum(kafka_server_replicamanager_under_replicated_partitions{job=~\"$job\"})",
@@ -60,7 +60,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
         "Traffic",
         &[
             panel(
-                "Produced",
+                "Bytes in",
                 "Bps",
                 &[(
                     "rate(kafka_server_brokertopicmetrics_bytesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
@@ -68,7 +68,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Consumed",
+                "Bytes out",
                 "Bps",
                 &[(
                     "rate(kafka_server_brokertopicmetrics_bytesout_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
@@ -76,7 +76,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Records produced",
+                "Records in",
                 "cps",
                 &[(
                     "rate(kafka_server_brokertopicmetrics_messagesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
@@ -84,7 +84,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Mean latency of produce",
+                "Produce latency, mean",
                 "ms",
                 &[(
                     "rate(kafka_network_requestmetrics_totaltimems_sum{job=~\"$job\",instance=~\"$instance\",request=\"Produce\"}[$__rate_interval]) / \
@@ -101,7 +101,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Refused",
+                "Failed requests",
                 "cps",
                 &[
                     (
@@ -120,7 +120,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
         "Topics and groups",
         &[
             panel(
-                "Busiest topics: produced",
+                "Top topics by bytes in",
                 "Bps",
                 &[(
                     "topk(10, sum by (topic) (rate(broker_topic_bytes_in_total{job=~\"$job\"}[$__rate_interval])))",
@@ -128,7 +128,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Busiest topics: consumed",
+                "Top topics by bytes out",
                 "Bps",
                 &[(
                     "topk(10, sum by (topic) (rate(broker_topic_bytes_out_total{job=~\"$job\"}[$__rate_interval])))",
@@ -136,12 +136,12 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Largest topics, all replicas",
+                "Top topics by size, all replicas",
                 "bytes",
                 &[("topk(10, sum by (topic) (broker_topic_size_bytes{job=~\"$job\"}))", "{{topic}}")],
             ),
             panel(
-                "Lag of groups",
+                "Consumer group lag",
                 "none",
                 &[(
                     "topk(10, sum by (consumergroup) (kafka_consumergroup_lag_sum{job=~\"$job\"}))",
@@ -149,7 +149,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Groups",
+                "Consumer groups by state",
                 "none",
                 &[(
                     "sum by (protocol, state) (kafka_server_group_coordinator_metrics_group_count{job=~\"$job\"}) > 0",
@@ -157,7 +157,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Offset commits of groups",
+                "Offset commits",
                 "cps",
                 &[(
                     "sum(rate(kafka_server_group_coordinator_metrics_offset_commit_total{job=~\"$job\"}[$__rate_interval]))",
@@ -170,7 +170,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
         "Disk and memory",
         &[
             panel(
-                "Free space",
+                "Free disk space",
                 "bytes",
                 &[(
                     "min by (instance) (broker_disk_free_bytes{job=~\"$job\",instance=~\"$instance\"})",
@@ -178,7 +178,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Mean time of synced writes",
+                "Journal commit latency, mean",
                 "ms",
                 &[(
                     "sum by (instance) (rate(broker_journal_commit_time_ms_sum{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])) / \
@@ -187,7 +187,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Journal in use",
+                "Journal utilization",
                 "percentunit",
                 &[(
                     "max by (instance) (broker_journal_used_ratio{job=~\"$job\",instance=~\"$instance\"})",
@@ -195,12 +195,12 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Memory of the process",
+                "Resident memory",
                 "bytes",
                 &[("process_resident_memory_bytes{job=~\"$job\",instance=~\"$instance\"}", "{{instance}}")],
             ),
             panel(
-                "Reads from disk",
+                "Disk read throughput",
                 "Bps",
                 &[(
                     "sum by (instance) (rate(broker_cold_read_bytes_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
@@ -208,7 +208,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             panel(
-                "Followers behind",
+                "Follower lag, max",
                 "ms",
                 &[(
                     "max by (instance) (broker_replication_follower_max_behind_ms{job=~\"$job\",instance=~\"$instance\"})",

@@ -15,13 +15,13 @@ use super::error::CtlError;
 /// Files that others' programs take.
 #[derive(Debug, Subcommand)]
 pub enum GenerateCommand {
-    /// Print alert rules for Prometheus: 'brokerctl generate alert-rules > /etc/prometheus/broker.rules.yml'
+    /// Print Prometheus alert rules: 'brokerctl generate alert-rules > /etc/prometheus/broker.rules.yml'
     AlertRules {
-        /// The job of Prometheus that scrapes the brokers
+        /// Name of the Prometheus job that scrapes the brokers
         #[arg(long, default_value = "broker")]
         job: String,
     },
-    /// Print a dashboard for Grafana, to import there
+    /// Print a Grafana dashboard as JSON, ready to import
     GrafanaDashboard,
 }
 

@@ -21,7 +21,7 @@ pub struct Converted {
 #[derive(Debug, thiserror::Error)]
 pub enum NotCopied {
     /// One is damaged, or of an old format.
-    #[error("the batch at offset {offset} cannot be read: {error}{}", old_format(error))]
+    #[error("cannot read the record batch at offset {offset}: {error}{}", old_format(error))]
     Unreadable {
         /// Where it begins, or the one before ends.
         offset: i64,
@@ -30,7 +30,7 @@ pub enum NotCopied {
     },
     /// The copy ends amid a batch of its original.
     #[error(
-        "the copy ends at offset {end}, amid the batch that begins at {base_offset}: it is no copy of this topic"
+        "the target partition ends at offset {end}, inside the source batch that starts at {base_offset}, so it is not a copy of this partition"
     )]
     Amid {
         /// Where the copy ends.
@@ -43,7 +43,7 @@ pub enum NotCopied {
 fn old_format(error: &BatchError) -> &'static str {
     match error {
         BatchError::OldMagic(_) => {
-            ". It is in the message format of Kafka before 0.11, which 'log.message.format.version' of the old brokers keeps for new records too"
+            "; it uses a message format older than Kafka 0.11, which source brokers keep writing if log.message.format.version says so"
         }
         _ => "",
     }
@@ -178,6 +178,6 @@ mod tests {
         let mut old = batch(4, 1, None);
         old[16] = 1;
         let refused = convert(&old, none(), 4, 4).expect_err("an old format");
-        assert!(refused.to_string().contains("before 0.11"), "{refused}");
+        assert!(refused.to_string().contains("older than Kafka 0.11"), "{refused}");
     }
 }

@@ -53,8 +53,17 @@ impl CarriedConfig {
         REQUIRED.contains(&self.name.as_str())
     }
 
-    /// What the migration does with it.
+    /// What the migration does with it, as a table cell.
     pub fn action(&self) -> String {
+        match &self.rejection {
+            None => "set".to_owned(),
+            Some(reason) if self.is_required() => format!("fail: {reason}"),
+            Some(reason) => format!("skip: {reason}"),
+        }
+    }
+
+    /// [`CarriedConfig::action`] as the value of the JSON field `todo`, whose prefixes are stable.
+    pub fn json_action(&self) -> String {
         match &self.rejection {
             None => "set".to_owned(),
             Some(reason) if self.is_required() => format!("refuse the topic: {reason}"),

@@ -127,7 +127,7 @@ impl<'a> Worker<'a> {
                     by_leader.entry(leader).or_default().push((partition.clone(), copying.position()));
                 }
                 None => {
-                    self.note_trouble(partition, "it has no leader in the old cluster");
+                    self.note_trouble(partition, "no leader in the source cluster");
                     self.is_stale = true;
                 }
             }
@@ -164,7 +164,7 @@ impl<'a> Worker<'a> {
                 ErrorCode::OFFSET_OUT_OF_RANGE => return gone.push(partition.clone()),
                 code => {
                     *is_stale = true;
-                    let trouble = format!("reading it in the old cluster: {}", code_text(code, None));
+                    let trouble = format!("cannot fetch from the source cluster: {}", code_text(code, None));
                     return board.update(partition, |copying| copying.trouble = Some(trouble));
                 }
             }
@@ -231,7 +231,7 @@ impl<'a> Worker<'a> {
             let position = own.get(partition).map_or(0, Copying::position);
             if position > *end {
                 let problem = format!(
-                    "the copy ends at {position}, and its original at {end}: records were lost in the old cluster, or the topic was made anew"
+                    "the target ends at offset {position} but the source at {end}: the source cluster lost records, or the topic was recreated"
                 );
                 self.end(partition, Ended::Failed(problem));
             }
@@ -247,7 +247,7 @@ impl<'a> Worker<'a> {
             match leader(&self.new_topics, &piece.partition) {
                 Some(leader) => by_leader.entry(leader).or_default().push(piece),
                 None => {
-                    self.note_trouble(&piece.partition, "its copy has no leader in the new cluster");
+                    self.note_trouble(&piece.partition, "no leader in the target cluster");
                     self.is_stale = true;
                 }
             }
@@ -282,7 +282,8 @@ impl<'a> Worker<'a> {
             }
             ErrorCode::POLICY_VIOLATION => self.end(partition, Ended::Switched),
             code if code.is_retriable() || code == ErrorCode::KAFKA_STORAGE_ERROR => {
-                let trouble = format!("writing its copy: {}", code_text(code, message.as_deref()));
+                let trouble =
+                    format!("cannot write to the target cluster: {}", code_text(code, message.as_deref()));
                 self.board.update(partition, |copying| {
                     copying.copied = None;
                     copying.trouble = Some(trouble);
@@ -290,7 +291,8 @@ impl<'a> Worker<'a> {
                 self.is_stale = true;
             }
             code => {
-                let problem = format!("writing its copy: {}", code_text(code, message.as_deref()));
+                let problem =
+                    format!("cannot write to the target cluster: {}", code_text(code, message.as_deref()));
                 self.end(partition, Ended::Failed(problem));
             }
         }
@@ -341,9 +343,11 @@ impl<'a> Worker<'a> {
                 let mut counts = self.board.counts();
                 counts.same += compared.same;
                 let extra = if is_compacted { &[][..] } else { &compared.extra[..] };
-                let wrong =
-                    compared.wrong.iter().map(|offset| (offset, "is missing in the copy, or another there"));
-                let extra = extra.iter().map(|offset| (offset, "is in the copy only"));
+                let wrong = compared
+                    .wrong
+                    .iter()
+                    .map(|offset| (offset, "is missing or different in the target cluster"));
+                let extra = extra.iter().map(|offset| (offset, "exists only in the target cluster"));
                 for (offset, what) in wrong.chain(extra) {
                     counts.different += 1;
                     if counts.differences.len() < DIFFERENCES_MAX {
@@ -354,7 +358,10 @@ impl<'a> Worker<'a> {
                 self.board.update(partition, |copying| copying.checked = compared.end.max(from));
             }
             Err(error) => {
-                self.end(partition, Ended::Failed(format!("comparing it from offset {from} on: {error}")));
+                self.end(
+                    partition,
+                    Ended::Failed(format!("cannot verify records from offset {from}: {error}")),
+                );
             }
         }
         Ok(())

@@ -27,13 +27,13 @@ const NAMES_MAX: usize = 5;
 /// Options of `migrate finish`.
 #[derive(Debug, Clone, Args)]
 pub struct FinishArgs {
-    /// Seconds to wait until producers and consumers have left the old topics
+    /// Seconds to wait for producers and consumers to stop using the source topics
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     wait: u64,
-    /// Seconds without a new record after which producers count as stopped
+    /// Seconds without new records after which producers are considered stopped
     #[arg(long, default_value_t = 3, value_name = "SECONDS")]
     quiet: u64,
-    /// Do not wait for consumers: what they commit in the old cluster from now on is not brought over
+    /// Do not wait for consumers; offsets that they later commit in the source cluster are not copied
     #[arg(long)]
     ignore_consumers: bool,
 }
@@ -53,15 +53,17 @@ pub fn run(
         .collect();
     if !uncopied.is_empty() {
         return Err(CtlError::Refused(format!(
-            "{}: run 'brokerctl migrate' first, or leave them out with --exclude-topic",
+            "{}; run 'brokerctl migrate' first, or exclude them with --exclude-topic",
             names_text(&uncopied, "topic has not been copied", "topics have not been copied")
         )));
     }
-    plan::check_nothing_left_behind(planned.iter(), "nothing has been switched")?;
+    plan::check_nothing_left_behind(planned.iter(), "no topics were switched")?;
     let is_switched = |topic: &Planned| matches!(topic.state, TopicState::Own | TopicState::Empty);
     let copies: Vec<Planned> = planned.iter().filter(|topic| !is_switched(topic)).cloned().collect();
     if copies.is_empty() {
-        return Err(CtlError::NotFound("no topic is being copied: all have been switched".to_owned()));
+        return Err(CtlError::NotFound(
+            "no migration is in progress: all selected topics have been switched".to_owned(),
+        ));
     }
     let remarks = migration.prepare(&copies, &PrepareArgs::default())?;
     migration.board.check_new_only();
@@ -88,14 +90,14 @@ fn wait_until_still(
     let (mut waits_since, mut copied) = (begun, 0);
     loop {
         if migration.is_interrupted() {
-            return Err(CtlError::Refused("interrupted: nothing has been switched".to_owned()));
+            return Err(CtlError::Refused("interrupted: no topics were switched".to_owned()));
         }
         let failures = migration.failures();
         failed(&failures, failures.len() as u64)?;
         let counts = migration.board.counts().clone();
         failed(&counts.differences, counts.different)?;
         if !migration.board.partitions().values().any(Copying::is_going_on) {
-            return Err(CtlError::Refused("somebody else has switched the topics meanwhile".to_owned()));
+            return Err(CtlError::Refused("another process has already switched the topics".to_owned()));
         }
         let moving = topics_where(migration, |one| one.moved.elapsed() < quiet);
         let open = topics_where(migration, |one| one.stable < one.end);
@@ -109,9 +111,9 @@ fn wait_until_still(
                 reasons.push(names_text(&names, one, many));
             }
         };
-        add(&moving, "topic still gets records", "topics still get records");
+        add(&moving, "topic is still receiving records", "topics are still receiving records");
         add(&open, "topic has an open transaction", "topics have open transactions");
-        add(&behind, "topic is not copied to its end", "topics are not copied to their ends");
+        add(&behind, "topic is not fully copied", "topics are not fully copied");
         let limit = match moving.is_empty() && open.is_empty() && !behind.is_empty() {
             true => {
                 let now: i64 =
@@ -134,14 +136,14 @@ fn wait_until_still(
             let names: Vec<&str> = used.iter().map(String::as_str).collect();
             reasons.push(names_text(
                 &names,
-                "group still has members there",
-                "groups still have members there",
+                "group still has active members",
+                "groups still have active members",
             ));
         }
         let reasons = reasons.join("; ");
         if waits_since.elapsed() >= limit {
             return Err(CtlError::Refused(format!(
-                "nothing has been switched, because the old cluster is still in use: {reasons}. --wait gives it longer than {} s",
+                "no topics were switched because the source cluster is still in use after {} s: {reasons}; use --wait to wait longer",
                 args.wait
             )));
         }
@@ -156,7 +158,7 @@ fn topics_where(migration: &Migration<'_>, holds: impl Fn(&Copying) -> bool) -> 
     found.map(|(partition, _)| partition.topic.clone()).collect()
 }
 
-/// `2 topics still get records (a, b)`
+/// `2 topics are still receiving records (a, b)`
 fn names_text(names: &[&str], one: &str, many: &str) -> String {
     let mut shown = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
     if names.len() > NAMES_MAX {
@@ -173,16 +175,16 @@ fn switch(
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
     let begun = Instant::now();
-    check_no_new_topics(migration, planned, "nothing has been switched")?;
-    check_still_the_same(migration, copies, "nothing has been switched")?;
+    check_no_new_topics(migration, planned, "no topics were switched")?;
+    check_still_the_same(migration, copies, "no topics were switched")?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
     migration.new.unset_in_topics(&names, MIGRATION_SOURCE)?;
     let (took, still) = (begun.elapsed(), quiet_since.elapsed());
     // Whoever has written in between has to hear of it: nobody brings that over any more.
-    check_still_the_same(migration, copies, "the topics have been switched all the same")?;
-    check_no_new_topics(migration, planned, "the other topics have been switched")?;
+    check_still_the_same(migration, copies, "the topics were switched without them")?;
+    check_no_new_topics(migration, planned, "the other topics were switched")?;
     let line = format!(
-        "switched {} in {:.1} s; nothing was written for {:.1} s. Start producers and consumers with {}",
+        "switched {} in {:.1} s; writes were paused for {:.1} s. Restart producers and consumers with bootstrap servers {}",
         count_text(copies.len(), "topic"),
         took.as_secs_f64(),
         still.as_secs_f64(),
@@ -209,7 +211,7 @@ fn check_no_new_topics(
         return Ok(());
     }
     Err(CtlError::Refused(format!(
-        "{} in the old cluster meanwhile, and {then}: run 'brokerctl migrate' and finish again, or leave them out with --exclude-topic",
+        "{} in the source cluster in the meantime, and {then}; run 'brokerctl migrate' and 'brokerctl migrate finish' again, or exclude them with --exclude-topic",
         names_text(&created, "topic was created", "topics were created")
     )))
 }
@@ -230,13 +232,13 @@ fn check_still_the_same(
     let board = migration.board.partitions();
     let late = ends.iter().filter_map(|(partition, end)| {
         let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;
-        (copied != *end).then(|| format!("{partition} from offset {copied} on"))
+        (copied != *end).then(|| format!("{partition} from offset {copied}"))
     });
     let late: Vec<String> = late.collect();
     match late.is_empty() {
         true => Ok(()),
         false => Err(CtlError::Refused(format!(
-            "records have come into the old cluster in the last moment, and {then}: {}",
+            "new records arrived in the source cluster during the switch, and {then}: {}",
             late.join(", ")
         ))),
     }

@@ -110,13 +110,13 @@ pub fn dry_run(
         let config_json = |config: &CarriedConfig| {
             json!({
                 "name": config.name, "value": config.value, "source": config.source,
-                "replaces": config.replaces, "todo": config.action(),
+                "replaces": config.replaces, "todo": config.json_action(),
             })
         };
         let rows = rows.iter().map(|(topic, bytes, replicas, configs)| {
             json!({
                 "topic": topic.old.name, "partitions": topic.old.partitions.len(), "bytes": bytes,
-                "replication_factor": replicas, "todo": todo(topic, &args.prepare),
+                "replication_factor": replicas, "todo": action(topic, &args.prepare).0,
                 "configs": configs.iter().map(config_json).collect::<Value>(),
             })
         });
@@ -129,10 +129,10 @@ pub fn dry_run(
             partitions,
             replicas.to_string(),
             bytes_text(*bytes),
-            todo(topic, &args.prepare).to_owned(),
+            action(topic, &args.prepare).1.to_owned(),
         ]
     });
-    let header = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "TO DO"];
+    let header = ["TOPIC", "PARTITIONS", "REPLICATION FACTOR", "SIZE", "ACTION"];
     write_table(out, &header, &cells.collect::<Vec<_>>()).map_err(CtlError::stdout)?;
     let configs = rows.iter().flat_map(|(topic, _, _, configs)| {
         configs.iter().map(|config| {
@@ -142,10 +142,10 @@ pub fn dry_run(
     });
     let configs: Vec<Vec<String>> = configs.collect();
     if !configs.is_empty() {
-        let header = ["TOPIC", "CONFIG", "OLD CLUSTER", "NEW CLUSTER", "TO DO"];
+        let header = ["TOPIC", "CONFIG", "SOURCE VALUE", "TARGET VALUE", "ACTION"];
         writeln!(out).and_then(|()| write_table(out, &header, &configs)).map_err(CtlError::stdout)?;
     }
-    writeln!(out, "Nothing has been changed.").map_err(CtlError::stdout)
+    writeln!(out, "No changes were made.").map_err(CtlError::stdout)
 }
 
 fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
@@ -156,14 +156,22 @@ fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
     }
 }
 
-fn todo(topic: &Planned, args: &PrepareArgs) -> &'static str {
+/// What the migration does with a topic: the stable value of the JSON field `todo`, and the table cell.
+fn action(topic: &Planned, args: &PrepareArgs) -> (&'static str, &'static str) {
     match topic.state {
-        TopicState::Missing => "create and copy",
-        TopicState::Empty if args.into_empty => "copy into the empty topic",
-        TopicState::Empty => "leave alone: it exists; --into-empty copies into it",
-        TopicState::Copy => "go on",
-        TopicState::Own => "leave alone: it has records of its own",
-        TopicState::Other(_) => "refuse: it is a copy of another topic",
+        TopicState::Missing => ("create and copy", "create and copy"),
+        TopicState::Empty if args.into_empty => ("copy into the empty topic", "copy into the empty topic"),
+        TopicState::Empty => (
+            "leave alone: it exists; --into-empty copies into it",
+            "skip: the target topic exists; use --into-empty",
+        ),
+        TopicState::Copy => ("go on", "resume"),
+        TopicState::Own => {
+            ("leave alone: it has records of its own", "skip: the target topic has its own records")
+        }
+        TopicState::Other(_) => {
+            ("refuse: it is a copy of another topic", "fail: the target is a copy of another topic")
+        }
     }
 }
 
@@ -183,7 +191,7 @@ pub fn run(
     let partitions = migration.board.partitions().len();
     if partitions == 0 {
         return Err(CtlError::NotFound(
-            "there is no topic to copy: 'brokerctl migrate status' shows what there is".to_owned(),
+            "no topics to copy; 'brokerctl migrate status' shows the state of each topic".to_owned(),
         ));
     }
     let topics: BTreeSet<String> =
@@ -204,7 +212,7 @@ pub fn run(
     )?;
     migration.copy_while(|migration| Watch::new(args, telling).run(migration))?;
     let skipped = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
-    plan::check_nothing_left_behind(skipped, "only the other topics have been copied")
+    plan::check_nothing_left_behind(skipped, "only the other topics were copied")
 }
 
 /// About how many bytes so many offsets stand for.
@@ -250,10 +258,10 @@ impl<'w> Watch<'w> {
         loop {
             sleep(LOOK);
             if migration.is_interrupted() {
-                let line = "stopped: the same command goes on from here";
+                let line = "stopped: run the same command to resume";
                 self.telling.event(line, "stopped", json!({}))?;
                 return match self.args.once {
-                    true => Err(CtlError::Refused("interrupted: the copies are incomplete".to_owned())),
+                    true => Err(CtlError::Refused("interrupted: the copy is incomplete".to_owned())),
                     false => Ok(()),
                 };
             }
@@ -326,7 +334,7 @@ impl<'w> Watch<'w> {
         }
         self.phase = Phase::Following;
         let line = format!(
-            "following: stop the producers of {}, then 'brokerctl migrate finish' with the same options switches the topics",
+            "following: to switch the topics, stop the producers on {} and run 'brokerctl migrate finish' with the same options",
             migration.old_side.address()
         );
         self.telling.event(&line, "following", json!({}))?;
@@ -336,11 +344,10 @@ impl<'w> Watch<'w> {
     fn tell_checks(&mut self, migration: &Migration<'_>) -> Result<(), CtlError> {
         let counts = migration.board.counts().clone();
         let line = match counts.different {
-            0 => format!(
-                "checked: {} are the same in both clusters",
-                count_text(counts.same as usize, "record")
-            ),
-            different => format!("CHECKED: {} differ", count_text(different as usize, "record")),
+            0 => {
+                format!("checked: {} identical in both clusters", count_text(counts.same as usize, "record"))
+            }
+            different => format!("check FAILED: {} different", count_text(different as usize, "record")),
         };
         let fields =
             json!({ "same": counts.same, "different": counts.different, "differences": counts.differences });
@@ -353,9 +360,7 @@ impl<'w> Watch<'w> {
             let partitions = migration.board.partitions();
             let troubles =
                 partitions.iter().filter_map(|(partition, one)| match (&one.ended, &one.trouble) {
-                    (Some(Ended::Failed(why)), _) => {
-                        Some(format!("{partition} is not copied any further: {why}"))
-                    }
+                    (Some(Ended::Failed(why)), _) => Some(format!("stopped copying {partition}: {why}")),
                     (None, Some(why)) => Some(format!("{}: {why}", partition.topic)),
                     _ => None,
                 });
@@ -376,7 +381,7 @@ impl<'w> Watch<'w> {
         match migration.sync_groups() {
             Ok(groups) => self.groups = groups,
             Err(error) => {
-                let trouble = format!("groups: {error}");
+                let trouble = format!("cannot copy committed offsets: {error}");
                 if self.told.insert(trouble.clone()) {
                     self.telling.event(&trouble, "trouble", json!({ "text": trouble }))?;
                 }
@@ -407,7 +412,11 @@ impl<'w> Watch<'w> {
         match found {
             Ok((names, remarks)) => {
                 for name in names {
-                    self.telling.event(&format!("{name}: copied, too"), "topic", json!({ "topic": name }))?;
+                    self.telling.event(
+                        &format!("{name}: added to the migration"),
+                        "topic",
+                        json!({ "topic": name }),
+                    )?;
                 }
                 remarks
                     .into_iter()
@@ -420,7 +429,7 @@ impl<'w> Watch<'w> {
                 Ok(())
             }
             Err(error) => {
-                let trouble = format!("new topics: {error}");
+                let trouble = format!("cannot add new topics: {error}");
                 match self.told.insert(trouble.clone()) {
                     true => self.telling.event(&trouble, "trouble", json!({ "text": trouble })),
                     false => Ok(()),
@@ -440,7 +449,7 @@ impl<'w> Watch<'w> {
         if self.phase == Phase::Following {
             let in_use = self.groups.iter().filter(|group| group.is_used_in_new).count();
             return format!(
-                "following: {behind} records behind; {}, {in_use} of them in use in the new cluster",
+                "following: {behind} records behind; {}, {in_use} active in the target cluster",
                 count_text(self.groups.len(), "group")
             );
         }
@@ -462,8 +471,10 @@ impl<'w> Watch<'w> {
         match self.args.once {
             true => {
                 let groups = self.groups.len();
-                let line =
-                    format!("done, with {}; the copies do not follow any more", count_text(groups, "group"));
+                let line = format!(
+                    "done, including the offsets of {}; later records are not copied",
+                    count_text(groups, "group")
+                );
                 self.telling.event(&line, "done", json!({ "groups": groups }))
             }
             false => self.telling.event("all topics have been switched", "switched", json!({})),

@@ -100,7 +100,7 @@ impl<'a> Migration<'a> {
                 }
                 TopicState::Empty if !args.into_empty => {
                     remarks.push(format!(
-                        "{name}: left alone, because it exists in the new cluster; --into-empty copies into it, as it has no records yet"
+                        "{name}: skipped because it already exists in the target cluster; it is empty, so --into-empty can copy into it"
                     ));
                     continue;
                 }
@@ -108,7 +108,7 @@ impl<'a> Migration<'a> {
                     remarks.extend(plan::configure(&mut self.old, &mut self.new, topic, replicas)?);
                     if topic.new_partitions > topic.old.partitions.len() {
                         remarks.push(format!(
-                            "{name}: it has {} partitions in the new cluster and {} in the old one, so keys will map to other partitions after the switch",
+                            "{name}: the topic has {} partitions in the target cluster and {} in the source cluster, so keys will map to different partitions after the switch",
                             topic.new_partitions,
                             topic.old.partitions.len()
                         ));
@@ -120,13 +120,13 @@ impl<'a> Migration<'a> {
                 }
                 TopicState::Own => {
                     remarks.push(format!(
-                        "{name}: left alone, because it has records of its own in the new cluster"
+                        "{name}: skipped because it has its own records in the target cluster"
                     ));
                     continue;
                 }
                 TopicState::Other(source) => {
                     return Err(CtlError::Refused(format!(
-                        "{name} is a copy of another topic in the new cluster ({source}, not {}): it was made anew in the old cluster, or two migrations want the same name. Delete one, or leave it out with --exclude-topic",
+                        "{name} in the target cluster is a copy of another topic ({source}, not {}): the source topic was recreated, or two migrations use the same name; delete one of the topics, or exclude it with --exclude-topic",
                         topic.source
                     )));
                 }
@@ -210,7 +210,7 @@ impl<'a> Migration<'a> {
         watch: impl FnOnce(&mut Self) -> Result<T, CtlError>,
     ) -> Result<T, CtlError> {
         for signal in [SIGINT, SIGTERM] {
-            let failed = |source| CtlError::Io { what: "signals".to_owned(), source };
+            let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };
             signal_hook::flag::register_conditional_shutdown(
                 signal,
                 128 + signal,
@@ -230,7 +230,9 @@ impl<'a> Migration<'a> {
         self.board.stop();
         for worker in workers {
             if worker.join().is_err() {
-                return Err(CtlError::Data("a worker has failed: this is a bug of brokerctl".to_owned()));
+                return Err(CtlError::Data(
+                    "a worker thread panicked; this is a bug in brokerctl".to_owned(),
+                ));
             }
         }
         outcome

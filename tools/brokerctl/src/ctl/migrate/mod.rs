@@ -57,7 +57,7 @@ pub struct MigrateArgs {
     selection: selection::SelectionArgs,
     #[command(flatten)]
     run: RunArgs,
-    /// Connections that copy at the same time
+    /// Number of parallel copy workers
     #[arg(long, global = true, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     workers: u16,
 }
@@ -65,13 +65,13 @@ pub struct MigrateArgs {
 /// Options of `migrate` without a step.
 #[derive(Debug, Clone, Args)]
 pub struct RunArgs {
-    /// Only show what would be copied
+    /// Show what would be copied without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Copy what is there now and end, instead of following what comes in
+    /// Copy the existing records and exit, instead of following new ones
     #[arg(long)]
     once: bool,
-    /// Do not compare the records of both clusters when all are copied
+    /// Skip comparing the records of both clusters after copying
     #[arg(long)]
     no_check: bool,
     #[command(flatten)]
@@ -81,19 +81,19 @@ pub struct RunArgs {
 /// How copies are made.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PrepareArgs {
-    /// How many replicas the copies get [default: as many as in the old cluster, if there are brokers for them]
+    /// Replication factor of the target topics [default: as in the source cluster, limited to the number of brokers]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Copy also into topics that exist in the new cluster already, if they have no records
+    /// Also copy into topics that already exist in the target cluster, if they are empty
     #[arg(long)]
     into_empty: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Step {
-    /// Show how far the copies are
+    /// Show the progress of the migration
     Status,
-    /// Copy the rest when the producers have been stopped, and let the new topics take records
+    /// After producers have stopped, copy the remaining records and make the target topics writable
     Finish(finish::FinishArgs),
 }
 
@@ -113,6 +113,6 @@ fn failed(problems: &[String], count: u64) -> Result<(), CtlError> {
     match count {
         0 => Ok(()),
         1 => Err(CtlError::Data(problems.concat())),
-        _ => Err(CtlError::Data(format!("{count} problems, among them:\n  {}", problems.join("\n  ")))),
+        _ => Err(CtlError::Data(format!("{count} problems, including:\n  {}", problems.join("\n  ")))),
     }
 }

@@ -54,7 +54,7 @@ pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
         match new.broker(id) {
             Ok(connection) if connection.version::<CopyRecordsRequest<'_>>().is_none() => {
                 return Err(CtlError::Refused(format!(
-                    "broker {id} of the new cluster, at {address}, does not take copies of other clusters' topics: it is of another make, or of an older version that has to be upgraded first"
+                    "broker {id} of the target cluster ({address}) does not support migration: it is another Kafka implementation, or an older release that must be upgraded first"
                 )));
             }
             Ok(_) => {}
@@ -129,8 +129,8 @@ pub fn check_nothing_left_behind<'p>(
         return Ok(());
     }
     Err(CtlError::Refused(format!(
-        "{outcome}: the old cluster has records of {} that are not copied, because the new cluster has a topic of that name that is \
-         not a copy. Copy into an empty one with --into-empty, or leave it out with --exclude-topic",
+        "{outcome}: the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
+         not a copy; use --into-empty if that topic is empty, or exclude it with --exclude-topic",
         names.join(", ")
     )))
 }
@@ -200,16 +200,16 @@ pub fn configure(
         match &config.rejection {
             Some(reason) if config.is_required() => {
                 return Err(CtlError::Refused(format!(
-                    "{topic}: the new cluster rejects {name}={value} ({reason}), and without it records could be lost or changed. \
-                     Change it in the old cluster, or leave the topic out with --exclude-topic"
+                    "{topic}: the target cluster rejects {name}={value} ({reason}), and without it records could be lost or changed; \
+                     change the config in the source cluster, or exclude the topic with --exclude-topic"
                 )));
             }
-            Some(reason) => remarks.push(format!("{topic}: {name}={value} is left out: {reason}")),
+            Some(reason) => remarks.push(format!("{topic}: skipped config {name}={value}: {reason}")),
             None => {
                 let replaced = config.replaces.as_ref().filter(|replaced| *replaced != value);
                 if let Some(replaced) = replaced.filter(|_| planned.state != TopicState::Missing) {
                     remarks.push(format!(
-                        "{topic}: {name} changed from {replaced} to {value}, as in the old cluster"
+                        "{topic}: {name} changed from {replaced} to {value} to match the source cluster"
                     ));
                 }
                 accepted.push(config);
@@ -278,7 +278,7 @@ fn create_topic(
     let response = client.any()?.call(&request)?;
     let empty = CreatableTopicResult::default();
     let result = response.topics.first().unwrap_or(&empty);
-    let what = || format!("creating topic '{name}' in the new cluster");
+    let what = || format!("creating topic '{name}' in the target cluster");
     crate::client::check(what, result.error_code, result.error_message.as_deref())?;
     let configs = result.configs.iter().flatten();
     Ok(configs

@@ -11,17 +11,17 @@ const OWN_PREFIX: &str = "__";
 /// Which topics and groups.
 #[derive(Debug, Clone, Args)]
 pub struct SelectionArgs {
-    /// Only these topics: a name, a pattern with * and ?, or a /regular expression/ (may be repeated)
-    /// [default: all but the brokers' own, whose names begin with two underscores]
+    /// Topics to migrate: a name, a pattern with * and ?, or a /regular expression/ (repeatable)
+    /// [default: all except internal topics and those whose names start with two underscores]
     #[arg(long = "topic", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     topics: Vec<Pattern>,
-    /// Not these topics
+    /// Topics to exclude (repeatable)
     #[arg(long = "exclude-topic", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     excluded_topics: Vec<Pattern>,
-    /// Only these groups [default: all that have committed offsets of these topics]
+    /// Groups to migrate (repeatable) [default: all with committed offsets for the selected topics]
     #[arg(long = "group", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     groups: Vec<Pattern>,
-    /// Not these groups
+    /// Groups to exclude (repeatable)
     #[arg(long = "exclude-group", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     excluded_groups: Vec<Pattern>,
 }

@@ -13,16 +13,16 @@ use crate::ctl::{CtlError, GlobalArgs};
 /// From where, and to where.
 #[derive(Debug, Clone, Args)]
 pub struct SideArgs {
-    /// The old cluster: its brokers, host:port separated by commas, or a client.properties that names them
+    /// Source cluster: comma-separated host:port pairs, or a client.properties file with bootstrap.servers
     #[arg(long, global = true, value_name = "BROKERS|FILE", help_heading = "Clusters")]
     from: Option<String>,
-    /// How to connect to the old cluster: a client.properties, if --from names brokers
+    /// client.properties file for the source cluster, if --from lists brokers
     #[arg(long, global = true, value_name = "FILE", help_heading = "Clusters")]
     from_config: Option<PathBuf>,
-    /// The new cluster, in the same way [default: that of --bootstrap, --command-config and --profile]
+    /// Target cluster, in the same format [default: from --bootstrap, --command-config or --profile]
     #[arg(long, global = true, value_name = "BROKERS|FILE", help_heading = "Clusters")]
     to: Option<String>,
-    /// How to connect to the new cluster
+    /// client.properties file for the target cluster, if --to lists brokers
     #[arg(long, global = true, value_name = "FILE", help_heading = "Clusters")]
     to_config: Option<PathBuf>,
 }
@@ -61,7 +61,7 @@ impl Side {
         let bootstrap = pieces.map(parse_address).collect::<Result<Vec<String>, String>>();
         let bootstrap = bootstrap.map_err(CtlError::Usage)?;
         if bootstrap.is_empty() {
-            let missing = "the file names no bootstrap.servers: name the brokers beside it";
+            let missing = "no bootstrap servers: set bootstrap.servers in the properties file, or list brokers in --from or --to";
             return Err(CtlError::Usage(missing.to_owned()));
         }
         Ok(Some(Side { bootstrap, connector: Connector::new(settings.security)?, timeout }))
@@ -74,7 +74,7 @@ impl SideArgs {
         let timeout = Duration::from_secs(global.timeout);
         let old = Side::of(self.from.as_deref(), self.from_config.as_deref(), timeout)?;
         let old =
-            old.ok_or_else(|| CtlError::Usage("--from is missing: the cluster to move from".to_owned()))?;
+            old.ok_or_else(|| CtlError::Usage("--from is required: specify the source cluster".to_owned()))?;
         let new = match Side::of(self.to.as_deref(), self.to_config.as_deref(), timeout)? {
             Some(new) => new,
             None => {

@@ -31,7 +31,7 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
     }
     if is_json {
         let topics = rows.iter().map(|(topic, behind)| {
-            json!({ "topic": topic.old.name, "state": state_text(&topic.state), "partitions": topic.old.partitions.len(), "behind": behind })
+            json!({ "topic": topic.old.name, "state": state_names(&topic.state).0, "partitions": topic.old.partitions.len(), "behind": behind })
         });
         let groups = groups.iter().map(|group| {
             json!({
@@ -44,9 +44,9 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
     }
     let cells = rows.iter().map(|(topic, behind)| {
         let partitions = topic.old.partitions.len().to_string();
-        vec![topic.old.name.clone(), partitions, cell(*behind), state_text(&topic.state).to_owned()]
+        vec![topic.old.name.clone(), partitions, cell(*behind), state_names(&topic.state).1.to_owned()]
     });
-    write_table(out, &["TOPIC", "PARTITIONS", "BEHIND", "STATE"], &cells.collect::<Vec<_>>())
+    write_table(out, &["TOPIC", "PARTITIONS", "LAG", "STATE"], &cells.collect::<Vec<_>>())
         .map_err(CtlError::stdout)?;
     if groups.is_empty() {
         return Ok(());
@@ -54,23 +54,24 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
     writeln!(out).map_err(CtlError::stdout)?;
     let cells = groups.iter().map(|group| {
         let used = match (group.is_used_in_old, group.is_used_in_new) {
-            (false, false) => "no",
-            (true, false) => "in the old cluster",
-            (false, true) => "in the new cluster",
-            (true, true) => "in both clusters",
+            (false, false) => "neither",
+            (true, false) => "source",
+            (false, true) => "target",
+            (true, true) => "both",
         };
         vec![group.id.clone(), group.partitions.to_string(), group.different.to_string(), used.to_owned()]
     });
-    write_table(out, &["GROUP", "PARTITIONS", "OTHER OFFSETS", "IN USE"], &cells.collect::<Vec<_>>())
+    write_table(out, &["GROUP", "PARTITIONS", "DIFFERING OFFSETS", "ACTIVE IN"], &cells.collect::<Vec<_>>())
         .map_err(CtlError::stdout)
 }
 
-fn state_text(state: &TopicState) -> &'static str {
+/// The stable value of the JSON field `state`, and the table cell.
+fn state_names(state: &TopicState) -> (&'static str, &'static str) {
     match state {
-        TopicState::Missing => "not begun",
-        TopicState::Copy => "copying",
-        TopicState::Own | TopicState::Empty => "switched, or never copied",
-        TopicState::Other(_) => "a copy of another topic",
+        TopicState::Missing => ("not begun", "not started"),
+        TopicState::Copy => ("copying", "copying"),
+        TopicState::Own | TopicState::Empty => ("switched, or never copied", "switched, or never copied"),
+        TopicState::Other(_) => ("a copy of another topic", "copy of another topic"),
     }
 }
 

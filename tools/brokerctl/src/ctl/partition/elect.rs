@@ -14,10 +14,10 @@ use crate::ctl::group::TopicChoice;
 /// Options of `partition elect`.
 #[derive(Debug, Args)]
 pub struct ElectArgs {
-    /// A topic, or some partitions of it: orders:0,3; without any, all partitions
+    /// Topic, optionally with partitions, such as orders:0,3 [default: all partitions]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicChoice>,
-    /// For partitions without a leader: let any replica lead, and lose what it does not have
+    /// Allow an out-of-sync replica to lead an offline partition; records that it lacks are lost
     #[arg(long, requires = "topics")]
     unclean: bool,
 }
@@ -45,7 +45,7 @@ pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Writ
     }
     match failed.into_iter().next() {
         Some(Election { partition, code, message }) => {
-            let what = format!("electing a leader of {partition}");
+            let what = format!("electing a leader for {partition}");
             Err(ClientError::Refused { what, code, message }.into())
         }
         None => Ok(()),
@@ -59,7 +59,7 @@ fn is_fine(election: &Election) -> bool {
 fn write(done: &[Election], out: &mut dyn Write) -> std::io::Result<()> {
     let elected: Vec<&Election> = done.iter().filter(|election| election.code.is_none()).collect();
     for election in &elected {
-        writeln!(out, "{}: has another leader", election.partition)?;
+        writeln!(out, "{}: elected a new leader", election.partition)?;
     }
     if elected.is_empty() {
         return writeln!(out, "No election was needed.");

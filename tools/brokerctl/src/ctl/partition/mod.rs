@@ -23,12 +23,13 @@ use crate::client::{Client, Reassignment, TopicPartition, choose};
 use moves::{MoveOptions, Moves};
 
 const MOVE_EXAMPLES: &str = "\
-New replicas are added first; the old ones go when all of the new ones are in sync. Producers and consumers go on meanwhile.
-Of a topic's partitions each next one begins its list with another broker, so that they share the leaders; a single partition gets
-the list as it is, its preferred leader first.
+New replicas are added first, and the old ones are removed once all new ones are in sync. Producers and consumers keep running.
 
-With --throttle the copying leaves room for the rest; the limit goes when everything is there. If the command is interrupted, or does not
-wait, it stays: 'brokerctl partition list' shows it, and 'brokerctl partition unthrottle' takes it away.
+The first broker in --to becomes the preferred leader. For several partitions of a topic, the list is rotated by one broker per \
+partition to spread leadership.
+
+--throttle limits the replication traffic and is removed when the reassignment completes. It stays in place after --no-wait or an \
+interruption: 'brokerctl partition list' shows it, and 'brokerctl partition unthrottle' removes it.
 
 Examples:
   brokerctl partition move orders:0 --to 2,3,4        one partition
@@ -39,15 +40,15 @@ Examples:
 /// What to do with partitions.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
-    /// Move partitions to other brokers, and wait until they are there
+    /// Reassign partitions to other brokers and wait for completion
     Move(MoveArgs),
-    /// Show the partitions that are being moved, and the limits on that
+    /// List ongoing reassignments and replication throttles
     List,
-    /// Call off moves: the replicas from before stay
+    /// Cancel reassignments and keep the original replicas
     Cancel(CancelArgs),
-    /// Take away all limits that --throttle has set; what is under way goes on at full speed
+    /// Remove all replication throttles; ongoing reassignments continue at full speed
     Unthrottle,
-    /// Have the preferred leaders lead again
+    /// Run a preferred or unclean leader election
     Elect(elect::ElectArgs),
 }
 
@@ -55,10 +56,10 @@ pub enum PartitionCommand {
 #[derive(Debug, Args)]
 #[command(after_help = MOVE_EXAMPLES)]
 pub struct MoveArgs {
-    /// A topic, or some partitions of it: orders:0,3
+    /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicChoice>,
-    /// The brokers that are to hold them, separated by commas
+    /// Target replicas, as comma-separated broker ids
     #[arg(long, required = true, value_delimiter = ',', value_name = "BROKERS")]
     to: Vec<i32>,
     #[command(flatten)]
@@ -68,10 +69,10 @@ pub struct MoveArgs {
 /// Options of `partition cancel`.
 #[derive(Debug, Args)]
 pub struct CancelArgs {
-    /// A topic, or some partitions of it: orders:0,3
+    /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required_unless_present = "all", value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicChoice>,
-    /// Call off all moves
+    /// Cancel all reassignments
     #[arg(long, conflicts_with = "topics")]
     all: bool,
 }
@@ -123,7 +124,7 @@ fn cancel(client: &mut Client, args: &CancelArgs, json: bool, out: &mut dyn Writ
     let under_way: Vec<TopicPartition> =
         under_way.filter(|partition| args.all || meant.contains(partition)).collect();
     if let Some(still) = meant.iter().find(|partition| !args.all && !under_way.contains(partition)) {
-        return Err(CtlError::NotFound(format!("{still} is not being moved")));
+        return Err(CtlError::NotFound(format!("no reassignment is in progress for {still}")));
     }
     let calls: BTreeMap<TopicPartition, Option<Vec<i32>>> =
         under_way.into_iter().map(|partition| (partition, None)).collect();
@@ -138,8 +139,8 @@ fn cancel(client: &mut Client, args: &CancelArgs, json: bool, out: &mut dyn Writ
                 .collect();
             writeln!(out, "{}", json!(rows))
         }
-        false if calls.is_empty() => writeln!(out, "Nothing is being moved."),
-        false => calls.keys().try_for_each(|partition| writeln!(out, "{partition}: called off")),
+        false if calls.is_empty() => writeln!(out, "No reassignments are in progress."),
+        false => calls.keys().try_for_each(|partition| writeln!(out, "{partition}: reassignment canceled")),
     }
     .map_err(CtlError::stdout)
 }
@@ -155,7 +156,7 @@ fn write_reassignments(under_way: &[Reassignment], json: bool, out: &mut dyn Wri
         return writeln!(out, "{}", json!(under_way.iter().map(row).collect::<Vec<_>>()));
     }
     if under_way.is_empty() {
-        return writeln!(out, "Nothing is being moved.");
+        return writeln!(out, "No reassignments are in progress.");
     }
     let row = |moving: &Reassignment| {
         vec![

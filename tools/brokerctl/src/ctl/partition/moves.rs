@@ -25,13 +25,13 @@ pub type Moves = BTreeMap<TopicPartition, Vec<i32>>;
 /// How moves are carried out.
 #[derive(Debug, Clone, Args)]
 pub struct MoveOptions {
-    /// Begin the moves and do not wait for them ('brokerctl partition list' shows what is left of them)
+    /// Start the reassignments and exit; 'brokerctl partition list' shows those in progress
     #[arg(long)]
     no_wait: bool,
-    /// So many partitions move at the same time
+    /// Maximum number of partitions to reassign concurrently
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..), conflicts_with = "no_wait")]
     at_once: u16,
-    /// Bytes per second that each broker sends, and each receives, at most for replicas that are not there yet
+    /// Limit the replication traffic of out-of-sync replicas, in bytes per second per broker and direction
     #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = clap::value_parser!(u64).range(1..=i64::MAX as u64))]
     throttle: Option<u64>,
 }
@@ -70,7 +70,7 @@ fn carry_out_freely(
 ) -> Result<(), CtlError> {
     if options.no_wait {
         begin(client, &moves)?;
-        return tell(&moves, "on its way to", json, out).map_err(CtlError::stdout);
+        return tell(&moves, "is being reassigned to", json, out).map_err(CtlError::stdout);
     }
     let mut share = Share::new(client, &moves)?;
     let mut waiting = moves;
@@ -83,7 +83,7 @@ fn carry_out_freely(
         under_way.extend(next);
         let arrived = arrived(client, &under_way)?;
         under_way.retain(|partition, _| !arrived.contains_key(partition));
-        tell(&arrived, "is on", json, out).and_then(|()| out.flush()).map_err(CtlError::stdout)?;
+        tell(&arrived, "reassigned to", json, out).and_then(|()| out.flush()).map_err(CtlError::stdout)?;
         share.draw(client, &arrived, &under_way);
         if under_way.is_empty() && waiting.is_empty() {
             return Ok(());
@@ -118,7 +118,7 @@ fn arrived(client: &mut Client, under_way: &Moves) -> Result<Moves, CtlError> {
             Some(_) if Instant::now() < deadline => sleep(POLL),
             Some((partition, replicas)) => {
                 return Err(CtlError::Refused(format!(
-                    "{partition} is on {} and is not being moved any more: somebody else has changed or called off its move",
+                    "the reassignment of {partition} was changed or canceled by another client; its replicas are now {}",
                     list_text(&replicas)
                 )));
             }

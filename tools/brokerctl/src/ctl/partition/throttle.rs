@@ -138,15 +138,16 @@ fn own(entries: &[ConfigEntry], name: &str) -> Option<String> {
 pub fn tell(client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
     let rates = rates(client)?;
     for (broker, [sends, receives]) in &rates {
-        let told = [("sends", sends), ("receives", receives)];
+        let told = [("leader", sends), ("follower", receives)];
         let told = told
             .into_iter()
-            .filter_map(|(verb, rate)| Some(format!("{verb} {} bytes per second", rate.as_ref()?)));
+            .filter_map(|(role, rate)| Some(format!("{} bytes per second as {role}", rate.as_ref()?)));
         let told = told.collect::<Vec<_>>().join(" and ");
-        writeln!(out, "Broker {broker} {told} at most for throttled replicas.").map_err(CtlError::stdout)?;
+        writeln!(out, "Broker {broker} throttles replication to {told}.").map_err(CtlError::stdout)?;
     }
     if !rates.is_empty() {
-        writeln!(out, "'brokerctl partition unthrottle' takes that away.").map_err(CtlError::stdout)?;
+        writeln!(out, "Run 'brokerctl partition unthrottle' to remove the throttles.")
+            .map_err(CtlError::stdout)?;
     }
     Ok(())
 }
@@ -166,11 +167,11 @@ pub fn remove(client: &mut Client, json: bool, out: &mut dyn Write) -> Result<()
     let names: Vec<&String> = throttle.topics.keys().collect();
     match json {
         true => writeln!(out, "{}", json!({ "brokers": throttle.brokers, "topics": names })),
-        false if throttle == Throttle::default() => writeln!(out, "Nothing is throttled."),
+        false if throttle == Throttle::default() => writeln!(out, "No throttles are set."),
         false => {
             let brokers = throttle.brokers.iter().map(|broker| format!("broker {broker}"));
             let topics = names.iter().map(|name| format!("topic '{}'", printable(name)));
-            brokers.chain(topics).try_for_each(|name| writeln!(out, "{name}: not throttled any more"))
+            brokers.chain(topics).try_for_each(|name| writeln!(out, "{name}: throttle removed"))
         }
     }
     .map_err(CtlError::stdout)

@@ -14,31 +14,32 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
 Examples:
-  brokerctl acl add User:alice --topic orders --operation write        a producer
-  brokerctl acl add User:bob --topic orders --group shop --operation read   a consumer
-  brokerctl acl add User:'*' --topic 'public-*' --operation read       everybody, on all topics that begin so
-An entry that denies wins over all that allow. Who may write may also see that the topic is there.";
+  brokerctl acl add User:alice --topic orders --operation write             # a producer
+  brokerctl acl add User:bob --topic orders --group shop --operation read   # a consumer
+  brokerctl acl add User:'*' --topic 'public-*' --operation read            # all users, a topic prefix
+
+A deny ACL takes precedence over any allow ACL. Allowing read, write, delete or alter implies describe.";
 
 /// What to do with access control lists.
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
-    /// Show entries
+    /// List ACLs
     List(ListArgs),
-    /// Add entries
+    /// Add ACLs
     Add(EntryArgs),
-    /// Remove entries: those that 'acl add' with the same options adds
+    /// Remove the ACLs that 'acl add' creates with the same options
     Remove(EntryArgs),
 }
 
 /// Options of `acl list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only entries of this principal, such as User:alice
+    /// List only the ACLs of this principal, such as User:alice
     principal: Option<String>,
-    /// Only entries that are about this topic
+    /// List only the ACLs that apply to this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only entries that are about this group
+    /// List only the ACLs that apply to this group
     #[arg(long, conflicts_with = "topic")]
     group: Option<String>,
 }
@@ -47,28 +48,28 @@ pub struct ListArgs {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct EntryArgs {
-    /// Whom the entries are for, such as User:alice, or User:* for everybody
+    /// Principal, such as User:alice, or User:* for all users
     principal: String,
-    /// A topic; one that ends with * stands for all that begin so
+    /// Topic name, or a prefix followed by * (repeatable)
     #[arg(long)]
     topic: Vec<String>,
-    /// A group, in the same way
+    /// Group id, or a prefix followed by * (repeatable)
     #[arg(long)]
     group: Vec<String>,
-    /// A transactional id, in the same way
+    /// Transactional id, or a prefix followed by * (repeatable)
     #[arg(long)]
     transactional_id: Vec<String>,
-    /// The cluster itself
+    /// Apply to the cluster resource
     #[arg(long)]
     cluster: bool,
-    /// What is allowed: read, write, create, delete, alter, describe, describe_configs, alter_configs, cluster_action,
-    /// idempotent_write or all; separated by commas
+    /// Comma-separated operations: read, write, create, delete, alter, describe, describe_configs, alter_configs,
+    /// cluster_action, idempotent_write or all
     #[arg(long, short, value_delimiter = ',', required = true, value_parser = operation)]
     operation: Vec<Operation>,
-    /// Forbid it instead
+    /// Deny the operations instead of allowing them
     #[arg(long)]
     deny: bool,
-    /// Only from this address
+    /// Client IP address to which the ACLs apply
     #[arg(long, default_value = WILDCARD)]
     host: String,
 }
@@ -76,7 +77,7 @@ pub struct EntryArgs {
 fn operation(text: &str) -> Result<Operation, String> {
     Operation::from_name(text).ok_or_else(|| {
         let names: Vec<_> = Operation::ALL.iter().map(|known| known.name().to_ascii_lowercase()).collect();
-        format!("one of: {}", names.join(", "))
+        format!("expected one of: {}", names.join(", "))
     })
 }
 
@@ -103,7 +104,7 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
                 .acls(&AclQuestion { principal: Some(args.principal.clone()), ..AclQuestion::default() })?;
             if let Some(missing) = entries.iter().find(|entry| !known.contains(entry)) {
                 let text = format!(
-                    "there is no such entry: {} {} on {} '{}' for {}; 'brokerctl acl list' shows all",
+                    "ACL not found: {} {} on {} '{}' for {}; 'brokerctl acl list' shows all ACLs",
                     missing.permission,
                     missing.operation,
                     missing.resource_type,
@@ -118,11 +119,7 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
     };
     match global.json {
         true => show(&entries, global, out),
-        false => {
-            let count = entries.len();
-            let text = if count == 1 { "1 entry".to_owned() } else { format!("{count} entries") };
-            writeln!(out, "{text} {what}").map_err(CtlError::stdout)
-        }
+        false => writeln!(out, "{} {what}", count_text(entries.len(), "ACL")).map_err(CtlError::stdout),
     }
 }
 
@@ -157,10 +154,10 @@ fn show(entries: &[AclBinding], global: &GlobalArgs, out: &mut dyn Write) -> Res
             ]
         })
         .collect();
-    write_table(out, &["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "HOST"], &rows)
+    write_table(out, &["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE TYPE", "NAME", "HOST"], &rows)
         .map_err(CtlError::stdout)?;
     if rows.is_empty() {
-        writeln!(out, "{}", count_text(0, "entrie")).map_err(CtlError::stdout)?;
+        writeln!(out, "{}", count_text(0, "ACL")).map_err(CtlError::stdout)?;
     }
     Ok(())
 }
@@ -187,7 +184,7 @@ impl EntryArgs {
             resources.push((ResourceType::Cluster, PatternType::Literal, CLUSTER_NAME.to_owned()));
         }
         if resources.is_empty() {
-            let text = "on what? Give --topic, --group, --transactional-id or --cluster";
+            let text = "no resource specified: use --topic, --group, --transactional-id or --cluster";
             return Err(CtlError::Usage(text.to_owned()));
         }
         let mut entries = Vec::new();

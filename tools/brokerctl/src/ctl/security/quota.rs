@@ -9,16 +9,20 @@ use crate::ctl::table::write_table;
 use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
-Quotas are for each broker: producer_byte_rate and consumer_byte_rate (bytes a second), request_percentage (of one core),
-controller_mutation_rate (partitions created and deleted a second), connection_creation_rate (of an address).
-The name 'default' is everybody of that kind who has none of his own.";
+Quotas apply per broker:
+  producer_byte_rate         bytes produced per second
+  consumer_byte_rate         bytes fetched per second
+  request_percentage         request processing time, in percent of one core
+  controller_mutation_rate   partitions created or deleted per second
+  connection_creation_rate   new connections per second from an IP address
+The entity name 'default' sets the quota for every user, client id or IP address that has none of its own.";
 
 /// What to do with quotas.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Show all quotas
+    /// List quotas
     List,
-    /// Set quotas: NAME=VALUE, or NAME= to remove one
+    /// Set or remove quotas
     Set(SetArgs),
 }
 
@@ -26,25 +30,25 @@ pub enum QuotaCommand {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct SetArgs {
-    /// For a user
+    /// User name
     #[arg(long)]
     user: Option<String>,
-    /// For a client id, or for one of the user
+    /// Client id; with --user, only that user's clients with this id
     #[arg(long)]
     client_id: Option<String>,
-    /// For an address
+    /// Client IP address
     #[arg(long, conflicts_with_all = ["user", "client_id"])]
     ip: Option<String>,
-    /// The quotas
+    /// Quotas to set; NAME= removes one
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = change)]
     quotas: Vec<(String, Option<f64>)>,
 }
 
 fn change(text: &str) -> Result<(String, Option<f64>), String> {
-    let (name, value) = text.split_once('=').ok_or("NAME=VALUE, or NAME= to remove it")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, or NAME= to remove the quota")?;
     let value = match value.trim() {
         "" => None,
-        number => Some(number.parse().map_err(|_| format!("{number:?} is no number"))?),
+        number => Some(number.parse().map_err(|_| format!("quota must be a number, got {number:?}"))?),
     };
     Ok((name.trim().to_owned(), value))
 }
@@ -82,7 +86,7 @@ pub fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
                         .map(|(key, value)| vec![whom(&entry.entity), key.clone(), value.to_string()])
                 })
                 .collect();
-            return write_table(out, &["FOR", "QUOTA", "VALUE"], &rows).map_err(CtlError::stdout);
+            return write_table(out, &["ENTITY", "QUOTA", "VALUE"], &rows).map_err(CtlError::stdout);
         }
         QuotaCommand::Set(args) => args,
     };
@@ -94,12 +98,12 @@ pub fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
         })
         .collect();
     if entity.is_empty() {
-        return Err(CtlError::Usage("for whom? Give --user, --client-id or --ip".to_owned()));
+        return Err(CtlError::Usage("no entity specified: use --user, --client-id or --ip".to_owned()));
     }
     client.alter_quotas(&entity, quotas)?;
     match global.json {
         true => writeln!(out, "{}", json!({ "changed": quotas.len() })),
-        false => writeln!(out, "quotas changed"),
+        false => writeln!(out, "quotas updated"),
     }
     .map_err(CtlError::stdout)
 }

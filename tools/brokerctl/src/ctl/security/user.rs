@@ -13,18 +13,18 @@ use crate::ctl::table::write_table;
 use crate::ctl::{CtlError, GlobalArgs};
 
 const PASSWORDS: &str = "\
-The password is read from standard input, or from --password-file; only its first line counts. It does not leave this machine.";
+The password is the first line of standard input or of --password-file. It is hashed locally and never sent to the broker.";
 
 /// What to do with users.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Show all users and how they log in
+    /// List users and their SCRAM mechanisms
     List,
-    /// Create a user, or change the password
+    /// Create a user or change a user's password
     Set(SetArgs),
-    /// Remove a user: who is connected stays so until the session ends
+    /// Remove a user; existing connections stay authenticated until their session ends
     Remove(RemoveArgs),
-    /// Print the lines of a user for bootstrap_users_file, without a broker
+    /// Print a user's credentials for bootstrap_users_file, without contacting a broker
     Hash(SetArgs),
 }
 
@@ -32,15 +32,15 @@ pub enum UserCommand {
 #[derive(Debug, Args)]
 #[command(after_help = PASSWORDS)]
 pub struct SetArgs {
-    /// The user's name
+    /// User name
     name: String,
-    /// A file with the password
+    /// Read the password from this file
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Only for this mechanism
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: both]
     #[arg(long, value_parser = mechanism)]
     mechanism: Option<Mechanism>,
-    /// How often the password is hashed: what a guess costs
+    /// SCRAM iteration count, from 4096 to 16384; more iterations make password guessing slower
     #[arg(long, default_value_t = ITERATIONS_MIN, value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,
 }
@@ -48,13 +48,13 @@ pub struct SetArgs {
 /// Options of `user remove`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// The user's name
+    /// User name
     name: String,
 }
 
 fn mechanism(text: &str) -> Result<Mechanism, String> {
     Mechanism::from_name(&text.to_ascii_uppercase())
-        .ok_or_else(|| "SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+        .ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
 pub fn run(
@@ -98,16 +98,16 @@ pub fn run(
                 args.iterations,
                 &salt,
             )?;
-            told(global, out, &args.name, "can log in")
+            told(global, out, &args.name, "password set")
         }
         UserCommand::Remove(RemoveArgs { name }) => {
             let mut client = global.client()?;
             let known = client.scram_users()?.into_iter().find(|user| user.name == *name);
-            let known = known.ok_or_else(|| CtlError::NotFound(format!("there is no user '{name}'")))?;
+            let known = known.ok_or_else(|| CtlError::NotFound(format!("user '{name}' does not exist")))?;
             let mechanisms: Vec<_> =
                 known.mechanisms.iter().filter_map(|(name, _)| Mechanism::from_name(name)).collect();
             client.remove_user(name, &mechanisms)?;
-            told(global, out, name, "cannot log in any more")
+            told(global, out, name, "removed")
         }
         UserCommand::Hash(args) => {
             let password = password(args, input)?;
@@ -132,7 +132,7 @@ impl SetArgs {
 fn told(global: &GlobalArgs, out: &mut dyn Write, user: &str, what: &str) -> Result<(), CtlError> {
     match global.json {
         true => writeln!(out, "{}", json!({ "user": user })),
-        false => writeln!(out, "user '{user}' {what}"),
+        false => writeln!(out, "user '{user}': {what}"),
     }
     .map_err(CtlError::stdout)
 }
@@ -152,7 +152,7 @@ fn password(args: &SetArgs, input: &mut dyn BufRead) -> Result<String, CtlError>
     let first = text.strip_prefix('\u{feff}').unwrap_or(&text).lines().next().unwrap_or_default();
     match first {
         "" => Err(CtlError::Usage(
-            "the password is empty: give it on standard input or with --password-file".to_owned(),
+            "the password is empty; provide it on standard input or with --password-file".to_owned(),
         )),
         password => Ok(password.to_owned()),
     }

@@ -21,12 +21,12 @@ use crate::ctl::table::count_text;
 /// Options of `topic alter`.
 #[derive(Debug, Args)]
 pub struct AlterArgs {
-    /// Its name; or a pattern such as 'orders-*' and '/orders-[0-9]+/' for several
+    /// Topic name, or a pattern such as 'orders-*' or '/orders-[0-9]+/'
     #[arg(value_parser = Pattern::parse)]
     name: Pattern,
     #[command(flatten)]
     changes: ChangeArgs,
-    /// Only check whether it could be done
+    /// Validate the change without applying it
     #[arg(long)]
     check: bool,
 }
@@ -35,13 +35,13 @@ pub struct AlterArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct ChangeArgs {
-    /// How many partitions it is to have; more than now, and keys will go to other partitions than before
+    /// Increase the partition count to this number; this changes which partition a key maps to
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Give a configuration entry a value, such as retention.ms=3600000 (may be repeated)
+    /// Set a topic config, such as retention.ms=3600000 (repeatable)
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_entry)]
     set: Vec<(String, String)>,
-    /// Go back to the broker's value of a configuration entry (may be repeated)
+    /// Remove a topic config, reverting to the broker default (repeatable)
     #[arg(long, short, value_name = "NAME")]
     unset: Vec<String>,
 }
@@ -90,12 +90,12 @@ fn alter_one(
     }
     let mut done = Vec::new();
     if let Some(count) = args.changes.partitions {
-        done.push(format!("{count} partitions instead of {}", topic.partitions.len()));
+        done.push(format!("set the partition count to {count} (from {})", topic.partitions.len()));
     }
-    done.extend(args.changes.set.iter().map(|(name, value)| format!("{name}={value}")));
-    done.extend(args.changes.unset.iter().map(|name| format!("{name} as the broker has it")));
-    let verb = if args.check { "could have" } else { "has now" };
-    let line = format!("{name}: {verb} {}", done.join(", "));
+    done.extend(args.changes.set.iter().map(|(name, value)| format!("set {name}={value}")));
+    done.extend(args.changes.unset.iter().map(|name| format!("unset {name}")));
+    let verb = if args.check { "would " } else { "" };
+    let line = format!("{name}: {verb}{}", done.join(", "));
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
 }
 
@@ -119,7 +119,7 @@ pub fn create_partitions(
     };
     let response = client.any()?.call(&request)?;
     for result in &response.results {
-        let what = || format!("giving topic '{topic}' {count} partitions");
+        let what = || format!("increasing the partition count of topic '{topic}' to {count}");
         check(what, result.error_code, result.error_message.as_deref())?;
     }
     Ok(())
@@ -175,7 +175,7 @@ pub fn delete(
         }
         let line = match json {
             true => json!({ "name": name, "deleted": !missing }).to_string(),
-            false => format!("{}: {}", printable(name), if missing { "was not there" } else { "deleted" }),
+            false => format!("{}: {}", printable(name), if missing { "does not exist" } else { "deleted" }),
         };
         writeln!(out, "{line}").map_err(CtlError::stdout)?;
     }

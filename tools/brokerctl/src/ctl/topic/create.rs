@@ -17,21 +17,21 @@ use crate::ctl::CtlError;
 /// Options of `topic create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Its name
+    /// Topic name
     name: String,
-    /// How many partitions [default: the broker's num.partitions]
+    /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// How many replicas of each [default: the broker's default.replication.factor]
+    /// Number of replicas per partition [default: the broker's default.replication.factor]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A configuration entry, such as retention.ms=3600000 (may be repeated)
+    /// Topic config, such as retention.ms=3600000 (repeatable)
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_entry)]
     config: Vec<(String, String)>,
-    /// A topic that is there already is no failure
+    /// Succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only check whether it could be created
+    /// Validate the request without creating the topic
     #[arg(long)]
     check: bool,
 }
@@ -61,7 +61,7 @@ pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Wri
     };
     let response = client.any()?.call(&request)?;
     let Some(result) = response.topics.first() else {
-        return Err(CtlError::Data("the broker's answer names no topic".to_owned()));
+        return Err(CtlError::Data("the CreateTopics response contains no topic".to_owned()));
     };
     let code = ErrorCode(result.error_code);
     let existed = code == ErrorCode::TOPIC_ALREADY_EXISTS;
@@ -79,8 +79,8 @@ pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Wri
         writeln!(out, "{value}").map_err(CtlError::stdout)
     } else {
         let done = match (existed, args.check) {
-            (true, _) => "exists already",
-            (false, true) => "could be created",
+            (true, _) => "already exists",
+            (false, true) => "would be created",
             (false, false) => "created",
         };
         writeln!(out, "{}: {done}", printable(&args.name)).map_err(CtlError::stdout)

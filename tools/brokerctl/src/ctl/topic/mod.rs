@@ -25,30 +25,30 @@ pub enum TopicCommand {
     Create(create::CreateArgs),
     /// List topics
     List {
-        /// Only these: a name, a pattern such as 'orders-*', or a regular expression such as '/orders-[0-9]+/' [default: all]
+        /// Topic names, patterns such as 'orders-*', or regular expressions such as '/orders-[0-9]+/' [default: all]
         #[arg(value_name = "PATTERN", value_parser = Pattern::parse)]
         names: Vec<Pattern>,
-        /// Show the broker's own topics too
+        /// Include internal topics
         #[arg(long)]
         internal: bool,
     },
-    /// Show a topic's partitions with leaders, offsets and sizes, and its configuration
+    /// Show a topic's configs and its partitions with leaders, offsets and sizes
     Describe {
-        /// The topics: names, or patterns such as 'orders-*' and '/orders-[0-9]+/'
+        /// Topic names, or patterns such as 'orders-*' or '/orders-[0-9]+/'
         #[arg(required = true, value_name = "NAME", value_parser = Pattern::parse)]
         names: Vec<Pattern>,
     },
-    /// Add partitions to a topic, change its configuration
+    /// Add partitions to a topic or change its configs
     Alter(change::AlterArgs),
-    /// Delete topics and all that is in them
+    /// Delete topics and all their records
     Delete {
-        /// The topics: names, or patterns such as 'orders-*' and '/orders-[0-9]+/'
+        /// Topic names, or patterns such as 'orders-*' or '/orders-[0-9]+/'
         #[arg(required = true, value_name = "NAME", value_parser = Pattern::parse)]
         names: Vec<Pattern>,
-        /// A topic that is not there is no failure
+        /// Succeed if a topic does not exist
         #[arg(long)]
         if_exists: bool,
-        /// Do not ask. Nobody is asked anyway unless input and output are a terminal
+        /// Skip the confirmation prompt (shown only on a terminal)
         #[arg(long, short)]
         yes: bool,
     },
@@ -112,7 +112,7 @@ pub fn run(
             }
             if global.is_conversation && !yes && !ask::agrees(input, &change::question(&mut client, &names)?)?
             {
-                return Err(CtlError::Refused("nothing has been deleted".to_owned()));
+                return Err(CtlError::Refused("canceled; nothing was deleted".to_owned()));
             }
             change::delete(&mut client, &names, *if_exists, global.json, out)
         }
@@ -123,6 +123,6 @@ pub fn run(
 pub fn parse_entry(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(format!("'{text}' is not NAME=VALUE")),
+        _ => Err(format!("expected NAME=VALUE, got '{text}'")),
     }
 }

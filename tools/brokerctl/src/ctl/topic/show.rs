@@ -105,7 +105,7 @@ fn own_configs(client: &mut Client, name: &str) -> Result<BTreeMap<String, Strin
     let resource = ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() };
     let entries = client.describe_configs(&resource, false)?;
     let own = entries.into_iter().filter(|entry| entry.is_own);
-    Ok(own.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(hidden)".to_owned()))).collect())
+    Ok(own.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(sensitive)".to_owned()))).collect())
 }
 
 impl Description {
@@ -167,7 +167,8 @@ impl Description {
             ]
         };
         let rows: Vec<Vec<String>> = self.topic.partitions.iter().map(row).collect();
-        let header = ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "END", "SIZE"];
+        let header =
+            ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START OFFSET", "END OFFSET", "SIZE"];
         write_table(out, &header, &rows)
     }
 }

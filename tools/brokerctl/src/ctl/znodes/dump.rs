@@ -10,6 +10,7 @@
 use std::io::{BufRead, Write};
 
 use coord::znode::path;
+use data_encoding::HEXLOWER;
 use protocol::client::text::{decode, printable};
 use protocol::zookeeper::{Acl, NodeKind};
 use serde_json::{Value, json};
@@ -19,10 +20,10 @@ use crate::ctl::CtlError;
 use crate::ctl::encoding::Encoding;
 
 /// Why a node with masked digests cannot be copied.
-pub(super) const MASKED_ACL: &str = "its ACL's digests are hidden without ADMIN permission (see --auth)";
+pub(super) const MASKED_ACL: &str = "reading the digests in its ACL requires ADMIN permission (see --auth)";
 /// What cannot be copied from a server without DescribeNode.
 pub(super) const KINDS_UNKNOWN: &str =
-    "the source does not show which nodes are containers or have a TTL; such nodes become persistent";
+    "the source does not report which znodes are containers or have a TTL; they become persistent znodes";
 
 /// Prints the nodes from `top` on.
 pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Result<(), CtlError> {
@@ -43,7 +44,9 @@ pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Resul
     }
     match incomplete {
         0 => Ok(()),
-        count => Err(CtlError::Refused(format!("the dump is incomplete: no permission for {count} node(s)"))),
+        count => {
+            Err(CtlError::Refused(format!("the dump is incomplete: permission denied for {count} znode(s)")))
+        }
     }
 }
 
@@ -54,7 +57,7 @@ pub(super) fn read(input: &mut dyn BufRead) -> Result<Vec<Entry>, CtlError> {
         .read_to_end(&mut bytes)
         .map_err(|source| CtlError::Io { what: "standard input".to_owned(), source })?;
     let whole =
-        decode(&bytes).map_err(|why| CtlError::Data(format!("the dump: {why}; nothing was imported")))?;
+        decode(&bytes).map_err(|why| CtlError::Data(format!("invalid dump: {why}; nothing was imported")))?;
     let mut entries = Vec::new();
     for (number, text) in (1..).zip(whole.lines()) {
         if !text.trim().is_empty() {
@@ -76,7 +79,7 @@ fn line((path, node): &Entry) -> Value {
         None => Value::Null,
         Some((_, Ok(text))) => json!(text),
         Some((data, Err(_))) => {
-            json!({ "hex": data.iter().map(|byte| format!("{byte:02x}")).collect::<String>() })
+            json!({ "hex": HEXLOWER.encode(data) })
         }
     };
     let mut line = json!({ "path": path, "data": data, "acl": acl, "session": node.session });

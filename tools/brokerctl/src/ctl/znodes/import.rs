@@ -24,18 +24,18 @@ const SEQUENCE_DIGITS: usize = 10;
 /// Options of `import`.
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// Where they come from: HOST:PORT; "-" is standard input
+    /// Source server as HOST:PORT, or "-" to read a dump from standard input
     pub from: String,
-    /// Only these and what is below them
+    /// Import only this znode and its descendants
     #[arg(default_value = "/")]
     pub path: String,
-    /// Put the source's root at this path, for clients that connect to HOST:PORT/PATH
+    /// Import under this chroot path, for clients that connect to HOST:PORT/PATH
     #[arg(long, value_name = "PATH", default_value = "/")]
     pub into: String,
-    /// Also replace nodes that were changed at the target
+    /// Also replace znodes that were modified on the target
     #[arg(long)]
     pub overwrite: bool,
-    /// Delete nodes that the source does not have, except directly below /
+    /// Delete znodes that do not exist on the source, except direct children of /
     #[arg(long)]
     pub delete: bool,
     /// Digest credentials for the source, if they differ from --auth
@@ -74,7 +74,7 @@ impl Report {
                 .extend(problems.iter().map(|(path, why)| printable(&format!("{path}: {why}")).into_owned()));
             lines.extend(notes.iter().map(|note| format!("Note: {note}.")));
             lines.push(format!(
-                "{copied} nodes copied, {updated} updated, {known} were there already, {deleted} deleted, {left_out} left out (ephemeral, or the server's own)."
+                "{copied} znodes copied, {updated} updated, {known} unchanged, {deleted} deleted, {left_out} skipped (ephemeral or built-in)."
             ));
         }
         let printed = lines.iter().try_for_each(|line| writeln!(out, "{line}")).map_err(CtlError::stdout);
@@ -99,15 +99,15 @@ impl From<ZookeeperError> for Failure {
     fn from(error: ZookeeperError) -> Failure {
         let ZookeeperError::Refused { code, .. } = error else { return Failure::Fatal(error.into()) };
         let why = match code {
-            ErrorCode::NO_AUTH => "no permission at the target (see --auth)",
+            ErrorCode::NO_AUTH => "permission denied on the target (see --auth)",
             ErrorCode::NO_NODE => {
-                "its parent does not exist at the target; import that, or create it with 'znodes set'"
+                "the parent znode does not exist on the target; import it, or create it with 'znodes set'"
             }
             ErrorCode::INVALID_ACL => {
-                "the target rejects its ACL; the broker has the schemes world, ip and digest"
+                "the target rejects its ACL; the broker supports the schemes world, ip and digest"
             }
-            ErrorCode::QUOTA_EXCEEDED => "a quota, zookeeper_memory or the disk is exhausted at the target",
-            _ => "the target refuses it",
+            ErrorCode::QUOTA_EXCEEDED => "a quota, zookeeper_memory or the disk is exhausted on the target",
+            _ => "rejected by the target",
         };
         Failure::Problem(format!("{why} [{}]", code.name()))
     }
@@ -137,10 +137,13 @@ pub(super) fn import(
     // Each node is followed by all its descendants, which RestoreNode relies on for read-only parents.
     entries.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
     if let Some(pair) = entries.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-        return Err(CtlError::Data(format!("the dump has {} twice; nothing was imported", pair[0].0)));
+        return Err(CtlError::Data(format!(
+            "duplicate path {} in the dump; nothing was imported",
+            pair[0].0
+        )));
     }
     if entries.is_empty() {
-        return Err(CtlError::NotFound(format!("the source has no node at or below {}", args.path)));
+        return Err(CtlError::NotFound(format!("the source has no znode at or below {}", args.path)));
     }
     let mut children: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (parent, name) in entries.iter().filter_map(|(path, _)| path::split(path)) {
@@ -157,7 +160,7 @@ pub(super) fn import(
         };
         let below = rest.iter().take_while(|(other, _)| path::is_within(other, path)).count();
         if below > 0 && !import.present.contains_key(path.as_str()) {
-            why += &format!("; {below} node(s) below it are skipped too");
+            why += &format!("; also skipped {below} descendant(s)");
             left = &rest[below..];
         }
         import.report.problems.push((path.clone(), why));
@@ -174,11 +177,12 @@ impl<'a> Import<'a> {
     }
 
     fn take(&mut self, source: &'a str, node: &Result<Node, String>, is_top: bool) -> Result<(), Failure> {
-        let node =
-            node.as_ref().map_err(|why| Failure::Problem(format!("unreadable at the source: {why}")))?;
+        let node = node
+            .as_ref()
+            .map_err(|why| Failure::Problem(format!("cannot be read from the source: {why}")))?;
         let is_transient = matches!(node.kind, Some(NodeKind::Ephemeral | NodeKind::Generated));
         if is_transient && is_top {
-            return problem("ephemeral nodes and a broker's own metadata cannot be imported");
+            return problem("ephemeral znodes and a broker's cluster metadata cannot be imported");
         }
         if is_transient || (source != "/" && path::is_built_in(source)) {
             self.report.left_out += 1;
@@ -187,7 +191,7 @@ impl<'a> Import<'a> {
         let path = self.target_path(source);
         if self.target.is_reserved(&path) {
             return problem(
-                "the broker shows its own cluster at this path; use --into, or start it with zookeeper_kafka=false",
+                "this path is reserved for the broker's cluster metadata; use --into, or start the broker with zookeeper_kafka=false",
             );
         }
         if path != source && path::is_within(source, path::ZOOKEEPER) {
@@ -256,7 +260,7 @@ impl<'a> Import<'a> {
 
     fn update(&mut self, source: &'a str, path: &str, node: &Node, existing: &Node) -> Result<(), Failure> {
         if existing.kind == Some(NodeKind::Ephemeral) {
-            return problem("the target has an ephemeral node there");
+            return problem("the target has an ephemeral znode at this path");
         }
         let wanted = self.wanted(source, node, Some(existing));
         let has_same_content = (&wanted.data, &wanted.acl) == (&existing.data, &existing.acl);
@@ -273,7 +277,9 @@ impl<'a> Import<'a> {
             _ => !has_same_content,
         };
         if is_conflict && !self.args.overwrite {
-            return problem("it differs and may be newer at the target; --overwrite replaces it");
+            return problem(
+                "differs from the source and may be newer on the target; use --overwrite to replace it",
+            );
         }
         self.write(source, path, &wanted, Some(existing))?;
         let is_only_counter = is_untouched_root(source, node);
@@ -326,7 +332,7 @@ impl<'a> Import<'a> {
             // Servers answer a request that is too large by closing the connection.
             Err(error @ ZookeeperError::Connection { .. }) => {
                 Err(Failure::Fatal(CtlError::Unreachable(format!(
-                    "the import stopped at {path} ({} bytes): {error}. If the node is too large, raise zookeeper_frame_bytes_max at the target",
+                    "the import stopped at {path} ({} bytes): {error}; if the znode is too large, raise zookeeper_frame_bytes_max on the target",
                     data.map_or(0, <[u8]>::len)
                 ))))
             }
@@ -360,10 +366,12 @@ impl<'a> Import<'a> {
             (walked, _) => walked.map_err(Failure::Fatal)?,
         }
         if !self.args.delete {
-            return problem("only the target has it; --delete removes it");
+            return problem("exists only on the target; use --delete to remove it");
         }
         if entries.iter().any(|(_, is_ephemeral)| *is_ephemeral) {
-            return problem("only the target has it, and live sessions own nodes below it");
+            return problem(
+                "exists only on the target, but has ephemeral descendants owned by live sessions",
+            );
         }
         for (path, _) in entries.iter().rev() {
             self.target.client.ask(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
@@ -381,9 +389,9 @@ impl<'a> Import<'a> {
             self.report.notes.push(KINDS_UNKNOWN);
         }
         if nodes.iter().any(|(_, node)| node.history.is_none()) {
-            self.report
-                .notes
-                .push("the dump has no versions or timestamps; sequence counters follow from the names");
+            self.report.notes.push(
+                "the dump has no versions or timestamps; sequence counters are derived from the znode names",
+            );
         }
         if self.target.has_extensions {
             return Ok(self.report);

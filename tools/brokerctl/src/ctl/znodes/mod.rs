@@ -28,7 +28,7 @@ const EVENT_PATIENCE: Duration = Duration::from_secs(3600);
 /// Options of all of them.
 #[derive(Debug, Args)]
 pub struct ZnodesArgs {
-    /// Where ZooKeeper's clients connect: the broker's zookeeper_listen
+    /// ZooKeeper server address, such as the broker's zookeeper_listen
     #[arg(
         long,
         global = true,
@@ -37,7 +37,7 @@ pub struct ZnodesArgs {
         env = "BROKERCTL_ZOOKEEPER"
     )]
     zookeeper: String,
-    /// Credentials for the scheme "digest"
+    /// Credentials for digest authentication
     #[arg(long, global = true, value_name = "USER:PASSWORD")]
     auth: Option<String>,
     #[command(subcommand)]
@@ -46,60 +46,60 @@ pub struct ZnodesArgs {
 
 #[derive(Debug, Subcommand)]
 enum ZnodesCommand {
-    /// List the children of a node
+    /// List the children of a znode
     Ls {
-        /// The node
+        /// Znode path
         #[arg(default_value = "/")]
         path: String,
-        /// With everything below them
+        /// List all descendants
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Print a node's data
+    /// Print a znode's data
     Get {
-        /// The node
+        /// Znode path
         path: String,
-        /// What the data are
+        /// Encoding of the data
         #[arg(long, value_enum, default_value_t)]
         encoding: Encoding,
-        /// What is known of the node instead
+        /// Print the znode's stat and ACL instead of its data
         #[arg(long)]
         stat: bool,
     },
-    /// Create a node or change its data
+    /// Create a znode or replace its data
     Set {
-        /// The node
+        /// Znode path
         path: String,
-        /// Its data
+        /// Data to store
         data: String,
-        /// What the data are
+        /// Encoding of the data
         #[arg(long, value_enum, default_value_t)]
         encoding: Encoding,
-        /// Only if the node has this version
+        /// Fail unless the znode has this version
         #[arg(long)]
         version: Option<i32>,
     },
-    /// Delete a node
+    /// Delete a znode
     Rm {
-        /// The node
+        /// Znode path
         path: String,
-        /// With everything below it
+        /// Also delete all descendants
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Print what happens to a node and below it, until interrupted
+    /// Print the watch events of a znode and its descendants until interrupted
     Watch {
-        /// The node
+        /// Znode path
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Print a node and everything below it as JSON, one node a line; 'import' reads it
+    /// Print a znode and its descendants as JSON Lines, for 'znodes import'
     Dump {
-        /// The node
+        /// Znode path
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Copy nodes from a running ZooKeeper, or from a dump on standard input; fails if any difference remains
+    /// Import znodes from a running ZooKeeper server or from a dump; fails if any difference remains
     Import(ImportArgs),
 }
 
@@ -108,7 +108,7 @@ impl From<ZookeeperError> for CtlError {
         let text = error.to_string();
         match error {
             ZookeeperError::Refused { code: ErrorCode::NO_NODE, what } => {
-                CtlError::NotFound(format!("there is no node {what}"))
+                CtlError::NotFound(format!("znode {what} does not exist"))
             }
             ZookeeperError::Refused { .. } => CtlError::Refused(text),
             ZookeeperError::Connect { .. } | ZookeeperError::Connection { .. } => CtlError::Unreachable(text),
@@ -265,7 +265,7 @@ fn show_stat(
     let mut rows: Vec<Vec<String>> =
         rows.iter().map(|(name, value)| vec![(*name).to_owned(), value.to_string()]).collect();
     rows.push(vec!["acl".to_owned(), acl.join(" ")]);
-    write_table(out, &["WHAT", "VALUE"], &rows).map_err(CtlError::stdout)
+    write_table(out, &["FIELD", "VALUE"], &rows).map_err(CtlError::stdout)
 }
 
 fn set(client: &mut Zookeeper, path: &str, data: &[u8], version: Option<i32>) -> Result<(), CtlError> {
