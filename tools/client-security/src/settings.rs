@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+pub use kafka_client::Credentials;
 use protocol::properties;
 use protocol::sasl::scram::Mechanism as Scram;
 use protocol::sasl::{bearer, plain};
@@ -58,25 +59,6 @@ impl Default for Tls {
             protocols: None,
             cipher_suites: None,
         }
-    }
-}
-
-/// A user and how it logs in.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
-    /// `SCRAM-SHA-256`, `SCRAM-SHA-512`, `PLAIN` or `OAUTHBEARER`.
-    pub mechanism: &'static str,
-    /// The user's name; empty if a token says it.
-    pub user: String,
-    /// The password, or the token of `OAUTHBEARER`.
-    pub password: String,
-    /// Whether the two are a delegation token's id and secret.
-    pub is_token: bool,
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Credentials({} as {:?})", self.mechanism, self.user)
     }
 }
 

@@ -1,0 +1,150 @@
+//! The cluster's brokers and features.
+
+use protocol::client::{PRODUCE_REFUSAL_CONFIG, address_text};
+use protocol::messages::describe_cluster::DescribeClusterBroker;
+use protocol::messages::describe_configs::DescribeConfigsResource;
+use protocol::messages::metadata::MetadataResponseBroker;
+use protocol::messages::{
+    DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest, UnregisterBrokerRequest,
+};
+
+use crate::connection::api_versions_request;
+use crate::{Client, ClientError, ResourceKind, Transport, check};
+
+/// The first version of DescribeCluster that can list fenced brokers.
+const FIRST_VERSION_WITH_FENCED: i16 = 2;
+
+/// A cluster and its brokers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterDescription {
+    /// The cluster id.
+    pub id: String,
+    /// The broker that accepts requests for the controller.
+    pub controller: i32,
+    /// All registered brokers. Older brokers list only the live ones.
+    pub brokers: Vec<ClusterBroker>,
+}
+
+/// A registered broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterBroker {
+    /// The broker id.
+    pub id: i32,
+    /// `host:port`
+    pub address: String,
+    /// `broker.rack`
+    pub rack: Option<String>,
+    /// Whether it is fenced, for example because it has stopped.
+    pub is_fenced: bool,
+}
+
+/// A versioned cluster feature (KIP-584).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Feature {
+    /// The feature name.
+    pub name: String,
+    /// The finalized level.
+    pub level: Option<i16>,
+    /// The lowest level that the broker supports.
+    pub min: i16,
+    /// The highest level that the broker supports.
+    pub max: i16,
+}
+
+impl<T: Transport> Client<T> {
+    /// Describes the cluster and its brokers.
+    pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
+        let mut connection = self.any().await?;
+        let Some(version) = connection.version::<DescribeClusterRequest>() else {
+            drop(connection);
+            return self.describe_cluster_by_metadata().await;
+        };
+        let include_fenced_brokers = version >= FIRST_VERSION_WITH_FENCED;
+        let request = DescribeClusterRequest { include_fenced_brokers, ..Default::default() };
+        let response = connection.call(&request).await?;
+        check(
+            || "describing the cluster".to_owned(),
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
+        let broker = |broker: &DescribeClusterBroker<'_>| ClusterBroker {
+            id: broker.broker_id,
+            address: address_text(&broker.host, broker.port),
+            rack: broker.rack.as_deref().map(str::to_owned),
+            is_fenced: broker.is_fenced,
+        };
+        Ok(ClusterDescription {
+            id: response.cluster_id.to_string(),
+            controller: response.controller_id,
+            brokers: response.brokers.iter().map(broker).collect(),
+        })
+    }
+
+    async fn describe_cluster_by_metadata(&self) -> Result<ClusterDescription, ClientError> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let mut connection = self.any().await?;
+        let response = connection.call(&request).await?;
+        let broker = |broker: &MetadataResponseBroker<'_>| ClusterBroker {
+            id: broker.node_id,
+            address: address_text(&broker.host, broker.port),
+            rack: broker.rack.as_deref().map(str::to_owned),
+            is_fenced: false,
+        };
+        Ok(ClusterDescription {
+            id: response.cluster_id.as_deref().unwrap_or("-").to_owned(),
+            controller: response.controller_id,
+            brokers: response.brokers.iter().map(broker).collect(),
+        })
+    }
+
+    /// The features that a broker supports, sorted by name.
+    pub async fn features(&self) -> Result<Vec<Feature>, ClientError> {
+        let mut connection = self.any().await?;
+        let response = connection.call(&api_versions_request(self.config().client_id)).await?;
+        let features = response.supported_features.iter().map(|feature| {
+            let finalized =
+                response.finalized_features.iter().find(|finalized| finalized.name == feature.name);
+            Feature {
+                name: feature.name.to_string(),
+                level: finalized.map(|finalized| finalized.max_version_level),
+                min: feature.min_version,
+                max: feature.max_version,
+            }
+        });
+        let mut features: Vec<Feature> = features.collect();
+        features.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(features)
+    }
+
+    /// Why a broker rejects produce requests. `None` if it accepts them, is unreachable, or is another implementation.
+    pub async fn produce_refusal(&self, broker: i32) -> Result<Option<String>, ClientError> {
+        let resource = DescribeConfigsResource {
+            resource_type: ResourceKind::Broker.wire(),
+            resource_name: broker.to_string().into(),
+            configuration_keys: Some(vec![PRODUCE_REFUSAL_CONFIG.into()]),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let reason = async {
+            let mut connection = self.broker(broker).await?;
+            let response = connection.call(&request).await?;
+            let mut configs = response.results.iter().flat_map(|result| &result.configs);
+            let found = configs.find(|config| config.name == PRODUCE_REFUSAL_CONFIG);
+            Ok::<_, ClientError>(found.and_then(|config| config.value.as_deref()).map(str::to_owned))
+        };
+        match reason.await {
+            Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
+    /// Removes the registration of a broker that has been shut down.
+    pub async fn unregister_broker(&self, id: i32) -> Result<(), ClientError> {
+        let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        check(|| format!("unregistering broker {id}"), response.error_code, response.error_message.as_deref())
+    }
+}

@@ -1,0 +1,77 @@
+//! CopyRecords, this broker's extension that appends batches from another cluster at their original offsets.
+
+use std::collections::BTreeMap;
+
+use protocol::error::ErrorCode;
+use protocol::messages::copy_records::{CopyPartition, CopyRecordsRequest, CopyTopic};
+use protocol::wire::Records;
+
+use crate::{Client, ClientError, TopicPartition, Transport};
+
+/// Record batches to append to one partition.
+#[derive(Debug)]
+pub struct CopyBatches {
+    /// The destination partition.
+    pub partition: TopicPartition,
+    /// The destination topic's `migration.source`.
+    pub source: String,
+    /// The log start offset of the source partition.
+    pub log_start_offset: i64,
+    /// Concatenated batches. Empty to query the log end offset.
+    pub records: Vec<u8>,
+}
+
+/// The result for one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyResult {
+    /// NONE if all in-sync replicas have the batches.
+    pub code: ErrorCode,
+    /// The broker's error message.
+    pub message: Option<String>,
+    /// The log end offset of the destination, if the broker reports it.
+    pub log_end_offset: Option<i64>,
+}
+
+impl<T: Transport> Client<T> {
+    /// Appends batches to partitions that `leader` leads, keeping their offsets.
+    pub async fn copy_batches(
+        &self,
+        leader: i32,
+        copies: Vec<CopyBatches>,
+    ) -> Result<BTreeMap<TopicPartition, CopyResult>, ClientError> {
+        let mut topics: BTreeMap<String, CopyTopic<'_>> = BTreeMap::new();
+        for copy in copies {
+            let topic = topics.entry(copy.partition.topic.clone()).or_insert_with(|| CopyTopic {
+                name: copy.partition.topic.into(),
+                source: copy.source.into(),
+                ..Default::default()
+            });
+            let records = Some(copy.records).filter(|records| !records.is_empty());
+            topic.partitions.push(CopyPartition {
+                index: copy.partition.partition,
+                log_start_offset: copy.log_start_offset,
+                records: records.map(|records| Records::from(bytes::Bytes::from(records))),
+                ..Default::default()
+            });
+        }
+        let request = CopyRecordsRequest {
+            timeout_ms: self.timeout_ms(),
+            topics: topics.into_values().collect(),
+            ..Default::default()
+        };
+        let mut connection = self.broker(leader).await?;
+        let response = connection.call(&request).await?;
+        let mut results = BTreeMap::new();
+        for topic in &response.topics {
+            for row in &topic.partitions {
+                let result = CopyResult {
+                    code: ErrorCode(row.error_code),
+                    message: row.error_message.as_deref().map(str::to_owned),
+                    log_end_offset: Some(row.log_end_offset).filter(|offset| *offset >= 0),
+                };
+                results.insert(TopicPartition::new(topic.name.as_ref(), row.index), result);
+            }
+        }
+        Ok(results)
+    }
+}

@@ -1,0 +1,25 @@
+//! Administrative operations.
+
+#[cfg(feature = "acls")]
+mod acls;
+mod cluster;
+mod configs;
+mod copy;
+mod quorum;
+mod quotas;
+mod reassignment;
+mod storage;
+mod topics;
+mod users;
+
+#[cfg(feature = "acls")]
+pub use acls::AclFilter;
+pub use cluster::{ClusterBroker, ClusterDescription, Feature};
+pub use configs::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind};
+pub use copy::{CopyBatches, CopyResult};
+pub use quorum::{Quorum, QuorumMember};
+pub use quotas::QuotaEntry;
+pub use reassignment::{Election, Reassignment};
+pub use storage::{LogDir, ReplicaSize};
+pub use topics::{CreatedTopic, NewTopic};
+pub use users::ScramUser;

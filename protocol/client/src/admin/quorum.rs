@@ -1,0 +1,132 @@
+//! The metadata quorum.
+
+use protocol::messages::describe_quorum::{PartitionQuery, ReplicaState, TopicQuery};
+use protocol::messages::{
+    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, add_raft_voter,
+};
+use uuid::Uuid;
+
+use crate::{Client, ClientError, Transport, check};
+
+/// The conventional name of the controller listener.
+const CONTROLLER_LISTENER: &str = "CONTROLLER";
+
+/// The topic name of the metadata log.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// The metadata quorum as its leader reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Quorum {
+    /// The node id of the active controller, or -1.
+    pub leader: i32,
+    /// The leader epoch.
+    pub epoch: i32,
+    /// The high watermark of the metadata log.
+    pub high_watermark: i64,
+    /// Voters, then observers, each sorted by id.
+    pub members: Vec<QuorumMember>,
+}
+
+impl Quorum {
+    /// How many entries a member is behind the leader.
+    pub fn lag(&self, member: &QuorumMember) -> i64 {
+        let leader = self.members.iter().find(|member| member.id == self.leader);
+        leader.map_or(0, |leader| (leader.log_end_offset - member.log_end_offset).max(0))
+    }
+}
+
+/// A voter or an observer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumMember {
+    /// The node id.
+    pub id: i32,
+    /// The directory id (KIP-853), or nil if the broker does not report it.
+    pub directory: Uuid,
+    /// Whether it is a voter.
+    pub is_voter: bool,
+    /// The log end offset of its metadata log.
+    pub log_end_offset: i64,
+    /// When it last caught up with the leader, in ms since the epoch.
+    pub caught_up_ms: Option<i64>,
+    /// When it last fetched from the leader, in ms since the epoch.
+    pub last_fetch_ms: Option<i64>,
+}
+
+impl<T: Transport> Client<T> {
+    /// Describes the metadata quorum. `None` if the broker does not support DescribeQuorum.
+    pub async fn quorum(&self) -> Result<Option<Quorum>, ClientError> {
+        let mut connection = self.controller().await?;
+        if connection.version::<DescribeQuorumRequest<'_>>().is_none() {
+            return Ok(None);
+        }
+        let topic = TopicQuery {
+            topic_name: METADATA_TOPIC.into(),
+            partitions: vec![PartitionQuery::default()],
+            ..Default::default()
+        };
+        let response =
+            connection.call(&DescribeQuorumRequest { topics: vec![topic], ..Default::default() }).await?;
+        let what = || "describing the metadata quorum".to_owned();
+        check(what, response.error_code, response.error_message.as_deref())?;
+        let Some(found) = response.topics.iter().flat_map(|topic| &topic.partitions).next() else {
+            return Ok(None);
+        };
+        check(what, found.error_code, found.error_message.as_deref())?;
+        let member = |is_voter: bool| {
+            move |state: &ReplicaState| QuorumMember {
+                id: state.replica_id,
+                directory: state.replica_directory_id,
+                is_voter,
+                log_end_offset: state.log_end_offset,
+                caught_up_ms: Some(state.last_caught_up_timestamp).filter(|ms| *ms >= 0),
+                last_fetch_ms: Some(state.last_fetch_timestamp).filter(|ms| *ms >= 0),
+            }
+        };
+        let mut members: Vec<QuorumMember> = found.current_voters.iter().map(member(true)).collect();
+        members.sort_by_key(|member| member.id);
+        let voters = members.len();
+        members.extend(found.observers.iter().map(member(false)));
+        members[voters..].sort_by_key(|member| member.id);
+        Ok(Some(Quorum {
+            leader: found.leader_id,
+            epoch: found.leader_epoch,
+            high_watermark: found.high_watermark,
+            members,
+        }))
+    }
+
+    /// Promotes an observer to a voter. `address` is its `host:port`.
+    pub async fn add_voter(&self, id: i32, directory: Uuid, address: &str) -> Result<(), ClientError> {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        let listener = add_raft_voter::Listener {
+            name: CONTROLLER_LISTENER.into(),
+            host: host.trim_matches(['[', ']']).to_owned().into(),
+            port: port.parse().unwrap_or_default(),
+            ..Default::default()
+        };
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: self.timeout_ms(),
+            voter_id: id,
+            voter_directory_id: directory,
+            listeners: vec![listener],
+            ..Default::default()
+        };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        check(|| format!("adding voter {id}"), response.error_code, response.error_message.as_deref())
+    }
+
+    /// Removes a voter from the quorum.
+    pub async fn remove_voter(&self, id: i32, directory: Uuid) -> Result<(), ClientError> {
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: directory,
+            ..Default::default()
+        };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        check(|| format!("removing voter {id}"), response.error_code, response.error_message.as_deref())
+    }
+}

@@ -1,0 +1,206 @@
+//! Why an operation failed.
+
+use std::io;
+
+use protocol::error::ErrorCode;
+
+use crate::TopicPartition;
+
+/// Why an operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The bootstrap list is empty.
+    #[error("no bootstrap broker configured")]
+    NoBootstrap,
+    /// A connection could not be established.
+    #[error("cannot connect to {address}: {source}")]
+    Connect {
+        /// The broker's address.
+        address: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A connection was lost or a request timed out. The broker may have executed the request.
+    #[error("connection to {address} failed: {source}")]
+    Connection {
+        /// The broker's address.
+        address: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// TLS failed in a way that a retry will not fix.
+    #[error("TLS connection to {address} failed: {reason}")]
+    Tls {
+        /// The broker's address.
+        address: String,
+        /// The cause.
+        reason: String,
+    },
+    /// A request could not be encoded, or a response is malformed.
+    #[error("Kafka protocol error with {address}: {reason}")]
+    Protocol {
+        /// The broker's address.
+        address: String,
+        /// What was wrong.
+        reason: String,
+    },
+    /// The client and the broker have no version of a request in common.
+    #[error("{address} does not support a compatible version of {api}")]
+    Unsupported {
+        /// The broker's address.
+        address: String,
+        /// Kafka's name for the API.
+        api: &'static str,
+    },
+    /// The cluster metadata does not list this broker.
+    #[error("broker {id} is not in the cluster metadata (it may be down)")]
+    UnknownBroker {
+        /// The broker id.
+        id: i32,
+    },
+    /// The partition is offline.
+    #[error("partition {} of '{}' has no leader: {why}", .partition.partition, .partition.topic)]
+    NoLeader {
+        /// The partition.
+        partition: TopicPartition,
+        /// Where its replicas are, and which of those brokers are down.
+        why: String,
+    },
+    /// The topic does not exist.
+    #[error("topic '{name}' does not exist{}", did_you_mean(.nearest.as_deref()))]
+    NoSuchTopic {
+        /// The topic name.
+        name: String,
+        /// A topic with a similar name.
+        nearest: Option<String>,
+    },
+    /// The partition does not exist.
+    #[error("topic '{topic}' has no partition {partition} (partition count: {count})")]
+    NoSuchPartition {
+        /// The topic name.
+        topic: String,
+        /// The requested partition.
+        partition: i32,
+        /// The topic's partition count.
+        count: usize,
+    },
+    /// The group does not exist.
+    #[error("group '{name}' does not exist{}", did_you_mean(.nearest.as_deref()))]
+    NoSuchGroup {
+        /// The group id.
+        name: String,
+        /// A group with a similar id.
+        nearest: Option<String>,
+    },
+    /// The offsets of a group with members cannot be reset.
+    #[error(
+        "group '{name}' has {members} active member{} ({}) that would overwrite the new offsets",
+        if *.members == 1 { "" } else { "s" },
+        .clients.join(", ")
+    )]
+    GroupActive {
+        /// The group id.
+        name: String,
+        /// The number of members.
+        members: usize,
+        /// Their distinct client ids and hosts.
+        clients: Vec<String>,
+    },
+    /// The broker responded with an error code.
+    #[error("{what}: {}", code_text(*.code, .message.as_deref()))]
+    Refused {
+        /// The operation.
+        what: String,
+        /// Kafka's error code.
+        code: ErrorCode,
+        /// The broker's error message, unchanged.
+        message: Option<String>,
+    },
+}
+
+impl ClientError {
+    /// The error code, if a broker returned one.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            ClientError::Refused { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+
+    /// Whether a retry may succeed.
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            ClientError::Connect { .. }
+            | ClientError::Connection { .. }
+            | ClientError::UnknownBroker { .. }
+            | ClientError::NoLeader { .. } => true,
+            ClientError::Refused { code, .. } => code.is_retriable(),
+            _ => false,
+        }
+    }
+
+    /// The former name of [`ClientError::is_retriable`].
+    pub fn is_passing(&self) -> bool {
+        self.is_retriable()
+    }
+
+    /// Whether a coordinator is loading, has moved or is unavailable.
+    pub fn is_coordinator_error(&self) -> bool {
+        self.code().is_some_and(is_coordinator_code)
+    }
+}
+
+pub(crate) fn is_coordinator_code(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::NOT_COORDINATOR
+    )
+}
+
+fn did_you_mean(nearest: Option<&str>) -> String {
+    nearest.map(|nearest| format!("; did you mean '{nearest}'?")).unwrap_or_default()
+}
+
+/// The entry of `known` that is most similar to `name`, if it could be a misspelling.
+pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let distance = |known: &'a str| (strsim::damerau_levenshtein(name, known), known);
+    let (distance, best) = known.into_iter().map(distance).min()?;
+    (distance <= 1 + name.len() / 4).then(|| best.to_owned())
+}
+
+/// Formats an error code with the broker's message, or with Kafka's default message.
+pub fn code_text(code: ErrorCode, message: Option<&str>) -> String {
+    let message = message.filter(|message| !message.is_empty()).unwrap_or(code.message());
+    format!("{} ({})", message.trim_end_matches('.'), code.name())
+}
+
+/// Turns a nonzero error code into [`ClientError::Refused`]. `what` describes the operation.
+pub fn check(what: impl FnOnce() -> String, code: i16, message: Option<&str>) -> Result<(), ClientError> {
+    let code = ErrorCode(code);
+    if code.is_none() {
+        return Ok(());
+    }
+    Err(ClientError::Refused { what: what(), code, message: message.map(str::to_owned) })
+}
+
+/// The error for a response that omits the requested item.
+pub(crate) fn missing_result(what: String) -> ClientError {
+    let message = Some("The response contains no result.".to_owned());
+    ClientError::Refused { what, code: ErrorCode::UNKNOWN_SERVER_ERROR, message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_similar_names_are_suggested() {
+        let known = ["orders", "payments", "orders-eu"];
+        assert_eq!(nearest("ordres", known).as_deref(), Some("orders"));
+        assert_eq!(nearest("order", known).as_deref(), Some("orders"));
+        assert_eq!(nearest("greetings", known), None);
+        assert_eq!(nearest("x", []), None);
+    }
+}

@@ -1,0 +1,51 @@
+//! The Kafka client of `brokerctl`, the console and `bench`.
+//!
+//! The client is asynchronous, but has no executor, sockets or clock: a [`Transport`] supplies them. All operations are methods of
+//! [`Client`], take `&self` and may run concurrently. Futures need not be `Send`.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `transport` | what a program must supply |
+//! | `connection`, `sasl` | one connection: version negotiation, authentication, requests |
+//! | `client`, `pool` | routing, retries, connection reuse |
+//! | `fan_out` | concurrent requests to several brokers, with partial results |
+//! | `metadata`, `coordinator` | topics, leaders and coordinators |
+//! | `offsets`, `produce`, `fetch` | partition data |
+//! | `group` | consumer groups: descriptions, committed offsets, offset resets, membership |
+//! | `transaction` | transactions: descriptions, hanging transactions |
+//! | `admin` | topics, configs, ACLs, users, quotas, the cluster |
+//! | `error` | why an operation failed |
+
+mod admin;
+mod client;
+mod connection;
+mod coordinator;
+mod error;
+mod fan_out;
+mod fetch;
+mod group;
+mod metadata;
+mod offsets;
+mod pool;
+mod produce;
+mod sasl;
+mod transaction;
+mod transport;
+
+pub use protocol::client::{Partition, Topic, TopicPartition};
+
+pub use admin::*;
+pub use client::{Client, Config, RETRY_BACKOFF};
+pub use connection::{Connection, Versions};
+pub use coordinator::{CoordinatorType, OFFSETS_TOPIC, UnavailableCoordinator};
+pub use error::{ClientError, check, code_text, nearest};
+pub use fan_out::{Partial, PartitionsByBroker};
+pub use fetch::FetchLimits;
+pub use group::*;
+pub use metadata::select_partitions;
+pub use offsets::{LogRange, OffsetSpec};
+pub use pool::PooledConnection;
+pub use produce::ProduceBatch;
+pub use sasl::Credentials;
+pub use transaction::*;
+pub use transport::{Route, Stream, Target, Transport};

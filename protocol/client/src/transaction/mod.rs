@@ -1,0 +1,11 @@
+//! Transactions.
+
+#[cfg(feature = "acls")]
+mod abort;
+mod describe;
+mod hanging;
+
+#[cfg(feature = "acls")]
+pub use abort::{AbortError, AbortPlan, AbortRisk};
+pub use describe::{TransactionDescription, TransactionListing};
+pub use hanging::{DEFAULT_HANGING_IDLE_SECONDS, OpenTransaction};
