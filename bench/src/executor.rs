@@ -6,11 +6,11 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use broker_runtime::launch::{self, ExecutorThread};
 use glommio::timer::Timer;
 use glommio::{LocalExecutorBuilder, Placement};
 
 use crate::error::BenchError;
-use crate::launch::{self, ExecutorThread};
 use crate::sys;
 
 /// How often the executor looks for I/O while tasks run. With a short one glommio 0.9 can park although work is ready, which the heartbeats

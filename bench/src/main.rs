@@ -15,13 +15,9 @@ mod executor;
 mod fake_broker;
 mod input;
 mod interrupt;
-#[path = "../../broker/src/runtime/launch.rs"]
-mod launch;
 mod limits;
 mod load;
 mod member;
-#[path = "../../broker/src/runtime/nudge.rs"]
-mod nudge;
 mod payload;
 mod produce;
 mod report;

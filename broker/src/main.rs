@@ -2,12 +2,16 @@
 
 use std::process::ExitCode;
 
-use broker::config::{Flags, example, read};
 use broker::process::ports::PortTable;
-use broker::process::{logging, neighbours, server, signals};
-use broker::runtime::allocator::Allocator;
-use broker::{Error, runtime};
+use broker::process::{neighbours, server, signals};
+use broker_config::sources::from_kafka::port_of;
+use broker_config::{Flags, LogFormat, example, read};
+use broker_engine::node::Error;
+use broker_log::subscriber as logging;
+use broker_runtime::{self as runtime, Allocator};
 use clap::Parser;
+
+const LOGGER: &str = "broker";
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -40,7 +44,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
         print!("{}", example::file(&loaded));
         return Ok(());
     }
-    let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(neighbours::port_of);
+    let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(port_of);
     let elsewhere = loaded.from_kafka.zookeeper_connect().filter(|_| zookeeper.is_none()).map(str::to_owned);
     let (mut config, mut notes) = (loaded.merged.config, loaded.from_kafka.notes());
     notes.extend(config.security_warnings());
@@ -54,16 +58,16 @@ fn run(flags: &Flags) -> Result<(), Error> {
         println!("The configuration is valid.");
         return Ok(());
     }
-    logging::start(&config).map_err(Error::Unsuitable)?;
-    notes.iter().for_each(|note| tracing::warn!("{note}"));
+    logging::start(&config.log_filter, config.log_format == LogFormat::Json).map_err(Error::Unsuitable)?;
+    notes.iter().for_each(|note| broker_log::warn!("{note}"));
     signals::block().map_err(|error| Error::system("cannot block signals", error))?;
     let neighbours = match zookeeper {
         Some(port) => neighbours::join(&mut config, port).map_err(Error::Unsuitable)?,
         None => None,
     };
     if let Some(connect) = elsewhere.filter(|_| config.controller_quorum_voters.is_empty()) {
-        tracing::warn!(
-            zookeeper.connect = connect,
+        broker_log::warn!(
+            { zookeeper.connect = connect },
             "this broker is a cluster by itself. To be one with brokers of other machines, all of them need controller.quorum.voters=ID@HOST:PORT,… and the same \
              cluster.secret.file=FILE, which is made by: head -c 32 /dev/urandom | base64 > FILE"
         );

@@ -18,17 +18,16 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use broker::config::load;
 use broker::process::{server, signals};
-use broker::runtime::cores;
+use broker_config::load;
+use broker_runtime::cores;
 use protocol::Request;
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::records::{BatchBuilder, BatchOptions};
-use protocol::wire::Few;
-use protocol::wire::Records;
+use protocol::wire::{Few, Records};
 
 const TOPIC: &str = "t";
 const CREATE_TOPICS_VERSION: i16 = 7;

@@ -11,12 +11,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use broker_tls::session::Broken;
 use client_security::{Connector, tls};
 use futures::io::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 use rustls::CipherSuite;
 
-use super::session::Broken;
 use super::tls::{SEAL_BYTES, Tls};
 use crate::error::BenchError;
 use crate::{executor, sys};

@@ -3,9 +3,6 @@
 mod brokers;
 mod connection;
 mod coordinator;
-#[path = "../../../broker/src/net/tls/session.rs"]
-#[allow(dead_code, reason = "what the broker's side needs")]
-mod session;
 mod tls;
 mod topic;
 
@@ -15,11 +12,12 @@ use std::time::Duration;
 
 use client_security::settings::Credentials;
 use client_security::{Connector, Login};
+use protocol::error::ErrorCode;
+use protocol::frame;
 use protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use protocol::wire::{Decoder, Message, Request};
-use protocol::{error::ErrorCode, frame};
 use uuid::Uuid;
 
 use crate::error::BenchError;

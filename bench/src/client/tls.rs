@@ -3,11 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use broker_tls::session::{Broken, Opened, Records, Session};
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, ClientConfig, Error};
-
-use super::session::{Broken, Opened, Records, Session};
 
 /// Received at once.
 pub const RECEIVE_BYTES: usize = 64 << 10;

@@ -1,17 +1,16 @@
-//! From settings to a running process, and back to a clean stop.
+//! From a configuration to a running process, and back to a clean shutdown.
 //!
-//! - [`server`]: the order of starting and of stopping;
-//! - `plan`: what the configuration comes to on this machine;
-//! - [`ports`]: the table of open ports and their security;
-//! - [`signals`], [`systemd`]: who tells the process what to do, and whom it tells;
-//! - `ready_file`: how others learn that it serves;
-//! - [`logging`]: its log.
+//! - `server`: the order of startup and shutdown;
+//! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
+//! - `neighbours`: brokers on one machine that form a cluster automatically;
+//! - `ports`: the table of open ports and their security;
+//! - `signals`, `systemd`, `ready_file`: communication with the service manager.
 
-pub mod logging;
+mod cores;
 pub mod neighbours;
 pub(crate) mod plan;
 pub mod ports;
 mod ready_file;
 pub mod server;
 pub mod signals;
-pub mod systemd;
+mod systemd;

@@ -14,23 +14,23 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker_config::settings::zookeeper::ZookeeperListen;
+use broker_config::values::{HostPort, ProcessRoles, Value};
+use broker_config::voters::{QuorumVoter, QuorumVoters};
+use broker_config::{Config, identity};
+use broker_runtime as runtime;
+use broker_server::shard::Shard;
+use broker_server::zookeeper::commands;
 use protocol::messages::add_raft_voter::AddRaftVoterRequest;
 use protocol::{ErrorCode, uuid_text};
 
-use crate::config::Config;
-use crate::config::values::{HostPort, ProcessRoles, Value};
-use crate::config::voters::{QuorumVoter, QuorumVoters};
-use crate::controller::identity;
-use crate::runtime;
-use crate::shard::Shard;
-use crate::znodes::commands;
-use crate::znodes::config::ZookeeperListen;
+const LOGGER: &str = "broker::process::neighbours";
 
 const SECRET: &str = "secret";
 const MEMBERS: &str = "members";
@@ -56,23 +56,6 @@ struct Member {
     id: i32,
     address: HostPort,
     votes: bool,
-}
-
-/// The port, if all the addresses of `zookeeper.connect` are this machine's.
-pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
-    let addresses = zookeeper_connect.split('/').next()?.split(',').map(str::trim);
-    let mut port = None;
-    for address in addresses {
-        let (host, given) = address.rsplit_once(':').unwrap_or((address, "2181"));
-        let host = host.trim_matches(['[', ']']);
-        let is_here =
-            host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        port = port.or(Some(given.parse().ok()?));
-        if !is_here {
-            return None;
-        }
-    }
-    port
 }
 
 /// Makes the broker one of its neighbours: `config` then says who they are. None: it is a cluster by itself.
@@ -239,7 +222,7 @@ impl Neighbours {
 /// Has the node vote as soon as there are enough of them. Runs on the controller's shard.
 pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
     if let Err(error) = neighbours.change(|_| Ok(())) {
-        tracing::warn!(%error, "the data directory does not keep who this node's neighbours are");
+        broker_log::warn!(%error, "the data directory does not keep who this node's neighbours are");
     }
     while !shard.is_closing.get() && !neighbours.votes().unwrap_or(true) {
         if neighbours.is_to_vote().unwrap_or(false)
@@ -265,11 +248,11 @@ pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
                         Ok(())
                     });
                     if let Err(error) = noted {
-                        tracing::warn!(%error, "it cannot be written down that this node votes");
+                        broker_log::warn!(%error, "it cannot be written down that this node votes");
                     }
                     return;
                 }
-                outcome => tracing::debug!(?outcome, "this node does not vote yet"),
+                outcome => broker_log::debug!(?outcome, "this node does not vote yet"),
             }
         }
         runtime::sleep(LOOK).await;
@@ -279,22 +262,6 @@ pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_addresses_of_this_machine_make_neighbours() {
-        for (text, port) in [
-            ("localhost:2181", Some(2181)),
-            ("localhost", Some(2181)),
-            ("127.0.0.1:2182/kafka", Some(2182)),
-            ("[::1]:2181,localhost:2181", Some(2181)),
-            ("localhost:2181,zk2:2181", None),
-            ("zookeeper:2181", None),
-            ("10.0.0.1:2181", None),
-            ("localhost:x", None),
-        ] {
-            assert_eq!(port_of(text), port, "{text}");
-        }
-    }
 
     #[test]
     fn the_first_begins_the_others_follow_and_a_cleaned_folder_is_made_anew() {

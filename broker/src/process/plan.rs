@@ -1,20 +1,21 @@
 //! What a configuration comes to on this machine: shards, memory, open files. What cannot work is told here, before anything is touched.
 
+use broker_config::{Config, Cores};
+use broker_engine::node::{Error, SHARD_CACHE_BYTES_MIN};
+use broker_runtime::cgroup::GroupLimits;
+use broker_runtime::descriptors::{Descriptors, Needs};
+use broker_runtime::{cores, limits, memory, uring};
 use coord::config::TopicDefaults;
 
-use crate::Error;
-use crate::config::{Config, Cores};
-use crate::runtime::cgroup::GroupLimits;
-use crate::runtime::descriptors::{Descriptors, Needs};
-use crate::runtime::{cores, limits, memory, uring};
+use crate::process::cores::chosen;
+
+const LOGGER: &str = "broker::process::plan";
 
 /// With fewer open files a busy broker may have to refuse clients.
 const OPEN_FILES_MIN: u64 = 16_384;
 
 /// Share of the machine's memory that is used if the configuration does not say.
 const MEMORY_SHARE: u64 = 2;
-/// With less the cache of a shard cannot hold what is on its way to the disk.
-pub(crate) const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
 
 /// What the broker is going to have.
 #[derive(Debug)]
@@ -47,10 +48,10 @@ impl Plan {
         let shards = match config.cores {
             Cores::All => Shards::by_default(allowed, groups.cpus, total / needed),
             Cores::List(_) => {
-                let cores = cores::chosen(&config.cores, &allowed, cores::on_machine());
+                let cores = chosen(&config.cores, &allowed, cores::on_machine());
                 let cores = cores.map_err(Error::Unsuitable)?;
                 if let Some(quota) = groups.cpus.filter(|cpus| *cpus < cores.len() as f64) {
-                    tracing::warn!(
+                    broker_log::warn!(
                         shards = cores.len(),
                         quota,
                         "more shards than the control group has processor time for: they will stand still now and then"
@@ -85,7 +86,7 @@ fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
     };
     let descriptors = Descriptors::share_out(limit, needs).map_err(Error::Unsuitable)?;
     if limit < OPEN_FILES_MIN {
-        tracing::warn!(
+        broker_log::warn!(
             files = limit,
             clients = descriptors.clients,
             "few open files are allowed, and each client needs one: more clients than this are refused; raise LimitNOFILE"
@@ -103,7 +104,7 @@ impl Shards {
         let count = allowed.len().min(by_quota).min(by_memory).max(1);
         let are_pinned = count == allowed.len();
         if !are_pinned {
-            tracing::info!(
+            broker_log::info!(
                 cores = allowed.len(),
                 shards = count,
                 quota = cpus,

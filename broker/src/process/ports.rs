@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use crate::admin::config::Console;
-use crate::cluster;
-use crate::config::{ClusterTls, Config, Listener};
-use crate::security::config::ClientAuth;
-use crate::shard::BrokerInfo;
+use broker_config::console::Console;
+use broker_config::settings::security::ClientAuth;
+use broker_config::{ClusterTls, Config, Listener};
+use broker_engine::node::BrokerInfo;
+use broker_transport::cluster;
 
 const HEADER: [&str; 5] = ["PORT", "ADDRESS", "ENCRYPTION", "AUTHENTICATION", "ACLS"];
 

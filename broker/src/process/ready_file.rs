@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::admin;
-use crate::shard::BrokerInfo;
+use broker_engine::node::BrokerInfo;
+use broker_http as admin;
 
 /// Appears whole or not at all, so that a reader never sees half of it.
 pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {

@@ -12,75 +12,52 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use broker_config::live::LiveConfig;
+use broker_config::settings::zookeeper::settings_within;
+use broker_config::{
+    ClientListener, Config, Cores, Durability, HostPort, Listener, SecurityProtocol, host_name,
+};
+use broker_engine::controller::{self, CONTROLLER_SHARD, ShardMetadata};
+use broker_engine::coordinators::groups::{self, Groups};
+use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::sessions::{FetchSessions, SessionLimits};
+use broker_engine::links::asking::AskedNodes;
+use broker_engine::metadata::MetadataHost;
+use broker_engine::metrics::ShardMetrics;
+use broker_engine::node::{BrokerInfo, Error};
+use broker_engine::transactions::config::transaction_config_within;
+use broker_engine::transactions::{Transactions, peers};
+use broker_engine::znodes::Znodes;
+use broker_http::{self as admin, Admin};
+use broker_runtime::budget::Budget;
+use broker_runtime::clock::DeletionClock;
+use broker_runtime::mesh::{MeshSeed, mesh};
+use broker_runtime::{self as runtime, Background, ExecutorOptions, Guard, Pulse, memory};
+use broker_server::access::{discovery, login, reload};
+use broker_server::api;
+use broker_server::hosts::replication;
+use broker_server::net::table::recorder;
+use broker_server::net::{Limits, Net, Services, accept};
+use broker_server::security;
+use broker_server::security::jwks::{self, KeysInUse};
+use broker_server::security::tls::{self, ListenerTls};
+use broker_server::shard::event::{Event, Phase};
+use broker_server::shard::quotas::ClientQuotas;
+use broker_server::shard::{Replication, Shard};
+use broker_server::zookeeper::{self, relay};
+use broker_transport::cluster::{self, Cluster, Purpose, Secret};
+use broker_transport::net::listener::{Accepting, ListenerId, Listeners, bind};
 use coord::metadata::MetadataImage;
 use tokio::sync::watch;
 
-use crate::admin::Admin;
-use crate::cluster::asking::AskedNodes;
-use crate::cluster::{self, Cluster, Purpose, Secret};
-use crate::config::{Config, Cores, Durability, HostPort, Listener, SecurityProtocol};
-use crate::controller::{self, CONTROLLER_SHARD, MetadataHost, ShardMetadata};
-use crate::coordinators::groups::{self, Groups};
-use crate::coordinators::kinds::Change;
-use crate::data::append_queue::AppendQueue;
-use crate::data::sessions::{FetchSessions, SessionLimits};
-use crate::metrics::ShardMetrics;
-use crate::net::listener::{self, Accepting, ListenerId, bind};
-use crate::net::table::recorder;
-use crate::net::{Limits, Listeners, Net, Services};
-use crate::process::logging;
 use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
 use crate::process::ports::PortTable;
 use crate::process::systemd::Notifier;
 use crate::process::{ready_file, signals};
-use crate::runtime::clock::DeletionClock;
-use crate::runtime::{self, Background, ExecutorOptions, Guard, Pulse, memory};
-use crate::security::authorize::discovery;
-use crate::security::jwks::{self, KeysInUse};
-use crate::security::login;
-use crate::security::quotas::ClientQuotas;
-use crate::security::tls::{self, ListenerTls};
-use crate::shard::budget::Budget;
-use crate::shard::live::LiveConfig;
-use crate::shard::mesh::{MeshSeed, mesh};
-use crate::shard::placement::ShardId;
-use crate::shard::{BrokerInfo, ClientListener, Replication, Shard, replication};
-use crate::transactions::config::transaction_config_within;
-use crate::transactions::{Transactions, peers};
-use crate::znodes::config::settings_within;
-use crate::znodes::{Znodes, relay};
-use crate::{Error, admin, api, security, znodes};
 
-/// What happens to the process.
-#[derive(Debug)]
-pub enum Event {
-    /// SIGTERM or SIGINT.
-    Signal(i32),
-    /// The shard has reached the phase.
-    Reached(ShardId, Phase),
-    /// The shard cannot go on.
-    Failed(ShardId, String),
-}
-
-/// All shards enter a phase together, after the last one has done with the former.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
-    /// Open logs, recover.
-    Starting,
-    /// Let a change of the number of shards count. Nothing may be acknowledged before shard 0 has written that down.
-    Settling,
-    /// Let clients in.
-    Serving,
-    /// Clients are still served; other brokers take over what this one leads.
-    Leaving,
-    /// Let nobody in, finish requests.
-    Draining,
-    /// Flush, mark clean.
-    Closing,
-    /// End the executors.
-    Stopped,
-}
+const LOGGER: &str = "broker::process::server";
 
 /// Checks the configuration against this machine.
 pub fn check(config: &Config) -> Result<(), Error> {
@@ -98,7 +75,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let data_dir =
         storage::data_dir::open(&config.data_dir).map_err(|error| Error::Unsuitable(error.to_string()))?;
     let first_users = login::first_users(&config).map_err(Error::Unsuitable)?;
-    let token_keys = KeysInUse::begin(&config).map_err(Error::Unsuitable)?;
+    let token_keys = Arc::new(KeysInUse::begin(&config).map_err(Error::Unsuitable)?);
     let secret = |setting, file: &Option<PathBuf>| {
         file.as_ref().map(|file| Secret::read(setting, file)).transpose().map_err(Error::Unsuitable)
     };
@@ -109,7 +86,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
         .and_then(|listeners| listeners.iter().map(|listener| tls::load(&config, listener)).collect());
     let secured: Vec<Option<ListenerTls>> = secured.map_err(Error::Unsuitable)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
-    let zookeeper = znodes::listener::listen_for(&config, count)?;
+    let zookeeper = zookeeper::listener::listen_for(&config, count)?;
     let admin_socket = bind(&config.admin, 1).map_err(|e| Error::listen("admin", &config.admin, e))?;
     let internal = cluster::listen_address(&config);
     let internal =
@@ -123,13 +100,12 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let broker = Arc::new(BrokerInfo {
         clock: Arc::new(clock),
         listeners,
-        token_keys,
         token_key,
         first_users,
         admin_token,
         admin_address: admin_socket.address,
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
-        neighbours,
+        has_neighbours: neighbours.is_some(),
         cluster,
         cores: shards.cores,
         cores_are_fixed: shards.are_pinned,
@@ -140,7 +116,8 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
         pulses: pulses.clone(),
         config,
     });
-    jwks::keep_fetching(&broker).map_err(|error| Error::system("cannot start threads", error))?;
+    jwks::keep_fetching(&broker, &token_keys)
+        .map_err(|error| Error::system("cannot start threads", error))?;
     let _guard =
         Guard::start(pulses).map_err(|error| Error::system("cannot start the liveness guard", error))?;
     // The ports are held until the process ends.
@@ -156,7 +133,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
         zookeeper: zookeeper.unwrap_or_default(),
         secured,
     };
-    let mut broker = Broker::start(broker, sockets)?;
+    let mut broker = Broker::start(broker, sockets, token_keys, neighbours)?;
     broker.wait_for(Phase::Starting)?;
     for phase in [Phase::Settling, Phase::Serving] {
         broker.enter(phase)?;
@@ -199,15 +176,6 @@ fn advertised(listener: &Listener, actual_port: u16) -> HostPort {
     HostPort { host, port: actual_port }
 }
 
-/// The name of this machine.
-pub fn host_name() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .map(|name| name.trim().to_owned())
-        .ok()
-        .filter(|name| !name.is_empty() && name != "(none)")
-        .unwrap_or_else(|| "localhost".into())
-}
-
 /// Everything that is listened on.
 struct Sockets {
     /// For each listener one for each shard.
@@ -234,7 +202,12 @@ struct Broker {
 }
 
 impl Broker {
-    fn start(info: Arc<BrokerInfo>, sockets: Sockets) -> Result<Broker, Error> {
+    fn start(
+        info: Arc<BrokerInfo>,
+        sockets: Sockets,
+        token_keys: Arc<KeysInUse>,
+        neighbours: Option<Neighbours>,
+    ) -> Result<Broker, Error> {
         let (events_in, events) = mpsc::channel();
         signals::forward(events_in.clone())
             .map_err(|error| Error::system("cannot wait for signals", error))?;
@@ -256,6 +229,8 @@ impl Broker {
             let task = ShardTask {
                 seed,
                 info: info.clone(),
+                token_keys: Arc::clone(&token_keys),
+                neighbours: neighbours.clone(),
                 kafka: kafka.iter_mut().filter_map(Iterator::next).collect(),
                 internal: internal.next(),
                 zookeeper: zookeeper.next(),
@@ -307,7 +282,7 @@ impl Broker {
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
                 Event::Signal(signal) if phase <= Phase::Settling => {
                     // No client was let in: there is nothing to finish, and recovery can be repeated.
-                    tracing::info!(signal, "stopped while starting");
+                    broker_log::info!(signal, "stopped while starting");
                     std::process::exit(0);
                 }
                 Event::Signal(signal) => self.stop_requested = Some(signal),
@@ -328,9 +303,9 @@ impl Broker {
         let main = self.info.main_listener();
         self.systemd.ready(&format!("serving Kafka clients on {}", main.address));
         for warning in security::open_doors(&self.info) {
-            tracing::warn!("{warning}");
+            broker_log::warn!("{warning}");
         }
-        tracing::info!(
+        broker_log::info!(
             node_id = self.info.config.node_id,
             kafka = %main.address,
             advertised = %main.advertised,
@@ -377,7 +352,7 @@ impl Broker {
     }
 
     fn stop(&mut self) -> Result<(), Error> {
-        tracing::info!(signal = self.stop_requested, "stopping");
+        broker_log::info!(signal = self.stop_requested, "stopping");
         self.systemd.stopping();
         self.enter(Phase::Leaving)?;
         self.admin.set_ready(false);
@@ -392,7 +367,7 @@ impl Broker {
         if let Some(path) = &self.info.config.ready_file {
             let _ = std::fs::remove_file(path);
         }
-        tracing::info!(uptime_s = self.info.started.elapsed().as_secs(), "stopped cleanly");
+        broker_log::info!(uptime_s = self.info.started.elapsed().as_secs(), "stopped cleanly");
         Ok(())
     }
 }
@@ -401,6 +376,8 @@ impl Broker {
 struct ShardTask {
     seed: MeshSeed<Shard>,
     info: Arc<BrokerInfo>,
+    token_keys: Arc<KeysInUse>,
+    neighbours: Option<Neighbours>,
     /// One for each listener.
     kafka: Vec<TcpListener>,
     /// A node by itself has none.
@@ -437,6 +414,8 @@ impl ShardTask {
         let shard = Rc::new(Shard {
             id,
             broker: info.clone(),
+            token_keys: self.token_keys,
+            znode_relays: Default::default(),
             mesh: self.seed.plant(),
             cluster: Cluster::new(info.cluster.clone(), id, request_bytes_max, budget.clone(), pulse.clone()),
             budget,
@@ -474,7 +453,7 @@ impl ShardTask {
         }
         shard.start().await?;
         if id == CONTROLLER_SHARD {
-            runtime::spawn(logging::keep_counting(Rc::clone(&shard)));
+            runtime::spawn(report_suppressed_logs(Rc::clone(&shard)));
         }
         let reached = |phase| {
             let _ = self.events.send(Event::Reached(id, phase));
@@ -500,29 +479,29 @@ impl ShardTask {
         }
         shard.tell_coordinators(Change::AppendsPossible);
         peers::serve(&shard);
-        admin::peers::serve(&shard);
+        api::operator_links::serve(&shard);
         relay::serve(&shard);
         replication::open(&shard);
         controller::start::follow(&shard).await;
         let mut accepting = Vec::new();
         for (index, socket) in self.kafka.into_iter().enumerate() {
             let backlog = info.config.socket_listen_backlog_size;
-            let listening = listener::listen(net.clone(), socket, backlog, ListenerId(index as u16));
+            let listening = accept::listen(net.clone(), socket, backlog, ListenerId(index as u16));
             accepting.push(listening.map_err(|error| Error::system("cannot listen for clients", error))?);
         }
         if let Some(socket) = self.zookeeper.take() {
-            let listening = znodes::listener::listen(&shard, socket);
+            let listening = zookeeper::listener::listen(&shard, socket);
             listening.map_err(|error| Error::system("cannot listen for ZooKeeper's clients", error))?;
         }
         if id == CONTROLLER_SHARD {
-            runtime::spawn(znodes::listener::take_over(Rc::clone(&shard)));
-            if let Some(neighbours) = info.neighbours.clone() {
+            runtime::spawn(zookeeper::listener::take_over(Rc::clone(&shard)));
+            if let Some(neighbours) = self.neighbours.take() {
                 runtime::spawn(neighbours::vote(Rc::clone(&shard), neighbours));
             }
         }
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
-            runtime::spawn(tls::reload_on_change(Rc::clone(&shard), self.secured));
+            runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.secured));
             discovery::wait_for_first_users(&shard).await;
         }
         reached(Phase::Serving);
@@ -644,4 +623,14 @@ fn summary(info: &BrokerInfo) -> String {
         },
         memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
     )
+}
+
+/// Suppresses repeated log lines and reports their number, until the shard is closed.
+async fn report_suppressed_logs(shard: Rc<Shard>) {
+    let Some(suppression) = broker_log::subscriber::Suppression::start() else { return };
+    while !shard.is_closing.get() {
+        runtime::sleep(Duration::from_secs(1)).await;
+        suppression.report();
+    }
+    suppression.stop();
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::mpsc;
 
-use crate::process::server::Event;
+use broker_server::shard::event::Event;
 
 /// Blocks the signals in this thread and all that it will start; call it in `main` before any other thread exists.
 pub fn block() -> io::Result<()> {

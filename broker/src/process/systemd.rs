@@ -4,6 +4,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+const LOGGER: &str = "broker::process::systemd";
+
 /// The socket to systemd, if the process was started by a unit of Type=notify.
 #[derive(Debug)]
 pub struct Notifier {
@@ -56,7 +58,7 @@ impl Notifier {
         if let Some((socket, address)) = &self.target
             && let Err(error) = socket.send_to_addr(text.as_bytes(), address)
         {
-            tracing::warn!(%error, "systemd cannot be notified");
+            broker_log::warn!(%error, "systemd cannot be notified");
         }
     }
 }

@@ -4,10 +4,11 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use broker_config::sources::from_kafka::names::{Group, Matters, OF_IMAGES, REFUSED, WITHOUT_MEANING};
+use protocol::messages::metadata::MetadataRequest;
+
 use crate::client::Client;
 use crate::harness::RunningBroker;
-use broker::config::from_kafka::names::{Group, Matters, OF_IMAGES, REFUSED, WITHOUT_MEANING};
-use protocol::messages::metadata::MetadataRequest;
 
 /// A broker that is told nothing of Kafka's settings but what the file or the variables say.
 fn command(dir: &Path) -> Command {
@@ -20,7 +21,7 @@ fn command(dir: &Path) -> Command {
 }
 
 fn first_core() -> String {
-    broker::runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string()
+    broker_runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string()
 }
 
 fn folder() -> tempfile::TempDir {

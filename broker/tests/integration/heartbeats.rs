@@ -13,7 +13,7 @@ use crate::harness::{RunningBroker, wait_until};
 
 /// Half of it is how long an answer is waited for.
 const SESSION: &str = "broker_session_timeout_ms=2000";
-/// Length of a link's first message, and where it says what the link is for (broker/src/cluster/handshake.rs).
+/// Length of a link's first message, and where it says what the link is for (broker/transport/src/cluster/handshake.rs).
 pub const HELLO_BYTES: usize = 64;
 pub const PURPOSE_AT: usize = 6;
 const CONTROL: u8 = 2;

@@ -2,10 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::Client;
-use crate::harness::RunningBroker;
-use crate::harness::cluster::RunningCluster;
-use crate::harness::wait_until;
 use protocol::ErrorCode;
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -18,8 +14,11 @@ use protocol::messages::offset_commit::{
 use protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use protocol::messages::produce::{PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData};
 use protocol::records::{BatchBuilder, BatchOptions, RecordIter, decompress, iter_batches};
-use protocol::wire::Few;
-use protocol::wire::Records;
+use protocol::wire::{Few, Records};
+
+use crate::client::Client;
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{RunningBroker, wait_until};
 
 /// Quick enough for a test, slow enough for a loaded machine.
 const SETTINGS: [&str; 7] = [
@@ -250,7 +249,7 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
     const MESSAGES_IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
     const REQUESTS: usize = 32;
     // Between cores they keep it until the other one has looked at them.
-    let one_core = format!("cores={}", broker::runtime::cores::allowed().expect("readable")[0]);
+    let one_core = format!("cores={}", broker_runtime::cores::allowed().expect("readable")[0]);
     let mut cluster = RunningCluster::start(3, &[&SETTINGS[..], &[&one_core]].concat());
     create_topic(cluster.node(1));
     wait_until_all_in_sync(&cluster, &[1, 2, 3]);

@@ -7,10 +7,6 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::harness::brokerctl::try_brokerctl;
-use crate::harness::cluster::RunningCluster;
-use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
 use brokerctl::zookeeper::Zookeeper;
 use protocol::ErrorCode;
 use protocol::frame::encode_request;
@@ -25,6 +21,11 @@ use protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicPro
 use protocol::records::{BatchBuilder, BatchOptions};
 use protocol::wire::{Few, Records};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::client::Client;
+use crate::harness::brokerctl::try_brokerctl;
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
 
 const TOPIC: &str = "t";
 /// More than any disk has.
@@ -273,7 +274,7 @@ fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_
     let usual = broker_command(dir.path());
     let mut command = Command::new(usual.get_program());
     command.args(usual.get_args().map(|arg| if arg == "512M" { "64M".as_ref() } else { arg }));
-    let core = broker::runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string();
+    let core = broker_runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string();
     command.args(["--set=socket_request_max_bytes=1048576", "--cores", &core]).stdout(Stdio::null());
     let mut broker = RunningBroker::launch(&mut command, dir.path());
     broker.wait_until_ready();

@@ -5,12 +5,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::client::Client;
-use crate::harness::cluster::RunningCluster;
-use crate::harness::http::http;
-use crate::harness::{DEADLINE, RunningBroker, wait_until};
-use broker::api::authorize::refusal;
-use broker::api::table::{Right, SERVED};
+use broker_server::api::authorize::refusal;
+use broker_server::api::table::{Right, SERVED};
 use brokerctl::client::{Client as Operator, ClientError, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::Credentials;
@@ -21,6 +17,11 @@ use protocol::messages::*;
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism, to_base64};
 use protocol::wire::Few;
 use protocol::{ApiKey, ErrorCode};
+
+use crate::client::Client;
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::http;
+use crate::harness::{DEADLINE, RunningBroker, wait_until};
 
 const PASSWORD: &str = "a password";
 

@@ -9,15 +9,11 @@
 //! - [`login`]: the client's side of a SASL exchange.
 
 pub mod args;
-#[path = "../../../broker/src/security/ciphers.rs"]
-mod ciphers;
 pub mod connector;
 pub mod login;
 pub mod profiles;
 pub mod settings;
 pub mod tls;
-#[path = "../../../broker/src/security/trusted.rs"]
-mod trusted;
 
 pub use args::{Cluster, ConnectArgs};
 pub use connector::Connector;

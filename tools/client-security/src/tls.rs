@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use broker_tls::ciphers;
+use broker_tls::trusted::{Entry, is_ca};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
@@ -15,9 +17,7 @@ use rustls::{
 };
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-use crate::ciphers;
 use crate::settings::{SettingsError, Tls};
-use crate::trusted::{Entry, is_ca};
 
 /// Where systems keep the authorities that they trust.
 const SYSTEM_AUTHORITIES: [&str; 4] = [

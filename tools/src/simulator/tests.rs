@@ -83,7 +83,7 @@ mod planted {
     ];
 
     /// What nobody meets within some hundred seeds, because connections keep their order: a marker overtakes the coordinator's consent only if that comes from a broker
-    /// that has been replaced meanwhile, and what a replaced coordinator has sent comes before the markers of the next one. `broker::transactions::admission` and
+    /// that has been replaced meanwhile, and what a replaced coordinator has sent comes before the markers of the next one. `broker_engine::transactions::admission` and
     /// `storage/tests/store/transactions.rs` have tests of both.
     const LEFT_TO_OTHERS: [PlantedBug; 2] =
         [PlantedBug::AdmissionNotChecked, PlantedBug::OldCoordinatorObeyed];

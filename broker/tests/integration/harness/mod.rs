@@ -21,7 +21,7 @@ pub fn broker_command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
     command.args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--memory", "512M"]);
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(dir.join("ready.json"));
-    let mut cores = broker::runtime::cores::allowed().expect("the affinity mask is readable");
+    let mut cores = broker_runtime::cores::allowed().expect("the affinity mask is readable");
     cores.truncate(SHARDS_MAX);
     command.env("BROKER_CORES", cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
     command.stdout(Stdio::null());

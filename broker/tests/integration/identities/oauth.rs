@@ -1,8 +1,8 @@
 //! OAUTHBEARER accepts the tokens that Kafka accepts. The expectations come from `tests/fixtures/Tokens.java`.
 
-use broker::config::Config;
-use broker::security::bearer::{BearerError, TokenKeys};
-use broker::security::jwk::{KeySet, SymmetricKeys};
+use broker_config::Config;
+use broker_oauth::bearer::{BearerError, TokenKeys};
+use broker_oauth::jwk::{KeySet, SymmetricKeys};
 use protocol::sasl::bearer;
 use serde_json::Value;
 
@@ -26,7 +26,10 @@ fn token(name: &str) -> String {
 }
 
 fn validator(symmetric: SymmetricKeys) -> TokenKeys {
-    TokenKeys::new(&Config::default(), KeySet::parse(FIXTURE.as_bytes(), symmetric).expect("a key set"))
+    TokenKeys::new(
+        Config::default().claim_rules(),
+        KeySet::parse(FIXTURE.as_bytes(), symmetric).expect("a key set"),
+    )
 }
 
 fn start(dir: &std::path::Path, url: &str) -> RunningBroker {
@@ -132,7 +135,10 @@ fn a_key_with_any_member_damaged_does_not_affect_the_others() {
                 damaged[member] = damage;
                 let text = format!("\u{feff}{}", serde_json::json!({ "keys": [damaged, intact] }));
                 let set = KeySet::parse(text.as_bytes(), SymmetricKeys::Use).expect("a key set");
-                assert!(TokenKeys::new(&Config::default(), set).check(&token, 2000).is_ok(), "{text}");
+                assert!(
+                    TokenKeys::new(Config::default().claim_rules(), set).check(&token, 2000).is_ok(),
+                    "{text}"
+                );
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use broker::security::subject::Subject;
+use broker_tls::subject::Subject;
 use brokerctl::client::{Connection, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::{Credentials, Tls};

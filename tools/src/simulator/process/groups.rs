@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use broker::coordinators::ask;
-use broker::replication::Host;
+use broker_engine::coordinators::ask;
+use broker_engine::replication::Host;
 use coord::group::{GroupCoordinator, GroupReply, Now, Output, ReplyToken, RequestContext};
 use coord::types::LeaderEpoch;
 use protocol::ErrorCode;

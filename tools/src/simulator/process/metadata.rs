@@ -1,6 +1,6 @@
 //! The quorum's node, its journal, and what is committed: the controller's image has it at once, and the shard when its turn comes.
 
-use broker::controller::backlog::Committed;
+use broker_engine::metadata::backlog::Committed;
 use bytes::Bytes;
 use coord::metadata::{MetadataImage, decode_entry, encode_entry};
 use coord::quorum::{CommittedEntry, Output, QuorumMessage};

@@ -1,6 +1,6 @@
 //! What the shard tells of its replicas and logs, and who has to hear of it: the controller, clients, and the oracle.
 
-use broker::data::host::AppendHost;
+use broker_engine::data::host::AppendHost;
 use coord::replica::Role;
 use coord::types::LeaderEpoch;
 use storage::{Offset, TopicIdPartition};

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::rc::Rc;
 
-use broker::data::host::AppendHost;
-use broker::replication::{CommitOutcome, Host, Hosted, replicas};
+use broker_engine::data::host::AppendHost;
+use broker_engine::replication::{CommitOutcome, Host, Hosted, replicas};
 use bytes::Bytes;
 use coord::planted::PlantedBug;
 use coord::replica::Role;

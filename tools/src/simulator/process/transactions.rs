@@ -3,14 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::data::append::{AppendRules, PartitionAppend};
-use broker::data::host::AppendHost;
-use broker::data::partitions::find_led;
-use broker::replication::Host;
-use broker::transactions::admission::NotAdmitted;
-use broker::transactions::append::{self, TransactionalClient};
-use broker::transactions::offsets::{self, OffsetsClient};
-use broker::transactions::request::request;
+use broker_engine::data::append::{AppendRules, PartitionAppend};
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::partitions::find_led;
+use broker_engine::replication::Host;
+use broker_engine::transactions::admission::NotAdmitted;
+use broker_engine::transactions::append::{self, TransactionalClient};
+use broker_engine::transactions::offsets::{self, OffsetsClient};
+use broker_engine::transactions::request::request;
 use bytes::Bytes;
 use coord::group::{GroupCoordinator, GroupReply};
 use protocol::ErrorCode;

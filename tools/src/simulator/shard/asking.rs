@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use broker::cluster::LinkError;
+use broker_transport::cluster::LinkError;
 use bytes::Bytes;
 use coord::types::BrokerId;
 use futures::channel::oneshot;

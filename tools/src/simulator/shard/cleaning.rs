@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use broker::data::compaction::is_fully_replicated;
-use broker::replication::Host;
+use broker_engine::logs::compaction::is_fully_replicated;
+use broker_engine::replication::Host;
 use storage::cleaner::{CleanerConfig, CleanerHost};
 use storage::{LogConfig, ReadError, TopicIdPartition};
 

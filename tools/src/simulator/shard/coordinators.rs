@@ -2,12 +2,11 @@
 
 use std::rc::Rc;
 
-use broker::coordinators::host::CoordinatorHost;
-use broker::coordinators::hosted::{Coordinators, Partition, PartitionState};
-use broker::coordinators::load::LoadReport;
-use broker::data::append_queue::AppendQueue;
-use broker::data::host::AppendHost;
-use broker::shard::placement::ShardId;
+use broker_engine::coordinators::hosted::{Coordinators, Partition, PartitionState};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport};
+use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::host::AppendHost;
+use broker_runtime::placement::ShardId;
 use coord::coordinator::Coordinator;
 use coord::group::{GroupConfig, GroupCoordinator, GroupRecord, Now, Output};
 use coord::metadata::MetadataImage;

@@ -4,20 +4,21 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::cluster::Backoff;
-use broker::controller::MetadataHost;
-use broker::controller::shard_image::ShardImage;
-use broker::coordinators::groups::Groups;
-use broker::coordinators::kinds::Change;
-use broker::data::append_queue::AppendQueue;
-use broker::data::host::AppendHost;
-use broker::replication::links::{self, InboundLinks};
-use broker::replication::message::{PartitionAppends, PartitionReply};
-use broker::replication::throttle::Ends;
-use broker::replication::witness::Seen;
-use broker::replication::{FrameSizes, Host, Hosted, LinkedHost, Replicas, Route, storing};
-use broker::transactions::Transactions;
-use broker::znodes::Znodes;
+use broker_engine::coordinators::groups::Groups;
+use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::host::AppendHost;
+use broker_engine::metadata::MetadataHost;
+use broker_engine::metadata::shard_image::ShardImage;
+use broker_engine::replication::links::{self, InboundLinks};
+use broker_engine::replication::throttle::Ends;
+use broker_engine::replication::witness::Seen;
+use broker_engine::replication::{
+    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
+};
+use broker_engine::transactions::Transactions;
+use broker_engine::znodes::Znodes;
+use broker_transport::cluster::Backoff;
 use bytes::Bytes;
 use coord::group::Now;
 use coord::planted::Planted;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::task::Poll;
 
-use broker::data::host::AppendHost;
-use broker::data::logs::table;
-use broker::replication::{Host, replicas};
+use broker_engine::data::host::AppendHost;
+use broker_engine::metadata::table;
+use broker_engine::replication::{Host, replicas};
 use futures::executor::LocalPool;
 use storage::disk::{Disk, SimDisk};
 use storage::{LogConfig, Offset, PartitionLog, ReadError, ShardStore, StorageError, StoreConfig};

@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use broker::cluster::{Limits, LinkError};
-use broker::replication::ReplicaLink;
+use broker_engine::replication::ReplicaLink;
+use broker_transport::cluster::{Limits, LinkError};
 use bytes::Bytes;
 use coord::types::BrokerId;
 use storage::WakeSignal;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use broker::replication::FrameSizes;
+use broker_engine::replication::FrameSizes;
 use coord::group::Now;
 use coord::types::BrokerId;
 use storage::disk::SimDisk;

@@ -4,13 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use broker::controller::backlog::{Committed, next_batch};
-use broker::controller::shard_image::ShardImage;
-use broker::controller::{MetadataHost, follow};
-use broker::coordinators::groups::Groups;
-use broker::coordinators::kinds::{self, Change};
-use broker::replication::{self, Host};
-use broker::znodes::home;
+use broker_engine::coordinators::groups::Groups;
+use broker_engine::coordinators::kinds::{self, Change};
+use broker_engine::metadata::backlog::{Committed, next_batch};
+use broker_engine::metadata::shard_image::ShardImage;
+use broker_engine::metadata::{MetadataHost, follow};
+use broker_engine::replication::Host;
+use broker_engine::znodes::home;
 use coord::config::{ReplicationConfig, TopicDefaults, replication_config};
 use coord::group::GroupCoordinator;
 use coord::metadata::ReplayError;
@@ -59,7 +59,10 @@ impl Shard {
     pub(super) async fn follow_metadata(self: &Rc<Self>) {
         self.tell_coordinators(Change::LogsOpened);
         self.tell_coordinators(Change::AppendsPossible);
-        assert!(replication::follow::open(self), "logs are opened when the broker is registered");
+        assert!(
+            broker_engine::metadata::replicas::open(self),
+            "logs are opened when the broker is registered"
+        );
         loop {
             let next = next_batch(&mut self.following.backlog.borrow_mut());
             let Some((index, batch)) = next else {

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use broker::controller::MetadataHost;
-use broker::controller::backlog::Committed;
-use broker::coordinators::hosted::PartitionState;
-use broker::coordinators::marker;
-use broker::data::host::AppendHost;
-use broker::replication::Host;
+use broker_engine::coordinators::hosted::PartitionState;
+use broker_engine::coordinators::marker;
+use broker_engine::data::host::AppendHost;
+use broker_engine::metadata::MetadataHost;
+use broker_engine::metadata::backlog::Committed;
+use broker_engine::replication::Host;
 use coord::coordinator::Now;
 use coord::group::GroupCoordinator;
 use coord::metadata::{BrokerRegistration, MetadataImage, MetadataRecord, PartitionImage};

@@ -2,15 +2,12 @@
 
 use std::rc::Rc;
 
-use broker::cluster::LinkError;
-use broker::coordinators::host::CoordinatorHost;
-use broker::coordinators::hosted::{Coordinators, Partition};
-use broker::coordinators::load::LoadReport;
-use broker::coordinators::messages::Sender;
-use broker::replication::Host;
-use broker::shard::placement::ShardId;
-use broker::transactions::host::TransactionHost;
-use broker::transactions::{Transactions, markers, peers};
+use broker_engine::coordinators::hosted::{Coordinators, Partition};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport, Sender};
+use broker_engine::replication::Host;
+use broker_engine::transactions::{TransactionHost, Transactions, markers, peers};
+use broker_runtime::placement::ShardId;
+use broker_transport::cluster::LinkError;
 use bytes::Bytes;
 use coord::coordinator::{Now, OutputOf};
 use coord::planted::Planted;

@@ -3,12 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use broker::coordinators::host::CoordinatorHost;
-use broker::coordinators::hosted::{Coordinators, Partition};
-use broker::coordinators::load::LoadReport;
-use broker::znodes::Znodes;
-use broker::znodes::home::{self, Incoming};
-use broker::znodes::host::ZnodeHost;
+use broker_engine::coordinators::hosted::{Coordinators, Partition};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport};
+use broker_engine::znodes::home::{self, Incoming};
+use broker_engine::znodes::{ZnodeHost, Znodes};
 use coord::coordinator::Now;
 use coord::planted::Planted;
 use coord::znode::words::Facts;

@@ -1,0 +1,148 @@
+//! Which authorizer rules apply on a node.
+//!
+//! ACLs are a property of the cluster: once one registered broker enforces them, every node does, controller-only nodes included. A node whose own settings
+//! enable the authorizer uses its own rules. Any other node inherits what all enforcing brokers agree on.
+//!
+//! Each broker's settings are in the metadata log as JSON ([`broker_server::access::discovery`] puts them there), in a `ResourceConfig` record of type BROKER_LOGGER. Logger
+//! levels are never stored, so every release replays such records, none shows them, and no client can write one.
+
+use std::collections::BTreeSet;
+
+use coord::config::ConfigResourceType;
+use coord::metadata::{BrokerRegistration, MetadataImage, MetadataRecord};
+use coord::security::{Principal, Rules};
+use coord::types::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use crate::settings::listeners::CLUSTER_LISTENER;
+use crate::settings::security::Authorizer;
+use crate::{Config, SecurityProtocol};
+
+const RESOURCE_TYPE: ConfigResourceType = ConfigResourceType::BrokerLogger;
+const CONFIG_NAME: &str = "authorizer";
+
+/// What a node's own configuration says about authorization.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AuthorizerSettings {
+    /// Whether `authorizer.class.name` enables the authorizer.
+    pub is_enabled: bool,
+    /// `super.users`
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`
+    pub allow_everyone_if_no_acl_found: bool,
+}
+
+/// A broker's settings in the metadata log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedSettings {
+    /// The registration that they were read from.
+    pub broker_epoch: i64,
+    /// The settings.
+    pub settings: AuthorizerSettings,
+}
+
+impl AuthorizerSettings {
+    /// The settings of this configuration.
+    pub fn of(config: &Config) -> AuthorizerSettings {
+        AuthorizerSettings {
+            is_enabled: config.authorizer_rules().is_some(),
+            super_users: config.super_users.0.iter().map(Principal::to_string).collect(),
+            allow_everyone_if_no_acl_found: config.allow_everyone_if_no_acl_found,
+        }
+    }
+
+    /// The rules of `node`, which has these settings; none if ACLs are not enforced.
+    pub fn rules(&self, node: BrokerId, image: &MetadataImage) -> Option<Rules> {
+        if self.is_enabled {
+            return Some(self.own_rules());
+        }
+        let others = image.brokers().filter(|broker| broker.id != node);
+        let recorded = others.filter_map(|broker| RecordedSettings::read(image, broker.id));
+        let enforcing = recorded.filter(|recorded| recorded.settings.is_enabled);
+        let mut rules = enforcing.map(|recorded| recorded.settings.own_rules()).reduce(strictest)?;
+        rules.super_users.extend(self.own_rules().super_users);
+        Some(rules)
+    }
+
+    fn own_rules(&self) -> Rules {
+        Rules {
+            super_users: self.super_users.iter().filter_map(|name| Principal::parse(name)).collect(),
+            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
+        }
+    }
+}
+
+fn strictest(a: Rules, b: Rules) -> Rules {
+    Rules {
+        super_users: &a.super_users & &b.super_users,
+        allow_everyone_if_no_acl_found: a.allow_everyone_if_no_acl_found && b.allow_everyone_if_no_acl_found,
+    }
+}
+
+impl RecordedSettings {
+    /// The last settings recorded for a broker, which may be those of an earlier registration.
+    pub fn read(image: &MetadataImage, broker: BrokerId) -> Option<RecordedSettings> {
+        let text = image.resource_configs(RESOURCE_TYPE, &broker.to_string()).get(CONFIG_NAME)?;
+        serde_json::from_str(text).ok()
+    }
+
+    /// The settings of a broker's current registration, if they are recorded yet.
+    pub fn current(image: &MetadataImage, broker: BrokerId) -> Option<AuthorizerSettings> {
+        let recorded = RecordedSettings::read(image, broker)?;
+        (recorded.broker_epoch == image.broker(broker)?.broker_epoch).then_some(recorded.settings)
+    }
+
+    /// The record that stores them.
+    pub fn record(&self, broker: BrokerId) -> MetadataRecord {
+        MetadataRecord::ResourceConfig {
+            resource_type: RESOURCE_TYPE,
+            resource_name: broker.to_string(),
+            config: CONFIG_NAME.to_owned(),
+            value: Some(serde_json::to_string(self).expect("numbers, flags and strings")),
+        }
+    }
+}
+
+/// Whether the result of [`rules_in_force`] may change with this record.
+pub fn affects_rules(record: &MetadataRecord) -> bool {
+    matches!(
+        record,
+        MetadataRecord::RegisterBroker(_)
+            | MetadataRecord::UnregisterBroker { .. }
+            | MetadataRecord::ResourceConfig { resource_type: RESOURCE_TYPE, .. }
+    )
+}
+
+/// The rules for clients of the node with this configuration; none if ACLs are not enforced there.
+pub fn rules_in_force(config: &Config, image: &MetadataImage) -> Option<Rules> {
+    let settings = AuthorizerSettings::of(config);
+    settings.rules(BrokerId(config.node_id), image).or_else(|| {
+        let must_deny = !config.process_roles.broker()
+            && (has_unknown_secured_broker(image)
+                || config.authorizer_class_name == Authorizer::Auto && all_brokers_require_sasl(image));
+        must_deny.then(|| Rules { allow_everyone_if_no_acl_found: false, ..settings.own_rules() })
+    })
+}
+
+/// Whether a broker may enforce ACLs, and its settings are not recorded: it is new, or the active controller runs an older release.
+fn has_unknown_secured_broker(image: &MetadataImage) -> bool {
+    let has_acls = !image.security().acls.is_empty();
+    let mut unknown = image.brokers().filter(|broker| RecordedSettings::read(image, broker.id).is_none());
+    unknown.any(|broker| has_acls || !is_plaintext_only(broker))
+}
+
+/// In such a cluster the listener of a controller-only node would be the only way in without a login.
+fn all_brokers_require_sasl(image: &MetadataImage) -> bool {
+    let sasl = [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl].map(SecurityProtocol::number);
+    image.brokers().len() > 0 && image.brokers().flat_map(client_protocols).all(|one| sasl.contains(&one))
+}
+
+/// Whether all client listeners of the broker are PLAINTEXT.
+pub fn is_plaintext_only(broker: &BrokerRegistration) -> bool {
+    client_protocols(broker).all(|protocol| protocol == SecurityProtocol::Plaintext.number())
+}
+
+fn client_protocols(broker: &BrokerRegistration) -> impl Iterator<Item = i16> {
+    let endpoints = broker.endpoints.iter().filter(|endpoint| endpoint.listener != CLUSTER_LISTENER);
+    endpoints.map(|endpoint| endpoint.security_protocol)
+}

@@ -1,0 +1,136 @@
+//! The commented configuration file: made from the settings' documentation, so that it is never out of date.
+//!
+//! What was given is in force in it and says where it comes from; the rest stands there with its default, commented out. So it shows a configuration, and it is one.
+
+use std::fmt::Write;
+
+use coord::config::broker::topic_default_names;
+
+use crate::settings::SETTINGS;
+use crate::sources::Loaded;
+
+/// A configuration file that means the same as `loaded`.
+pub fn file(loaded: &Loaded) -> String {
+    let config = &loaded.merged.config;
+    let given = |name: &str| loaded.merged.origins.get(name).map(|origin| one_line(origin));
+    let mut text = String::from(
+        "# Configuration of the broker: every setting. Those after a # have their default; the others are in force, and say where they come from.\n\
+         #\n\
+         # A setting can also be given as a variable (BROKER_NUM_PARTITIONS=3) or as a flag (--set num_partitions=3);\n\
+         # flags win over variables, variables over this file. Kafka's dotted names work too (num.partitions = 3).\n",
+    );
+    for setting in SETTINGS {
+        text.push('\n');
+        for line in setting.doc {
+            let _ = writeln!(text, "#{line}");
+        }
+        let value = (setting.get)(config);
+        let _ = match given(setting.name) {
+            Some(origin) => writeln!(text, "{} = {value}  # {origin}", setting.name),
+            None => writeln!(text, "#{} = {value}", setting.name),
+        };
+    }
+    if !config.of_listeners.is_empty() {
+        text.push_str("\n# Settings of single listeners:\n");
+    }
+    for (name, value) in &config.of_listeners {
+        let name = format!("listener_name_{name}");
+        let origin = given(&name).unwrap_or_default();
+        let _ = writeln!(text, "{name} = {}  # {origin}", quoted(value));
+    }
+    text.push_str(
+        "\n# Defaults of topic configurations, by Kafka's names, for topics that do not set their own:\n",
+    );
+    let mut names: Vec<_> = topic_default_names().collect();
+    names.sort_unstable();
+    for name in names {
+        let _ = match config.topic_defaults.get(name) {
+            Some(value) => {
+                writeln!(text, "{name} = {}  # {}", quoted(value), given(name).unwrap_or_default())
+            }
+            None => writeln!(text, "#   {name}"),
+        };
+    }
+    let unused = &loaded.from_kafka.unused;
+    if !unused.is_empty() {
+        text.push_str("\n# Not used:\n");
+    }
+    for unused in unused {
+        let told = format!("{} ({}): {}", unused.given.written, unused.given.origin, unused.reason);
+        let _ = writeln!(text, "#   {}", one_line(&told));
+    }
+    text
+}
+
+fn quoted(text: &str) -> String {
+    toml::Value::String(text.to_owned()).to_string()
+}
+
+/// Names of files may have line ends, and comments may not.
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, "?")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, read};
+
+    fn example_file() -> String {
+        file(&Loaded::default())
+    }
+
+    #[test]
+    fn what_is_printed_is_what_is_in_force_and_says_where_it_comes_from() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("server.properties");
+        let lines = "broker.id=3\nlisteners=PLAINTEXT://:9092,SSL://:9093\nlog.retention.hours=-1\nnum.io.threads=8\n\
+                     listener.name.ssl.ssl.client.auth=required\nlog.dirs=/a \\\"b\nlog.cleaner.io.max.bytes.per.second=1e9\n";
+        std::fs::write(&path, lines).expect("written");
+        let environment = [("BROKER_SUPER_USERS".into(), "User:a;User:b".into())];
+        let flags = [("admin".to_owned(), "[::1]:0".to_owned())];
+        let loaded = read(Some(&path), environment.into_iter(), &flags).expect("accepted");
+        let printed = file(&loaded);
+        let origin = path.display();
+        for line in [
+            format!("node_id = 3  # {origin}: broker.id"),
+            format!("log.retention.hours = \"-1\"  # {origin}"),
+            "super_users = \"User:a;User:b\"  # environment variable BROKER_SUPER_USERS".to_owned(),
+            "admin = \"[::1]:0\"  # command line".to_owned(),
+            "#num_partitions = 1".to_owned(),
+        ] {
+            assert!(printed.lines().any(|printed| printed == line), "{line} is not in:\n{printed}");
+        }
+        assert!(printed.contains(&format!("#   num.io.threads ({origin}): each core")), "{printed}");
+        let again = dir.path().join("broker.toml");
+        std::fs::write(&again, printed).expect("written");
+        let again = read(Some(&again), std::iter::empty(), &[]).expect("accepted");
+        assert_eq!(again.merged.config, loaded.merged.config);
+    }
+
+    #[test]
+    fn the_example_file_in_tools_is_the_generated_one() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/broker.example.toml");
+        let kept = std::fs::read_to_string(path).expect("tools/broker.example.toml exists");
+        assert!(
+            kept == example_file(),
+            "run: cargo run --bin broker -- --print-config > tools/broker.example.toml"
+        );
+    }
+
+    #[test]
+    fn the_example_file_uncommented_is_the_default_configuration() {
+        let uncommented: String = example_file()
+            .lines()
+            .filter_map(|line| {
+                line.strip_prefix('#').filter(|rest| !rest.starts_with(' ') && !rest.is_empty())
+            })
+            .map(|line| format!("{line}\n"))
+            .collect();
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("broker.toml");
+        std::fs::write(&path, uncommented).expect("written");
+        let config = crate::load(Some(&path), std::iter::empty(), &[]).expect("accepted");
+        assert_eq!(config, Config::default());
+    }
+}

@@ -1,0 +1,34 @@
+//! The broker's configuration: one struct, with documentation, a default and validation for every setting.
+//!
+//! - `values`, `voters`, `console`: the types of settings and their syntax;
+//! - `settings`: [`Config`], the table generated from it, and what follows from it for listeners, security and ZooKeeper clients;
+//! - `identity`: `meta.properties`, the node and cluster that a data directory belongs to;
+//! - `sources`: files, environment variables, flags and Kafka's `server.properties`, merged in order of precedence;
+//! - `flags`: the command line; `example`: the commented file that `--print-config` writes;
+//! - `kafka_names`: settings as Kafka's broker configs;
+//! - `authorizer`: the ACL settings in effect on a node; `live`: all settings in effect, including dynamic configs;
+//! - `testing`: support for tests.
+
+pub mod authorizer;
+pub mod console;
+pub mod example;
+mod flags;
+pub mod identity;
+pub mod kafka_names;
+pub mod live;
+pub mod settings;
+pub mod sources;
+pub mod testing;
+pub mod values;
+pub mod voters;
+
+pub use crate::settings::security::ClusterTls;
+pub use flags::Flags;
+pub use settings::Config;
+pub use settings::listeners::{CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, host_name};
+pub use sources::{ConfigError, Loaded, load, read};
+pub use values::{
+    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, LogFormat, ProcessRoles,
+    RebalanceProtocols, ReplicaSelector, ZeroCopy,
+};
+pub use voters::{QuorumVoter, QuorumVoters};

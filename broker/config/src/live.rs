@@ -1,0 +1,115 @@
+//! The settings that are in force: the file's, overridden by what was set at run time for the cluster and on this broker (KIP-226).
+//!
+//! Every shard works them out from its own image, at start and whenever a record of a broker's configs is replayed ; code that
+//! honors a dynamic setting reads it from `Shard::live`. Which settings are dynamic stands in `coord::config::broker`.
+
+use std::sync::Arc;
+
+use coord::config::broker::DYNAMIC_CONFIGS;
+use coord::config::{ConfigResourceType, TopicDefaults};
+use coord::metadata::MetadataImage;
+use coord::security::Rules;
+use coord::security::mapping::SubjectMapping;
+
+use crate::Config;
+use crate::authorizer::rules_in_force;
+use crate::kafka_names::{self, ALL_BROKERS};
+
+const LOGGER: &str = "broker::shard::live";
+
+/// The settings in force on this broker.
+#[derive(Debug, Clone)]
+pub struct LiveConfig {
+    /// All settings; those that are not dynamic are the file's.
+    pub config: Config,
+    /// The operator's defaults for topics.
+    pub topic_defaults: TopicDefaults,
+    /// The settings as they are for each listener.
+    pub listeners: Vec<Config>,
+    /// From the certificates of clients to their names.
+    pub subject_mapping: SubjectMapping,
+    /// The authorizer's rules, this node's own or inherited from the cluster's brokers; none if ACLs are not enforced.
+    pub authorizer: Option<Arc<Rules>>,
+}
+
+impl LiveConfig {
+    /// What `image` makes of the settings in `file`, which were checked before. A value that cannot be used, because a newer version has set
+    /// it, is passed over with a line in the log.
+    pub fn resolve(file: &Config, image: &MetadataImage) -> LiveConfig {
+        let cluster = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
+        let broker = image.resource_configs(ConfigResourceType::Broker, &file.node_id.to_string());
+        let set = |name: &str| broker.get(name).or_else(|| cluster.get(name));
+        let mut config = file.clone();
+        for definition in DYNAMIC_CONFIGS {
+            if let (Some(value), Some(setting)) =
+                (set(definition.name), kafka_names::setting(definition.name))
+                && let Err(allowed) = (setting.set)(&mut config, value)
+            {
+                broker_log::warn!(
+                    setting = definition.name,
+                    value,
+                    allowed,
+                    "a dynamic setting cannot be used"
+                );
+            }
+        }
+        let topic_defaults = TopicDefaults::layered(&file.topic_defaults, cluster, broker);
+        let topic_defaults = topic_defaults.unwrap_or_else(|problem| {
+            broker_log::warn!(problem, "dynamic defaults of topics cannot be used");
+            TopicDefaults::from_properties(&file.topic_defaults).unwrap_or_default()
+        });
+        let authorizer = rules_in_force(&config, image).map(Arc::new);
+        let listeners = config.client_listeners().unwrap_or_default();
+        let listeners = listeners
+            .iter()
+            .map(|one| config.for_listener(&one.name).unwrap_or_else(|_| config.clone()))
+            .collect();
+        let subject_mapping = SubjectMapping::parse(&config.ssl_principal_mapping_rules)
+            .expect("checked when the settings were read");
+        LiveConfig { config, topic_defaults, listeners, subject_mapping, authorizer }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use coord::config::{effective_config, topic_config};
+
+    use super::*;
+    use crate::testing::set_at_run_time;
+
+    fn set(image: &mut MetadataImage, broker: &str, config: &str, value: &str) {
+        set_at_run_time(image, ConfigResourceType::Broker, broker, config, value);
+    }
+
+    #[test]
+    fn what_is_set_on_the_broker_beats_the_cluster_which_beats_the_file() {
+        let mut file = Config { node_id: 3, max_connections: 10, ..Config::default() };
+        file.topic_defaults.insert("log.retention.hours".into(), "1".into());
+        let mut image = MetadataImage::new();
+        let retention = |image: &MetadataImage| {
+            let live = LiveConfig::resolve(&file, image);
+            let definition = topic_config("retention.ms").unwrap();
+            let value = effective_config(definition, &BTreeMap::new(), &live.topic_defaults).value;
+            (live.config.max_connections, value)
+        };
+        assert_eq!(retention(&image), (10, "3600000".to_owned()));
+        set(&mut image, "", "max.connections", "20");
+        set(&mut image, "", "log.retention.ms", "5");
+        set(&mut image, "4", "max.connections", "99");
+        assert_eq!(retention(&image), (20, "5".to_owned()));
+        set(&mut image, "3", "max.connections", "30");
+        set(&mut image, "3", "log.retention.ms", "6");
+        assert_eq!(retention(&image), (30, "6".to_owned()));
+    }
+
+    #[test]
+    fn dynamic_settings_have_the_defaults_that_their_table_says() {
+        let config = Config::default();
+        for definition in DYNAMIC_CONFIGS {
+            let Some(setting) = kafka_names::setting(definition.name) else { continue };
+            assert_eq!((setting.text)(&config).as_deref(), Some(definition.default), "{}", definition.name);
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! Listeners: where clients connect, what is spoken there, and which address each client is told.
+//!
+//! `listen` and `advertise` are the short form of one PLAINTEXT listener. `listeners`, `advertised.listeners` and `listener.security.protocol.map` are Kafka's:
+//! several listeners, each with a name.
+
+use std::fmt;
+
+use coord::config::ConfigType;
+
+use super::Config;
+use super::names::{canonical, find};
+use crate::values::{HostPort, Value};
+
+/// What is spoken at a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// Neither encryption nor authentication.
+    Plaintext,
+    /// TLS; clients may prove who they are by a certificate.
+    Ssl,
+    /// Authentication by SASL, in the clear.
+    SaslPlaintext,
+    /// SASL within TLS.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    const ALL: [SecurityProtocol; 4] = [
+        SecurityProtocol::Plaintext,
+        SecurityProtocol::Ssl,
+        SecurityProtocol::SaslPlaintext,
+        SecurityProtocol::SaslSsl,
+    ];
+
+    /// Kafka's name.
+    pub fn name(self) -> &'static str {
+        match self {
+            SecurityProtocol::Plaintext => "PLAINTEXT",
+            SecurityProtocol::Ssl => "SSL",
+            SecurityProtocol::SaslPlaintext => "SASL_PLAINTEXT",
+            SecurityProtocol::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Kafka's number.
+    pub fn number(self) -> i16 {
+        match self {
+            SecurityProtocol::Plaintext => 0,
+            SecurityProtocol::Ssl => 1,
+            SecurityProtocol::SaslPlaintext => 2,
+            SecurityProtocol::SaslSsl => 3,
+        }
+    }
+
+    /// Whether everything is encrypted.
+    pub fn has_tls(self) -> bool {
+        matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+    }
+
+    /// Whether clients say who they are by SASL.
+    pub fn has_sasl(self) -> bool {
+        matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+    }
+
+    fn from_name(name: &str) -> Option<SecurityProtocol> {
+        Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// Settings that a listener may have for itself.
+const OF_LISTENERS: [&str; 8] = [
+    "ssl_keystore_location",
+    "ssl_key_location",
+    "ssl_truststore_location",
+    "ssl_crl_location",
+    "ssl_client_auth",
+    "ssl_enabled_protocols",
+    "ssl_cipher_suites",
+    "sasl_enabled_mechanisms",
+];
+
+/// The key of a listener's setting in [`Config::of_listeners`].
+pub(crate) fn listener_key(listener: &str, setting: &str) -> String {
+    format!("{}_{setting}", canonical(listener))
+}
+
+/// The listener and the setting of such a key. It is split at the setting, because the name of one listener may begin with that of another.
+pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
+    OF_LISTENERS
+        .into_iter()
+        .find_map(|setting| Some((key.strip_suffix(setting)?.strip_suffix('_')?, setting)))
+}
+
+/// The name of the listener that `listen` sets up.
+pub const MAIN_LISTENER: &str = "PLAINTEXT";
+/// The name under which a registration has the address of the internal listener.
+pub const CLUSTER_LISTENER: &str = "CLUSTER";
+
+/// One listener, as the settings say it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listener {
+    /// Its name, in capitals.
+    pub name: String,
+    /// What is spoken there.
+    pub protocol: SecurityProtocol,
+    /// Where it listens.
+    pub listen: HostPort,
+    /// What clients are told; none: where it listens.
+    pub advertise: Option<HostPort>,
+}
+
+/// Addresses with the names of their listeners: `INTERNAL://10.0.0.1:9092,EXTERNAL://:9094`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NamedAddresses(pub Vec<(String, HostPort)>);
+
+impl NamedAddresses {
+    fn of(&self, listener: &str) -> Option<&HostPort> {
+        self.0.iter().find(|(name, _)| name == listener).map(|(_, address)| address)
+    }
+}
+
+impl fmt::Display for NamedAddresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_list(f, self.0.iter().map(|(name, address)| format!("{name}://{address}")))
+    }
+}
+
+impl Value for NamedAddresses {
+    fn read(text: &str) -> Result<Self, String> {
+        const ALLOWED: &str = "NAME://HOST:PORT,…, such as PLAINTEXT://127.0.0.1:9092,EXTERNAL://:9094 (no host: all addresses)";
+        let read = |element: &str| {
+            let (name, address) = element.split_once("://").unwrap_or((MAIN_LISTENER, element));
+            let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
+            if name.is_empty() || !name.bytes().all(is_name) {
+                return Err(ALLOWED.to_owned());
+            }
+            let everywhere = address.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
+            let address = HostPort::read(&everywhere.unwrap_or_else(|| address.to_owned()));
+            Ok((name.to_ascii_uppercase(), address.map_err(|_| ALLOWED.to_owned())?))
+        };
+        elements(text).map(read).collect::<Result<_, _>>().map(NamedAddresses)
+    }
+    fn to_toml(&self) -> String {
+        toml::Value::String(self.to_string()).to_string()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.to_string()).filter(|text| !text.is_empty())
+    }
+    const KIND: ConfigType = ConfigType::List;
+}
+
+/// What is spoken at listeners, by their names: `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`. The names of the protocols stand for themselves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProtocolMap(Vec<(String, SecurityProtocol)>);
+
+impl Default for ProtocolMap {
+    fn default() -> Self {
+        ProtocolMap(SecurityProtocol::ALL.map(|protocol| (protocol.name().to_owned(), protocol)).to_vec())
+    }
+}
+
+impl ProtocolMap {
+    pub(crate) fn of(&self, listener: &str) -> Option<SecurityProtocol> {
+        let mapped = self.0.iter().find(|(name, _)| name == listener).map(|(_, protocol)| *protocol);
+        mapped.or_else(|| SecurityProtocol::from_name(listener))
+    }
+}
+
+impl fmt::Display for ProtocolMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_list(f, self.0.iter().map(|(name, protocol)| format!("{name}:{}", protocol.name())))
+    }
+}
+
+impl Value for ProtocolMap {
+    fn read(text: &str) -> Result<Self, String> {
+        const ALLOWED: &str = "NAME:PROTOCOL,…; protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL, such as EXTERNAL:SASL_SSL";
+        let read = |element: &str| {
+            let (name, protocol) = element.rsplit_once(':')?;
+            let name = Some(name.trim().to_ascii_uppercase()).filter(|name| !name.is_empty())?;
+            Some((name, SecurityProtocol::from_name(protocol.trim())?))
+        };
+        let read = elements(text).map(read).collect::<Option<Vec<_>>>().ok_or(ALLOWED)?;
+        Ok(ProtocolMap(read))
+    }
+    fn to_toml(&self) -> String {
+        toml::Value::String(self.to_string()).to_string()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.to_string())
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
+/// The elements of a list. An array in TOML arrives as it is written there.
+fn elements(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.trim();
+    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    inner.split(',').map(|part| part.trim().trim_matches(['"', '\''])).filter(|part| !part.is_empty())
+}
+
+fn write_list(f: &mut fmt::Formatter<'_>, parts: impl Iterator<Item = String>) -> fmt::Result {
+    f.write_str(&parts.collect::<Vec<_>>().join(","))
+}
+
+impl Config {
+    /// The listeners that clients may use; the error says which settings contradict each other.
+    pub fn client_listeners(&self) -> Result<Vec<Listener>, String> {
+        if self.listeners.0.is_empty() {
+            if let Some((name, _)) =
+                self.advertised_listeners.0.iter().find(|(name, _)| name != MAIN_LISTENER)
+            {
+                return Err(format!("advertised_listeners has {name}, and listeners does not"));
+            }
+            return Ok(vec![Listener {
+                name: MAIN_LISTENER.to_owned(),
+                protocol: self
+                    .listener_security_protocol_map
+                    .of(MAIN_LISTENER)
+                    .expect("the name of a protocol"),
+                listen: self.listen.clone(),
+                advertise: self.advertise.as_ref().or(self.advertised_listeners.of(MAIN_LISTENER)).cloned(),
+            }]);
+        }
+        let names = |addresses: &NamedAddresses, setting: &str| -> Result<Vec<String>, String> {
+            let mut names: Vec<String> = Vec::new();
+            for (name, _) in &addresses.0 {
+                if names.contains(name) {
+                    return Err(format!("{setting} has {name} more than once"));
+                }
+                names.push(name.clone());
+            }
+            Ok(names)
+        };
+        let known = names(&self.listeners, "listeners")?;
+        let advertised = names(&self.advertised_listeners, "advertised_listeners")?;
+        if let Some(name) = advertised.iter().find(|name| !known.contains(name)) {
+            return Err(format!("advertised_listeners has {name}, and listeners does not"));
+        }
+        let of_one = |(index, (name, listen)): (usize, &(String, HostPort))| {
+            if name == CLUSTER_LISTENER {
+                return Err(format!(
+                    "{CLUSTER_LISTENER} is the name of the internal listener: give another in listeners"
+                ));
+            }
+            let protocol = self.listener_security_protocol_map.of(name).ok_or_else(|| {
+                format!(
+                    "nothing says what is spoken at the listener {name}: add it to listener_security_protocol_map, such as {name}:SASL_SSL"
+                )
+            })?;
+            let own = self.advertise.as_ref().filter(|_| index == 0);
+            let advertise = self.advertised_listeners.of(name).or(own).cloned();
+            Ok(Listener { name: name.clone(), protocol, listen: listen.clone(), advertise })
+        };
+        self.listeners.0.iter().enumerate().map(of_one).collect()
+    }
+
+    /// The settings that hold for a listener: its own ones, else those of all.
+    ///
+    /// # Errors
+    /// A setting of the listener that it cannot have.
+    pub fn for_listener(&self, name: &str) -> Result<Config, String> {
+        let mut own = self.clone();
+        for setting in OF_LISTENERS {
+            let key = listener_key(name, setting);
+            let Some(value) = self.of_listeners.get(&key) else { continue };
+            (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
+                format!("listener_name_{key} = {value:?} is not allowed; allowed: {allowed}")
+            })?;
+        }
+        Ok(own)
+    }
+
+    /// Each setting of a single listener has to belong to exactly one.
+    fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
+        let of_none =
+            || format!("listener_name_{key} is a setting of a listener that listeners does not have");
+        let Some((owner, _)) = split_listener_key(key) else {
+            let settings =
+                listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
+            let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(of_none)?;
+            return Err(format!(
+                "listener_name_{key}: a listener has no setting {setting} of its own; it may have {}",
+                OF_LISTENERS.join(", ")
+            ));
+        };
+        let owners: Vec<_> = listeners.iter().filter(|listener| canonical(&listener.name) == owner).collect();
+        match owners.as_slice() {
+            [] => Err(of_none()),
+            [_] => Ok(()),
+            [one, other, ..] => Err(format!(
+                "listener_name_{key} could be a setting of {} or of {}: rename one of these listeners",
+                one.name, other.name
+            )),
+        }
+    }
+
+    pub(crate) fn check_listeners(&self) -> Result<(), String> {
+        let listeners = self.client_listeners()?;
+        self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
+        for listener in &listeners {
+            let own = self.for_listener(&listener.name)?;
+            if listener.protocol.has_tls() {
+                own.crypto_provider().map_err(|error| format!("listener {}: {error}", listener.name))?;
+            }
+        }
+        for (index, listener) in listeners.iter().enumerate() {
+            let (name, listen) = (&listener.name, &listener.listen);
+            let is_same = |other: &&Listener| listen.port != 0 && other.listen == *listen;
+            if let Some(other) = listeners[..index].iter().find(is_same) {
+                return Err(format!(
+                    "the listeners {} and {name} have the same address, {listen}",
+                    other.name
+                ));
+            }
+            let Some(advertise) = &listener.advertise else { continue };
+            let setting = match self.advertise.as_ref() == Some(advertise) {
+                true => "advertise",
+                false => "advertised_listeners",
+            };
+            if advertise.port == 0 {
+                return Err(format!("{setting} has port 0, which no client can reach: give the real port"));
+            }
+            if setting == "advertised_listeners" && matches!(advertise.host.as_str(), "0.0.0.0" | "::") {
+                return Err(format!(
+                    "advertised_listeners has no address for {name} that a client could reach: give a host name or an address"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A listener that clients use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientListener {
+    /// Its name, in capitals.
+    pub name: std::sync::Arc<str>,
+    /// What is spoken there.
+    pub protocol: SecurityProtocol,
+    /// Where clients connect, with the actual port.
+    pub address: std::net::SocketAddr,
+    /// The address that clients are told to use.
+    pub advertised: HostPort,
+}
+
+/// The name of this machine.
+pub fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .map(|name| name.trim().to_owned())
+        .ok()
+        .filter(|name| !name.is_empty() && name != "(none)")
+        .unwrap_or_else(|| "localhost".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(settings: &[(&str, &str)]) -> Config {
+        let overrides: Vec<_> =
+            settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        crate::load(None, std::iter::empty(), &overrides).expect("accepted")
+    }
+
+    fn refusal(settings: &[(&str, &str)]) -> String {
+        let overrides: Vec<_> =
+            settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        crate::load(None, std::iter::empty(), &overrides).expect_err("refused").to_string()
+    }
+
+    #[test]
+    fn the_short_form_is_one_plaintext_listener() {
+        let listeners =
+            config(&[("listen", "127.0.0.1:1"), ("advertise", "a:2")]).client_listeners().unwrap();
+        let address = |text| HostPort::read(text).unwrap();
+        let expected = Listener {
+            name: "PLAINTEXT".into(),
+            protocol: SecurityProtocol::Plaintext,
+            listen: address("127.0.0.1:1"),
+            advertise: Some(address("a:2")),
+        };
+        assert_eq!(listeners, std::slice::from_ref(&expected));
+        // Kafka's names, with and without a scheme.
+        for listen in ["127.0.0.1:1", "PLAINTEXT://127.0.0.1:1"] {
+            for advertise in ["a:2", "plaintext://a:2"] {
+                let config = config(&[("listeners", listen), ("advertised.listeners", advertise)]);
+                assert_eq!(config.client_listeners().unwrap(), std::slice::from_ref(&expected));
+            }
+        }
+    }
+
+    #[test]
+    fn each_listener_has_its_protocol_and_its_address() {
+        let config = config(&[
+            ("listeners", "Internal://10.0.0.1:9092, EXTERNAL://:9094,SSL://[::1]:0"),
+            ("advertised_listeners", "EXTERNAL://kafka.example.com:9094"),
+            ("listener.security.protocol.map", "INTERNAL:PLAINTEXT,external:sasl_ssl"),
+        ]);
+        let listeners = config.client_listeners().unwrap();
+        let shown: Vec<_> = listeners
+            .iter()
+            .map(|one| {
+                (one.name.as_str(), one.protocol.name(), one.listen.to_string(), one.advertise.is_some())
+            })
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                ("INTERNAL", "PLAINTEXT", "10.0.0.1:9092".to_owned(), false),
+                ("EXTERNAL", "SASL_SSL", "0.0.0.0:9094".to_owned(), true),
+                ("SSL", "SSL", "[::1]:0".to_owned(), false),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_listener_may_have_settings_of_its_own() {
+        let config = config(&[
+            ("listeners", "IN-1://h:1,OUT://h:2"),
+            ("listener.security.protocol.map", "IN-1:SSL,OUT:SSL"),
+            ("ssl.client.auth", "none"),
+            ("listener.name.in-1.ssl.client.auth", "required"),
+        ]);
+        let auth = |name: &str| config.for_listener(name).unwrap().ssl_client_auth.to_string();
+        assert_eq!((auth("IN-1"), auth("OUT")), ("required".to_owned(), "none".to_owned()));
+        let refused = refusal(&[("listener.name.plaintext.num.partitions", "3")]);
+        assert!(refused.contains("a listener has no setting num_partitions of its own"), "{refused}");
+        let refused = refusal(&[("listener.name.other.ssl.client.auth", "none")]);
+        assert!(refused.contains("that listeners does not have"), "{refused}");
+    }
+
+    #[test]
+    fn listeners_that_contradict_each_other_are_refused_by_name() {
+        for (settings, told) in [
+            (vec![("listeners", "A://h:1")], "nothing says what is spoken at the listener A"),
+            (vec![("listeners", "SSL://h:1,SSL://h:2")], "listeners has SSL more than once"),
+            (vec![("listeners", "SSL://h:1,PLAINTEXT://h:1")], "have the same address, h:1"),
+            (
+                vec![("listeners", "SSL://h:1"), ("advertised.listeners", "B://h:1")],
+                "advertised_listeners has B, and listeners does not",
+            ),
+            (
+                vec![("listeners", "SSL://h:1"), ("advertised.listeners", "SSL://:1")],
+                "no address for SSL that a client could reach",
+            ),
+            (vec![("advertise", "h:0")], "advertise has port 0"),
+            (vec![("listeners", "CLUSTER://h:1")], "CLUSTER is the name of the internal listener"),
+            (vec![("listeners", "SSL:h:1")], "NAME://HOST:PORT"),
+            (vec![("listener.security.protocol.map", "A:TLS")], "protocols are PLAINTEXT, SSL"),
+        ] {
+            let refusal = refusal(&settings);
+            assert!(refusal.contains(told), "{settings:?}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn the_last_word_on_where_to_listen_counts() {
+        let both = [("listeners", "SSL://h:1"), ("listen", "127.0.0.1:5")];
+        assert_eq!(config(&both).listeners.to_string(), "SSL://127.0.0.1:5");
+        let both = [("listen", "127.0.0.1:5"), ("listeners", "SSL://h:1")];
+        assert_eq!(config(&both).client_listeners().unwrap()[0].protocol, SecurityProtocol::Ssl);
+    }
+}

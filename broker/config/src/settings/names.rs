@@ -1,0 +1,29 @@
+//! Finds a setting by any of its names.
+
+use super::{SETTINGS, Setting};
+
+/// Names that Kafka or the command line use for a setting of ours.
+const SYNONYMS: [(&str, &str); 6] = [
+    ("log", "log_filter"),
+    ("log_dir", "data_dir"),
+    ("log_dirs", "data_dir"),
+    ("broker_id", "node_id"),
+    ("rack", "broker_rack"),
+    ("queued_max_requests", "connection_in_flight_max"),
+];
+
+/// [`normalised`], with single underscores: in variables, two and three stand for an underscore and a hyphen.
+pub(crate) fn canonical(key: &str) -> String {
+    normalised(key).split('_').filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_")
+}
+
+/// The setting of this normalised name.
+pub(crate) fn find(name: &str) -> Option<&'static Setting> {
+    let name = SYNONYMS.iter().find(|(synonym, _)| *synonym == name).map_or(name, |(_, ours)| ours);
+    SETTINGS.iter().find(|setting| setting.name == name)
+}
+
+/// `Num.Partitions`, `num-partitions` and `NUM_PARTITIONS` are the same name.
+pub(crate) fn normalised(key: &str) -> String {
+    key.to_ascii_lowercase().replace(['.', '-'], "_")
+}

@@ -1,0 +1,205 @@
+//! The types of settings about security, and what follows from them.
+
+use std::collections::BTreeSet;
+
+use broker_oauth::bearer::ClaimRules;
+use broker_tls::ciphers;
+use coord::config::ConfigType;
+use coord::security::{Principal, Rules};
+use protocol::sasl::{bearer, plain, scram};
+use rustls::crypto::CryptoProvider;
+
+use crate::settings::Config;
+use crate::settings::listeners::{Listener, SecurityProtocol};
+use crate::values::Value;
+
+/// Principals, as Kafka lists them: `User:admin;User:CN=ops,O=example`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Principals(pub BTreeSet<Principal>);
+
+impl Value for Principals {
+    fn read(text: &str) -> Result<Self, String> {
+        let names = text.split(';').map(str::trim).filter(|name| !name.is_empty());
+        let read = names.map(Principal::parse).collect::<Option<_>>();
+        read.map(Principals).ok_or_else(|| "TYPE:NAME;…, such as User:admin;User:operator".to_owned())
+    }
+    fn to_toml(&self) -> String {
+        toml::Value::String(self.to_text().unwrap_or_default()).to_string()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.0.iter().map(Principal::as_str).collect::<Vec<_>>().join(";"))
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
+/// Whether access control lists are in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Authorizer {
+    /// As soon as clients say who they are at any listener.
+    Auto,
+    /// Everybody may do everything.
+    Off,
+    /// They are.
+    On,
+}
+
+/// Kafka's class, and what it was called in earlier versions.
+const CLASSES: [&str; 3] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+
+impl Value for Authorizer {
+    fn read(text: &str) -> Result<Self, String> {
+        match text.trim() {
+            "auto" => Ok(Authorizer::Auto),
+            "" => Ok(Authorizer::Off),
+            class if CLASSES.contains(&class) => Ok(Authorizer::On),
+            _ => Err(format!("\"auto\", \"\" (everybody may do everything), or {}", CLASSES[0])),
+        }
+    }
+    fn to_toml(&self) -> String {
+        toml::Value::String(self.to_text().unwrap_or_default()).to_string()
+    }
+    fn to_text(&self) -> Option<String> {
+        let text = match self {
+            Authorizer::Auto => "auto",
+            Authorizer::Off => "",
+            Authorizer::On => CLASSES[0],
+        };
+        Some(text.to_owned())
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
+crate::values::word_value! {
+    /// Whether clients show certificates.
+    ClientAuth {
+        /// They are not asked.
+        None = "none",
+        /// Those that have one.
+        Requested = "requested",
+        /// All have to.
+        Required = "required",
+    }
+}
+
+crate::values::word_value! {
+    /// Which links between the nodes of a cluster are encrypted.
+    ClusterTls {
+        /// Those to other machines, as far as the node there can.
+        Auto = "auto",
+        /// None.
+        Off = "off",
+        /// All, and no other link is taken in.
+        Required = "required",
+    }
+}
+
+impl Config {
+    /// The authorizer's rules; none if everybody may do everything.
+    pub fn authorizer_rules(&self) -> Option<Rules> {
+        let is_on = match self.authorizer_class_name {
+            Authorizer::On => true,
+            Authorizer::Off => false,
+            Authorizer::Auto => self.authenticates_clients(),
+        };
+        is_on.then(|| Rules {
+            super_users: self.super_users.0.clone(),
+            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
+        })
+    }
+
+    /// Whether any listener has SASL or asks for client certificates.
+    pub fn authenticates_clients(&self) -> bool {
+        let authenticates = |listener: &Listener| {
+            listener.protocol.has_sasl()
+                || (listener.protocol == SecurityProtocol::Ssl
+                    && self
+                        .for_listener(&listener.name)
+                        .is_ok_and(|own| own.ssl_client_auth != ClientAuth::None))
+        };
+        self.client_listeners().is_ok_and(|all| all.iter().any(authenticates))
+    }
+
+    /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.
+    pub fn allows_anonymous_access(&self) -> bool {
+        let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;
+        self.authorizer_rules().is_none()
+            && !self.authenticates_clients()
+            && self.client_listeners().is_ok_and(|all| all.first().is_some_and(is_plaintext))
+    }
+
+    /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable credentials, so they need TLS.
+    pub fn offered_mechanisms(&self, protocol: SecurityProtocol) -> Vec<&'static str> {
+        let mut offered = scram::Mechanism::ALL.map(scram::Mechanism::name).to_vec();
+        if protocol.has_tls() || self.sasl_plain_without_tls {
+            offered.push(plain::NAME);
+            offered.extend(self.sasl_oauthbearer_jwks_endpoint_url.as_ref().map(|_| bearer::NAME));
+        }
+        offered.retain(|name| self.sasl_enabled_mechanisms.0.iter().any(|enabled| enabled == name));
+        offered
+    }
+
+    /// What the claims of OAUTHBEARER tokens must satisfy.
+    pub fn claim_rules(&self) -> ClaimRules {
+        let audience = self.sasl_oauthbearer_expected_audience.as_deref().unwrap_or_default().split(',');
+        ClaimRules {
+            issuer: self.sasl_oauthbearer_expected_issuer.clone(),
+            audience: audience.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+            user_claim: self.sasl_oauthbearer_sub_claim_name.clone(),
+            skew_s: self.sasl_oauthbearer_clock_skew_seconds.into(),
+        }
+    }
+
+    /// The TLS provider of a listener with these settings: those suites of `ssl.cipher.suites` that are supported.
+    ///
+    /// # Errors
+    /// None of them is, or none belongs to an enabled protocol.
+    pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
+        let provider = ciphers::provider_of(self.ssl_cipher_suites.as_deref())
+            .map_err(|error| format!("ssl_cipher_suites {error}"))?;
+        let enabled = &self.ssl_enabled_protocols.0;
+        let is_usable = provider.cipher_suites.iter().any(|suite| {
+            let protocol = if suite.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" };
+            enabled.iter().any(|name| name == protocol)
+        });
+        if !is_usable {
+            return Err(format!(
+                "ssl_cipher_suites has no suite for ssl_enabled_protocols ({})",
+                enabled.join(", ")
+            ));
+        }
+        Ok(provider)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn access_control_begins_when_clients_say_who_they_are() {
+        let config = |listeners: &str, authorizer: &str| {
+            let settings = [("listeners", listeners), ("authorizer.class.name", authorizer)];
+            let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            crate::load(None, std::iter::empty(), &settings).expect("accepted").authorizer_rules()
+        };
+        assert_eq!(config("PLAINTEXT://h:1", "auto"), None);
+        assert!(config("PLAINTEXT://h:1,SASL_PLAINTEXT://h:2", "auto").is_some());
+        assert_eq!(config("SASL_PLAINTEXT://h:2", ""), None);
+        for class in CLASSES {
+            assert!(config("PLAINTEXT://h:1", class).is_some());
+        }
+        assert!(Authorizer::read("org.example.MyAuthorizer").is_err());
+    }
+
+    #[test]
+    fn super_users_are_separated_by_semicolons_because_names_have_commas() {
+        let read = Principals::read("User:admin; User:CN=ops,O=example;").unwrap();
+        assert_eq!(read.0.len(), 2);
+        assert_eq!(Principals::read(&read.to_text().unwrap()), Ok(read));
+        assert!(Principals::read("admin").is_err());
+    }
+}

@@ -1,0 +1,66 @@
+//! Valid settings that give less security than they appear to. Startup logs these warnings, and `--check` prints them.
+
+use super::Config;
+use super::listeners::{Listener, listener_key};
+use crate::settings::security::ClientAuth;
+
+impl Config {
+    /// One line for each warning.
+    pub fn security_warnings(&self) -> Vec<String> {
+        let listeners = self.client_listeners().unwrap_or_default();
+        let mut warnings = self.oauth_warnings();
+        if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|one| one.protocol.has_tls()) {
+            warnings.push("ssl.client.auth has no effect: no listener uses SSL or SASL_SSL".to_owned());
+        }
+        warnings.extend(listeners.iter().flat_map(|listener| self.listener_warnings(listener)));
+        warnings
+    }
+
+    /// Kafka refuses to start in these cases.
+    fn oauth_warnings(&self) -> Vec<String> {
+        if self.sasl_oauthbearer_jwks_endpoint_url.is_none() {
+            return Vec::new();
+        }
+        let claims = [
+            (
+                "audience",
+                &self.sasl_oauthbearer_expected_audience,
+                self.sasl_oauthbearer_allow_unverified_audience,
+            ),
+            ("issuer", &self.sasl_oauthbearer_expected_issuer, self.sasl_oauthbearer_allow_unverified_issuer),
+        ];
+        let is_set = |value: &Option<String>| {
+            value.iter().any(|list| list.split(',').any(|one| !one.trim().is_empty()))
+        };
+        let unverified =
+            claims.into_iter().filter(|(_, expected, is_allowed)| !is_set(expected) && !is_allowed);
+        let warning = |claim| {
+            format!(
+                "sasl.oauthbearer.expected.{claim} is not set: OAUTHBEARER accepts tokens of any {claim} that the key set verifies. Set it, or \
+                 sasl.oauthbearer.allow.unverified.{claim}=true"
+            )
+        };
+        unverified.map(|(claim, ..)| warning(claim)).collect()
+    }
+
+    fn listener_warnings(&self, listener: &Listener) -> Vec<String> {
+        let Listener { name, protocol, .. } = listener;
+        let Ok(own) = self.for_listener(name) else { return Vec::new() };
+        let asks_for_certificates = own.ssl_client_auth != ClientAuth::None;
+        let has_own_client_auth = self.of_listeners.contains_key(&listener_key(name, "ssl_client_auth"));
+        let mut warnings = Vec::new();
+        if !protocol.has_tls() && asks_for_certificates && has_own_client_auth {
+            warnings.push(format!("listener {name}: ssl.client.auth has no effect with {}", protocol.name()));
+        }
+        if protocol.has_tls() && !asks_for_certificates && own.ssl_crl_location.is_some() {
+            warnings.push(format!("listener {name}: ssl.crl.location has no effect without ssl.client.auth"));
+        }
+        if protocol.has_sasl() && own.offered_mechanisms(*protocol).is_empty() {
+            warnings.push(format!(
+                "listener {name}: no SASL mechanism is available, so no client can authenticate. PLAIN and OAUTHBEARER need TLS or \
+                 sasl.plain.without.tls=true; OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url"
+            ));
+        }
+        warnings
+    }
+}

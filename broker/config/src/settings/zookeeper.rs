@@ -1,0 +1,177 @@
+//! The settings of `zookeeper_*`: their types, and what the tree is told of them.
+
+use coord::config::ConfigType;
+use coord::znode::ZnodeSettings;
+use protocol::zookeeper::Word;
+
+use crate::settings::Config;
+use crate::values::{HostPort, Value};
+
+/// The port that ZooKeeper's clients know.
+pub const USUAL_PORT: u16 = 2181;
+/// The tree may take this part of the broker's memory, if nothing is said.
+const MEMORY_SHARE: u64 = 8;
+/// Clients' writes may take this part of `low_space_bytes`, up to [`RESERVE_BYTES_MAX`].
+const RESERVE_SHARE: u64 = 16;
+const RESERVE_BYTES_MAX: u64 = 64 << 20;
+
+/// Where ZooKeeper's clients connect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ZookeeperListen {
+    /// At the usual port on the host of `listen`, if that is free and the cluster is open to everybody.
+    Auto,
+    /// Nowhere.
+    Off,
+    /// There.
+    At(HostPort),
+    /// There, if nobody else is.
+    IfFree(HostPort),
+}
+
+/// What stands in front of an address that can be done without.
+const IF_FREE: &str = "if-free ";
+
+impl Value for ZookeeperListen {
+    fn read(text: &str) -> Result<Self, String> {
+        match text.trim() {
+            "" | "off" => Ok(ZookeeperListen::Off),
+            "auto" => Ok(ZookeeperListen::Auto),
+            text => match text.strip_prefix(IF_FREE) {
+                Some(address) => HostPort::read(address).map(ZookeeperListen::IfFree),
+                None => HostPort::read(text).map(ZookeeperListen::At),
+            }
+            .map_err(|allowed| format!("auto, off, {IF_FREE}HOST:PORT, or {allowed}")),
+        }
+    }
+
+    fn to_toml(&self) -> String {
+        format!("\"{}\"", self.to_text().unwrap_or_default())
+    }
+
+    fn to_text(&self) -> Option<String> {
+        Some(match self {
+            ZookeeperListen::Auto => "auto".to_owned(),
+            ZookeeperListen::Off => "off".to_owned(),
+            ZookeeperListen::At(address) => address.to_string(),
+            ZookeeperListen::IfFree(address) => format!("{IF_FREE}{address}"),
+        })
+    }
+
+    const KIND: ConfigType = ConfigType::String;
+}
+
+/// Four-letter words that are answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Words(pub Vec<Word>);
+
+impl Words {
+    /// All but those whose answers can be large.
+    pub fn usual() -> Self {
+        let is_large = |word: &Word| matches!(word, Word::Wchc | Word::Wchp | Word::Dump);
+        Words(Word::ALL.iter().copied().filter(|word| !is_large(word)).collect())
+    }
+}
+
+impl Value for Words {
+    fn read(text: &str) -> Result<Self, String> {
+        if text.trim() == "*" {
+            return Ok(Words(Word::ALL.to_vec()));
+        }
+        let word = |text: &str| {
+            let text = text.trim().to_ascii_lowercase();
+            let known = Word::ALL.iter().copied().find(|word| word.text() == text);
+            known.ok_or_else(|| {
+                let all: Vec<&str> = Word::ALL.iter().map(|word| word.text()).collect();
+                format!("* or some of {}", all.join(","))
+            })
+        };
+        text.split(',').filter(|text| !text.trim().is_empty()).map(word).collect::<Result<_, _>>().map(Words)
+    }
+
+    fn to_toml(&self) -> String {
+        format!("\"{}\"", self.to_text().unwrap_or_default())
+    }
+
+    fn to_text(&self) -> Option<String> {
+        Some(self.0.iter().map(|word| word.text()).collect::<Vec<_>>().join(","))
+    }
+
+    const KIND: ConfigType = ConfigType::List;
+}
+
+impl Config {
+    /// Where ZooKeeper's clients connect, and whether somebody has asked for that place. A port is taken without being asked for only where everybody may do everything, and
+    /// not by brokers whose own port the kernel chooses.
+    pub fn zookeeper_address(&self) -> Option<(HostPort, bool)> {
+        match &self.zookeeper_listen {
+            ZookeeperListen::Off => None,
+            ZookeeperListen::At(address) => Some((address.clone(), true)),
+            ZookeeperListen::IfFree(address) => Some((address.clone(), false)),
+            ZookeeperListen::Auto => {
+                let listeners = self.client_listeners().ok()?;
+                let main = listeners.first()?;
+                // A controller-only node's settings do not say what the brokers require.
+                let is_open = self.allows_anonymous_access() && self.process_roles.broker();
+                let host = main.listen.host.clone();
+                (is_open && main.listen.port != 0).then_some((HostPort { host, port: USUAL_PORT }, false))
+            }
+        }
+    }
+}
+
+/// The settings that are cheap to work out; the tree itself needs [`settings_within`].
+pub fn znode_settings(config: &Config) -> ZnodeSettings {
+    ZnodeSettings {
+        tick_ms: i32::try_from(config.zookeeper_tick_ms).unwrap_or(i32::MAX),
+        memory_bytes: config.zookeeper_memory.map_or(0, |size| usize::try_from(size.0).unwrap_or(usize::MAX)),
+        super_digest: config.zookeeper_super_digest.clone(),
+        enforces_quotas: config.zookeeper_enforce_quota,
+        shows_kafka: config.zookeeper_kafka,
+        ..ZnodeSettings::default()
+    }
+}
+
+/// What the tree is told, on a broker that has so much memory.
+pub fn settings_within(config: &Config, memory_bytes: u64) -> ZnodeSettings {
+    let settings = znode_settings(config);
+    let share = usize::try_from(memory_bytes / MEMORY_SHARE).unwrap_or(usize::MAX);
+    let memory_bytes = if config.zookeeper_memory.is_some() { settings.memory_bytes } else { share };
+    let protects_kafka = config.authorizer_rules().is_some() || config.authenticates_clients();
+    let reserve_bytes = (config.low_space_bytes.0 / RESERVE_SHARE).min(RESERVE_BYTES_MAX) as usize;
+    ZnodeSettings { memory_bytes, reserve_bytes, protects_kafka, ..settings }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_port_is_taken_only_where_everybody_may_do_everything() {
+        let address = |settings: &[(&str, &str)]| {
+            let settings: Vec<_> =
+                settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+            let config = crate::load(None, std::iter::empty(), &settings).expect("accepted");
+            config.zookeeper_address().map(|(address, is_asked_for)| (address.to_string(), is_asked_for))
+        };
+        assert_eq!(address(&[]), Some(("127.0.0.1:2181".to_owned(), false)));
+        assert_eq!(address(&[("listen", "0.0.0.0:9093")]), Some(("0.0.0.0:2181".to_owned(), false)));
+        assert_eq!(address(&[("listen", "127.0.0.1:0")]), None);
+        assert_eq!(address(&[("zookeeper_listen", "")]), None);
+        assert_eq!(address(&[("zookeeper_listen", "[::1]:9")]), Some(("[::1]:9".to_owned(), true)));
+        assert_eq!(
+            address(&[("authorizer_class_name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")]),
+            None
+        );
+        let with_login = ("listeners", "PLAINTEXT://h:1,SASL_PLAINTEXT://h:2");
+        assert_eq!(address(&[with_login, ("authorizer_class_name", "")]), None);
+    }
+
+    #[test]
+    fn words_are_read_as_people_write_them() {
+        assert_eq!(Words::read("*").unwrap().0.len(), Word::ALL.len());
+        assert_eq!(Words::read(" Ruok, stat,").unwrap().0, [Word::Ruok, Word::Stat]);
+        assert!(Words::read("kill").unwrap_err().contains("ruok"));
+        let usual = Words::usual();
+        assert_eq!(Words::read(&usual.to_text().unwrap()), Ok(usual));
+    }
+}

@@ -1,0 +1,404 @@
+//! Where settings come from: defaults, then `broker.toml` or Kafka's `server.properties` and variables, then `BROKER_*` variables, then flags; each overrides
+//! the former.
+
+pub(crate) mod environment;
+pub mod from_kafka;
+pub(crate) mod merged;
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use protocol::properties;
+
+use crate::identity;
+use crate::settings::Config;
+use crate::settings::names::normalised;
+use crate::sources::environment::is_of_others;
+use crate::sources::from_kafka::variables::{self, Scope, Variables};
+use crate::sources::from_kafka::{FromKafka, Given, security};
+use crate::sources::merged::Merged;
+
+/// Why a configuration was refused, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read.
+    #[error("cannot read the configuration file {path}: {source}")]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: std::io::Error,
+    },
+    /// The file is not TOML.
+    #[error("{path} is not valid TOML: {message}")]
+    NotToml {
+        /// The file.
+        path: PathBuf,
+        /// What the parser said, with line and column.
+        message: String,
+    },
+    /// The file is no properties file.
+    #[error("{path}: {message}")]
+    NotProperties {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong, and in which line.
+        message: String,
+    },
+    /// A setting of Kafka that would be dangerous to ignore.
+    #[error("{origin}: {key} is refused: {reason}")]
+    Refused {
+        /// File or variable.
+        origin: String,
+        /// The setting.
+        key: String,
+        /// Why, and what to do.
+        reason: String,
+    },
+    /// No setting has this name.
+    #[error("{origin}: there is no setting {key}{hint}")]
+    UnknownKey {
+        /// File, variable or flag.
+        origin: String,
+        /// The name as written.
+        key: String,
+        /// `; did you mean …?`, or nothing.
+        hint: String,
+    },
+    /// The value does not fit the setting.
+    #[error("{origin}: {key} = {value:?} is not allowed; allowed: {allowed}")]
+    BadValue {
+        /// File, variable or flag.
+        origin: String,
+        /// The setting.
+        key: String,
+        /// The value as written.
+        value: String,
+        /// What the setting takes.
+        allowed: String,
+    },
+    /// Settings that contradict each other.
+    #[error("the configuration is not usable: {0}")]
+    Contradiction(String),
+}
+
+/// A configuration, and where it comes from.
+#[derive(Debug, Default)]
+pub struct Loaded {
+    /// The values in force, and their origins.
+    pub merged: Merged,
+    /// What came of settings of Kafka.
+    pub from_kafka: FromKafka,
+}
+
+/// As [`read`], for who wants to know nothing else.
+///
+/// # Errors
+/// See [`ConfigError`].
+pub fn load(
+    file: Option<&Path>,
+    environment: impl Iterator<Item = (OsString, OsString)>,
+    overrides: &[(String, String)],
+) -> Result<Config, ConfigError> {
+    read(file, environment, overrides).map(|loaded| loaded.merged.config)
+}
+
+/// Merges all sources. Each beats the former: `broker.toml`, or else `server.properties` and variables that start with `KAFKA_`; variables that start with
+/// `BROKER_`; and the overrides (name and value, from flags).
+///
+/// # Errors
+/// See [`ConfigError`].
+pub fn read(
+    file: Option<&Path>,
+    environment: impl Iterator<Item = (OsString, OsString)>,
+    overrides: &[(String, String)],
+) -> Result<Loaded, ConfigError> {
+    let file = file.map(File::read).transpose()?;
+    // What is no text is no name of ours.
+    let environment: Vec<(String, OsString)> =
+        environment.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+    let mut merged = Merged::default();
+    let (of_kafka, own) = match file {
+        Some(File::OfKafka(settings)) => (Some(settings), None),
+        Some(File::Own(origin, entries)) => (None, Some((origin, entries))),
+        None => (None, None),
+    };
+    apply_defaults(&mut merged, &environment)?;
+    let mut from_kafka = FromKafka::default();
+    let Variables { mut settings, default_listeners, unknown, of_clients, scope, address_scope } =
+        variables::read(environment.iter());
+    let mut beside_own_file = Vec::new();
+    if let Some((origin, entries)) = &own {
+        // Who has a file of this broker means no variables that somebody else has set for Kafka.
+        entries.iter().try_for_each(|(key, value)| merged.apply(origin, key, value))?;
+        beside_own_file = settings.into_iter().chain(default_listeners).collect();
+    } else {
+        if scope >= Scope::Tools
+            && let Some(folder) = variables::volume(is_mounted)
+        {
+            merged.apply("the volume of Kafka's image", "data_dir", &folder.to_string_lossy())?;
+        }
+        if of_kafka.is_some() || scope >= Scope::Settings {
+            security::check_conflicts(&settings)?;
+            if of_kafka.iter().flatten().any(|given| given.name == security::AUTHORIZER) {
+                settings.retain(|given| given.name != security::AUTHORIZER || !given.value.is_empty());
+            }
+            let least_scope = if of_kafka.is_some() { Scope::Tools } else { Scope::Settings };
+            if address_scope < least_scope {
+                settings.retain(|given| !matches!(given.name.as_str(), "host_name" | "port"));
+            }
+            let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
+            let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
+            from_kafka = FromKafka::apply(given, is_whole_broker, &mut merged)?;
+            from_kafka.add_unknown(unknown);
+            from_kafka.warn_of_skipped(&of_clients);
+        }
+    }
+    for (name, value) in &environment {
+        if let Some(key) = name.strip_prefix("BROKER_").filter(|_| name != DEFAULTS) {
+            apply_variable(&mut merged, key, value)?;
+        }
+    }
+    for (name, value) in overrides {
+        merged.apply("command line", name, value)?;
+    }
+    merged.settle_listen()?;
+    security::check_beside_own_file(&beside_own_file, &merged)?;
+    if own.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
+        // Version 0.2.0 chose an id because of such variables, and the data directory has it.
+        merged.config.node_id = stored_node_id(&merged.config).unwrap_or(merged.config.node_id);
+    }
+    choose_node_id(&mut merged.config);
+    from_kafka.settle(&mut merged)?;
+    merged.config.check().map_err(ConfigError::Contradiction)?;
+    Ok(Loaded { merged, from_kafka })
+}
+
+/// What a container image sets, so that everything else beats it: `listen=0.0.0.0:9092 data_dir=/var/lib/broker`.
+const DEFAULTS: &str = "BROKER_DEFAULTS";
+
+fn apply_defaults(merged: &mut Merged, environment: &[(String, OsString)]) -> Result<(), ConfigError> {
+    let Some((_, settings)) = environment.iter().find(|(name, _)| name == DEFAULTS) else { return Ok(()) };
+    let origin = format!("environment variable {DEFAULTS}");
+    for setting in settings.to_string_lossy().split_whitespace() {
+        let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+        merged.apply(&origin, name, value)?;
+    }
+    Ok(())
+}
+
+/// Whether a volume is mounted there.
+fn is_mounted(folder: &Path) -> bool {
+    let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev()).ok();
+    let parent = folder.parent().and_then(device);
+    parent.is_some() && device(folder).is_some_and(|own| Some(own) != parent)
+}
+
+/// -1 stands for the id that the data directory has, or the first one that Kafka would give.
+fn choose_node_id(config: &mut Config) {
+    const FIRST_CHOSEN: i32 = 1001;
+    if config.node_id == -1 {
+        config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN);
+    }
+}
+
+fn stored_node_id(config: &Config) -> Option<i32> {
+    // What is wrong with the directory is told when it is opened.
+    identity::read(&config.data_dir).ok().flatten().map(|known| known.node_id)
+}
+
+/// A variable that somebody else is known to make counts only where its name and its value are those of a setting.
+fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), ConfigError> {
+    // Compose files pass an unset variable as an empty one, which must not replace secured listeners or an authorizer.
+    let name = normalised(key);
+    let is_protected = security::PROTOCOL_SETTINGS.contains(&name.as_str())
+        || (name == security::AUTHORIZER && merged.origins.contains_key(security::AUTHORIZER));
+    if is_protected && value.to_str().is_some_and(security::is_empty_list) {
+        return Ok(());
+    }
+    let origin = format!("environment variable BROKER_{key}");
+    let applied = match value.to_str() {
+        Some(value) => merged.apply(&origin, key, value),
+        None => Err(ConfigError::BadValue {
+            origin: origin.clone(),
+            key: key.to_owned(),
+            value: value.to_string_lossy().into_owned(),
+            allowed: "text in UTF-8".into(),
+        }),
+    };
+    match applied {
+        Err(_) if is_of_others(key, &value.to_string_lossy()) => Ok(()),
+        Err(ConfigError::UnknownKey { hint, .. }) if hint.is_empty() => Err(ConfigError::UnknownKey {
+            hint: format!("; if another program wants it, start the broker without it: env -u BROKER_{key}"),
+            origin,
+            key: key.to_owned(),
+        }),
+        outcome => outcome,
+    }
+}
+
+/// What a file holds, in its order.
+enum File {
+    /// `broker.toml`: its path, and names with values.
+    Own(String, Vec<(String, String)>),
+    /// `server.properties`.
+    OfKafka(Vec<Given>),
+}
+
+impl File {
+    /// The name says which of the two it is. Where it does not (`/dev/stdin`, `kafka.conf`), what is no TOML and has settings of Kafka is Kafka's.
+    fn read(path: &Path) -> Result<File, ConfigError> {
+        let bytes = std::fs::read(path)
+            .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+        let is_own = name.ends_with(".toml");
+        if !is_own && name.contains(".properties") {
+            return Self::of_kafka(path, &bytes);
+        }
+        match Self::own(path, &bytes) {
+            Err(error) if !is_own => match Self::of_kafka(path, &bytes) {
+                Ok(File::OfKafka(all)) if all.iter().any(Given::is_kafkas) => Ok(File::OfKafka(all)),
+                _ => Err(error),
+            },
+            outcome => outcome,
+        }
+    }
+
+    fn own(path: &Path, bytes: &[u8]) -> Result<File, ConfigError> {
+        let table: toml::Table = properties::decode(bytes).parse().map_err(|error: toml::de::Error| {
+            ConfigError::NotToml { path: path.to_owned(), message: error.to_string() }
+        })?;
+        let mut entries = Vec::new();
+        flatten("", &table, &mut entries);
+        Ok(File::Own(path.display().to_string(), entries))
+    }
+
+    fn of_kafka(path: &Path, bytes: &[u8]) -> Result<File, ConfigError> {
+        let settings = properties::parse(bytes).map_err(|error| ConfigError::NotProperties {
+            path: path.to_owned(),
+            message: error.to_string(),
+        })?;
+        let origin = path.display().to_string();
+        let given = settings.into_iter().map(|(key, value)| Given::new(&origin, &key, &value));
+        Ok(File::OfKafka(given.collect()))
+    }
+}
+
+/// `num.partitions = 3` is a table in TOML; joining the names again lets people write Kafka's names as they are.
+fn flatten(prefix: &str, table: &toml::Table, entries: &mut Vec<(String, String)>) {
+    for (name, value) in table {
+        let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
+        match value {
+            toml::Value::Table(inner) => flatten(&key, inner, entries),
+            toml::Value::String(text) => entries.push((key, text.clone())),
+            other => entries.push((key, other.to_string())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cores, HostPort};
+
+    fn from_text(text: &str) -> Result<Config, ConfigError> {
+        let mut merged = Merged::default();
+        let File::Own(origin, entries) = File::own(Path::new("broker.toml"), text.as_bytes())? else {
+            panic!("not TOML");
+        };
+        entries.iter().try_for_each(|(key, value)| merged.apply(&origin, key, value))?;
+        Ok(merged.config)
+    }
+
+    fn variables(all: &[(&str, &str)]) -> impl Iterator<Item = (OsString, OsString)> {
+        all.iter().map(|(name, value)| (name.into(), value.into()))
+    }
+
+    #[test]
+    fn kafkas_names_work_quoted_unquoted_and_with_underscores() {
+        for text in [
+            "num.partitions = 3",
+            "\"num.partitions\" = 3",
+            "num_partitions = \"3\"",
+            "[num]\npartitions = 3",
+        ] {
+            assert_eq!(from_text(text).expect("accepted").num_partitions, 3, "{text}");
+        }
+        let config = from_text("log.retention.ms = 1000\nlog_segment_bytes = 1048576").expect("accepted");
+        assert_eq!(config.topic_defaults["log.retention.ms"], "1000");
+        assert_eq!(config.topic_defaults["log.segment.bytes"], "1048576");
+    }
+
+    #[test]
+    fn an_unknown_key_is_refused_with_the_nearest_known_one() {
+        let error = from_text("num_partition = 3").expect_err("refused").to_string();
+        assert_eq!(error, "broker.toml: there is no setting num_partition; did you mean num_partitions?");
+        let error = from_text("zzzzzzzzzz = 1").expect_err("refused").to_string();
+        assert_eq!(error, "broker.toml: there is no setting zzzzzzzzzz");
+    }
+
+    #[test]
+    fn a_bad_value_names_key_value_and_what_is_allowed() {
+        let error = from_text("durability = \"maybe\"").expect_err("refused").to_string();
+        assert_eq!(error, "broker.toml: durability = \"maybe\" is not allowed; allowed: one of: sync, write");
+    }
+
+    #[test]
+    fn flags_win_over_variables_and_variables_over_the_file() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("broker.toml");
+        std::fs::write(&path, "node_id = 7\ncores = \"0\"\nlisten = \"127.0.0.1:1\"").expect("written");
+        let variables = variables(&[("BROKER_NODE_ID", "8"), ("BROKER_CORES", "1")]);
+        let config = load(Some(&path), variables, &[("node_id".into(), "9".into())]).expect("accepted");
+        assert_eq!(config.node_id, 9);
+        assert_eq!(config.cores, Cores::List(vec![1]));
+        assert_eq!(config.listen, HostPort { host: "127.0.0.1".into(), port: 1 });
+    }
+
+    #[test]
+    fn everything_beats_the_defaults_of_a_container_image() {
+        let image = ("BROKER_DEFAULTS", "listen=0.0.0.0:9092 data_dir=/var/lib/broker num_partitions=2");
+        let config = load(None, variables(&[("BROKER_DATA_DIR", "/d"), image]), &[]).expect("accepted");
+        assert_eq!((config.listen.host.as_str(), config.data_dir.to_str()), ("0.0.0.0", Some("/d")));
+        let of_kafka = [image, ("KAFKA_LISTENERS", "PLAINTEXT://a:1"), ("KAFKA_NUM_PARTITIONS", "3")];
+        let config = load(None, variables(&of_kafka), &[]).expect("accepted");
+        assert_eq!((config.num_partitions, config.data_dir.to_str()), (3, Some("/var/lib/broker")));
+        assert_eq!(config.listeners.to_string(), "PLAINTEXT://a:1");
+        assert!(load(None, variables(&[("BROKER_DEFAULTS", "listne=a:1")]), &[]).is_err());
+    }
+
+    #[test]
+    fn a_mistyped_variable_is_refused() {
+        let error = load(None, variables(&[("BROKER_CORSE", "1")]), &[]).expect_err("refused").to_string();
+        assert_eq!(
+            error,
+            "environment variable BROKER_CORSE: there is no setting CORSE; did you mean cores?"
+        );
+    }
+
+    #[test]
+    fn variables_of_a_service_called_broker_do_not_matter() {
+        let of_service = variables(&[
+            ("BROKER_SERVICE_HOST", "10.0.0.1"),
+            ("BROKER_PORT", "tcp://10.0.0.1:9092"),
+            ("BROKER_PORT_9092_TCP_PORT", "9092"),
+            ("BROKER_NODE_ID", "3"),
+        ]);
+        let config = load(None, of_service, &[]).expect("accepted");
+        assert_eq!(config, Config { node_id: 3, ..Config::default() });
+        let error = load(None, variables(&[("BROKER_PORT", "9093")]), &[]).expect_err("refused").to_string();
+        assert!(error.starts_with("environment variable BROKER_PORT: there is no setting PORT"), "{error}");
+    }
+
+    #[test]
+    fn variables_that_are_no_text_are_refused_only_if_they_are_for_the_broker() {
+        use std::os::unix::ffi::OsStringExt;
+        let no_text = || OsString::from_vec(vec![b'/', 0xff]);
+        let others = [(no_text(), no_text()), ("LS_COLORS".into(), no_text())];
+        assert!(load(None, others.into_iter(), &[]).is_ok());
+        let ours = [(OsString::from("BROKER_DATA_DIR"), no_text())];
+        let error = load(None, ours.into_iter(), &[]).expect_err("refused").to_string();
+        assert!(error.contains("BROKER_DATA_DIR") && error.contains("allowed: text in UTF-8"), "{error}");
+    }
+}

@@ -1,0 +1,69 @@
+//! Variables that begin with `BROKER_` and are not meant for the broker, because somebody else makes them.
+//!
+//! Kubernetes gives each container variables for every service of its namespace, as Docker's links did. If a service is called `broker`, or `broker-` and more,
+//! they begin as ours do: `BROKER_SERVICE_HOST`, `BROKER_PORT=tcp://10.0.0.1:9092`, `BROKER_PORT_9092_TCP_ADDR`.
+
+/// Whether the variable `BROKER_<name>` with this value is one that others are known to make, and not a misspelled setting.
+pub(crate) fn is_of_others(name: &str, value: &str) -> bool {
+    let words: Vec<&str> = name.split('_').collect();
+    // The name of a service's port follows: `BROKER_SERVICE_PORT_KAFKA`.
+    if words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]) {
+        return true;
+    }
+    match words.as_slice() {
+        [.., "SERVICE", "HOST"] => true,
+        [.., "PORT", number, protocol] | [.., "PORT", number, protocol, "ADDR" | "PORT" | "PROTO"] => {
+            number.parse::<u16>().is_ok() && matches!(*protocol, "TCP" | "UDP" | "SCTP")
+        }
+        [.., "PORT"] => ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme)),
+        // Of a Docker link: the names of both containers, and the other one's own variables.
+        ["NAME"] => value.starts_with('/'),
+        ["ENV", _, ..] => true,
+        // Where clients of some task queues find their broker.
+        ["URL"] => value.contains("://"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_that_kubernetes_and_docker_make_for_a_service_are_known() {
+        for (name, value) in [
+            ("SERVICE_HOST", "10.0.0.1"),
+            ("SERVICE_PORT", "9092"),
+            ("SERVICE_PORT_KAFKA", "9092"),
+            ("PORT", "tcp://10.0.0.1:9092"),
+            ("PORT_9092_TCP", "tcp://10.0.0.1:9092"),
+            ("PORT_9092_TCP_PROTO", "tcp"),
+            ("PORT_9092_TCP_PORT", "9092"),
+            ("PORT_9092_TCP_ADDR", "10.0.0.1"),
+            ("ADMIN_SERVICE_HOST", "10.0.0.2"),
+            ("ADMIN_PORT", "tcp://10.0.0.2:9644"),
+            ("ADMIN_PORT_9644_UDP_ADDR", "10.0.0.2"),
+            ("NAME", "/web/broker"),
+            ("ENV_PATH", "/bin"),
+            ("URL", "amqp://guest@queue:5672//"),
+        ] {
+            assert!(is_of_others(name, value), "{name}");
+        }
+    }
+
+    #[test]
+    fn what_may_be_a_misspelled_setting_is_not_taken_for_one_of_a_service() {
+        for (name, value) in [
+            ("PORT", "9093"),
+            ("PORTS", "tcp://10.0.0.1:9092"),
+            ("PORT_KAFKA_TCP", "1"),
+            ("PORT_9092_HTTP", "1"),
+            ("NAME", "b-1"),
+            ("SERVICE", "x"),
+            ("URL", "here:9092"),
+            ("LISTENER", "0.0.0.0:9092"),
+        ] {
+            assert!(!is_of_others(name, value), "{name}");
+        }
+    }
+}

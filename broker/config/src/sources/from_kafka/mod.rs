@@ -1,0 +1,426 @@
+//! The settings of a broker of Apache Kafka, in its `server.properties` or in the variables of its container images, as settings of this one.
+//!
+//! What works is used; what has no meaning here is named and passed over; what would be dangerous to ignore is refused. As in Kafka a name that nobody knows is
+//! ignored, but named with the one that was meant, unless it looks like a security setting.
+//!
+//! - [`names`]: what is not used, and why;
+//! - [`variables`]: those of container images, which begin with `KAFKA_`;
+//! - `security`: security settings, which are applied or refused;
+//! - `quorum`: which settings make a cluster, and which speak of this node alone.
+
+pub mod names;
+mod quorum;
+pub(super) mod security;
+pub(crate) mod variables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
+
+use super::ConfigError;
+use super::merged::{Merged, nearest, topic_default};
+use crate::settings::listeners::split_listener_key;
+use crate::settings::names::{canonical, find, normalised};
+
+/// A setting as it was given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Given {
+    /// Its name in small letters, with underscores.
+    pub name: String,
+    /// Its name as it was written.
+    pub written: String,
+    /// Without blanks around it, as Kafka reads it.
+    pub value: String,
+    /// The file or the variable.
+    pub origin: String,
+}
+
+impl Given {
+    /// A line of a file.
+    pub(super) fn new(origin: &str, key: &str, value: &str) -> Given {
+        Given {
+            name: normalised(key),
+            written: key.to_owned(),
+            value: value.trim().to_owned(),
+            origin: origin.to_owned(),
+        }
+    }
+
+    /// Whether it is written as Kafka writes its settings, and is one.
+    pub(super) fn is_kafkas(&self) -> bool {
+        self.written.contains('.') && is_setting_of_kafka(&self.name)
+    }
+
+    /// Whether it is a variable without `CFG_`, as clients and tools have them too.
+    fn is_plain_variable(&self) -> bool {
+        self.origin.strip_prefix("environment variable KAFKA_").is_some_and(|rest| !rest.starts_with("CFG_"))
+    }
+
+    /// Whether it is a setting of one of these listeners.
+    fn is_of_listener(&self, listeners: &[String]) -> bool {
+        let name = canonical(&self.name);
+        let Some(key) = name.strip_prefix("listener_name_") else { return false };
+        listeners.iter().map(|listener| canonical(listener)).any(|listener| match split_listener_key(key) {
+            Some((owner, _)) => owner == listener,
+            None => {
+                key.strip_prefix(&listener).and_then(|rest| rest.strip_prefix('_')).and_then(find).is_some()
+            }
+        })
+    }
+}
+
+/// A setting that is not used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unused {
+    /// What was given.
+    pub given: Given,
+    /// Why.
+    pub reason: String,
+    /// Whether nobody knows the name: it may be mistyped.
+    pub is_unknown: bool,
+}
+
+/// What is left to do when all settings are known.
+#[derive(Debug, Default)]
+pub struct FromKafka {
+    settings: BTreeMap<String, Given>,
+    refused_if: Vec<(Given, &'static Refusal)>,
+    /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
+    client_auth_origin: Option<String>,
+    warnings: Vec<String>,
+    /// Everything that is not used.
+    pub unused: Vec<Unused>,
+}
+
+/// Where Kafka listens if it is told nothing.
+const PORT: &str = "9092";
+
+/// Stands for a file as the origin of a value.
+const KAFKAS_DEFAULT: &str = "Kafka's default";
+
+/// Names of settings that are understood here, though they are no settings of this broker.
+const TRANSLATED: [&str; 8] = [
+    "advertised_host_name",
+    "advertised_port",
+    "broker_id",
+    "controller_listener_names",
+    "controller_quorum_bootstrap_servers",
+    "host_name",
+    "log_message_timestamp_difference_max_ms",
+    "port",
+];
+
+/// Whether Kafka's images take a variable of this name.
+fn is_setting_of_kafka(name: &str) -> bool {
+    TRANSLATED.contains(&name)
+        || name.starts_with("listener_name_")
+        || find(name).is_some_and(|setting| setting.kafka_name.is_some() || name.starts_with("log_dir"))
+        || topic_default(name).is_some()
+        || REFUSED.iter().any(|refusal| matches(refusal.names, name))
+        || without_meaning(name).is_some()
+}
+
+/// The group that says why a name is not used. A pattern such as `zookeeper.*` hides no setting of this broker, nor a misspelled security setting.
+fn without_meaning(name: &str) -> Option<&'static Group> {
+    let is_ours =
+        find(name).is_some_and(|setting| setting.name == name) || security::is_listener_setting(name);
+    let group = WITHOUT_MEANING.iter().chain(OF_IMAGES).find(|group| matches(group.names, name));
+    group.filter(|_| !is_ours && security::misspelled(name).is_none())
+}
+
+/// Whether one of the names is this one; of a listener's own settings the end counts.
+fn matches(names: &[&str], name: &str) -> bool {
+    let of_listener = name.strip_prefix("listener_name_");
+    names.iter().any(|known| {
+        let known = normalised(known);
+        match (known.strip_suffix('*'), of_listener) {
+            (Some(start), None) => name.starts_with(start),
+            (Some(start), Some(own)) => own.contains(&format!("_{start}")),
+            (None, None) => name == known,
+            (None, Some(own)) => own.ends_with(&format!("_{known}")),
+        }
+    })
+}
+
+impl FromKafka {
+    /// Takes settings in the order in which they count: of a name that is there more than once the last one. `is_whole_broker`: they describe a broker of Kafka,
+    /// which by default listens on all addresses.
+    ///
+    /// # Errors
+    /// A setting that would be dangerous to ignore, or a value that is not allowed.
+    pub(super) fn apply(
+        given: impl IntoIterator<Item = Given>,
+        is_whole_broker: bool,
+        merged: &mut Merged,
+    ) -> Result<FromKafka, ConfigError> {
+        // An empty value must not replace secured listeners with the default.
+        let is_set = |given: &Given| {
+            !security::is_empty_list(&given.value)
+                || !security::PROTOCOL_SETTINGS.contains(&given.name.as_str())
+        };
+        let given = given.into_iter().filter(is_set);
+        let settings = given.map(|given| (given.name.clone(), given)).collect();
+        let mut from_kafka = FromKafka { settings, ..FromKafka::default() };
+        if is_whole_broker && merged.config.listeners.0.is_empty() {
+            let host = if from_kafka.is_for_controllers_only() { "127.0.0.1" } else { "0.0.0.0" };
+            merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}"))?;
+        }
+        merged.apply(KAFKAS_DEFAULT, "node_id", "-1")?;
+        merged.apply(KAFKAS_DEFAULT, "offsets_topic_replication_factor", "-1")?;
+        from_kafka.translate(merged)?;
+        let controllers = from_kafka.controller_listeners();
+        for given in from_kafka.settings.values() {
+            // Brokers of one machine find each other by it.
+            let is_heeded = given.name == "zookeeper_connect" && port_of(&given.value).is_some();
+            if TRANSLATED.contains(&given.name.as_str()) || is_heeded {
+                continue;
+            }
+            let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, &given.name));
+            if let Some(refusal) = refusal.filter(|refusal| !(refusal.is_harmless)(&given.value)) {
+                from_kafka.refused_if.push((given.clone(), refusal));
+                continue;
+            }
+            if let Some(group) = without_meaning(&given.name) {
+                from_kafka.unused.push(unused(given, group.reason));
+                continue;
+            }
+            if refusal.is_some() {
+                continue;
+            }
+            if given.is_of_listener(&controllers) {
+                from_kafka.unused.push(unused(given, "controllers have the internal listener"));
+                continue;
+            }
+            let value = from_kafka.value_here(given, &controllers)?;
+            let key = if normalised(&given.written) == given.name { &given.written } else { &given.name };
+            match merged.apply(&given.origin, key, &value) {
+                Err(ConfigError::UnknownKey { .. }) => from_kafka.unused.push(unknown(given.clone())),
+                outcome => outcome?,
+            }
+        }
+        if from_kafka.settings.contains_key("ssl_client_auth") {
+            from_kafka.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
+        }
+        Ok(from_kafka)
+    }
+
+    /// Names variables that look like settings and are none.
+    pub(super) fn add_unknown(&mut self, variables: Vec<Given>) {
+        self.unused.extend(variables.into_iter().map(unknown));
+    }
+
+    fn value(&self, name: &str) -> Option<&Given> {
+        self.settings.get(name).filter(|given| !given.value.is_empty())
+    }
+
+    /// Where Kafka would look for its ZooKeeper.
+    pub fn zookeeper_connect(&self) -> Option<&str> {
+        self.value("zookeeper_connect").map(|given| given.value.as_str())
+    }
+
+    /// What Kafka has several settings for, or sets by itself.
+    fn translate(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+        let port = self.value("port").map_or(PORT, |given| &given.value).to_owned();
+        if let Some(given) = self.value("host_name").or(self.value("port")) {
+            let default = merged.config.listen.to_string();
+            let default = default.rsplit_once(':').map_or("", |(host, _)| host);
+            let host = self.value("host_name").map_or(default, |given| &given.value);
+            merged.apply(&given.origin, "listen", &format!("{host}:{port}"))?;
+        }
+        self.translate_advertised(&port, merged)?;
+        self.translate_id(merged)?;
+        if self.value("node_id").is_some_and(|given| given.value == "-1") {
+            self.settings.remove("node_id");
+        }
+        if let Some(given) = self.value("log_message_timestamp_difference_max_ms") {
+            for side in ["before", "after"] {
+                merged.apply(&given.origin, &format!("log.message.timestamp.{side}.max.ms"), &given.value)?;
+            }
+        }
+        // The list beats the single folder.
+        if self.value("log_dirs").is_some() {
+            self.settings.remove("log_dir");
+        }
+        Ok(())
+    }
+
+    /// The address of the listener PLAINTEXT, which old files tell clients without `advertised.listeners`.
+    fn translate_advertised(&mut self, port: &str, merged: &mut Merged) -> Result<(), ConfigError> {
+        let Some(host) =
+            self.value("advertised_host_name").filter(|_| self.value("advertised_listeners").is_none())
+        else {
+            return Ok(());
+        };
+        let (setting, port) = match self.value("listeners") {
+            None => ("advertise", port),
+            Some(listeners) => {
+                let mut all = listeners.value.split(',').map(str::trim);
+                let Some(own) = all.find_map(|one| one.strip_prefix("PLAINTEXT://")) else {
+                    let reason = "no listener is called PLAINTEXT: use advertised.listeners";
+                    self.unused.push(unused(&host.clone(), reason));
+                    return Ok(());
+                };
+                ("advertised_listeners", own.rsplit_once(':').map_or(port, |(_, port)| port))
+            }
+        };
+        let port = self.value("advertised_port").map_or(port, |given| &given.value);
+        let scheme = if setting == "advertise" { "" } else { "PLAINTEXT://" };
+        merged.apply(&host.origin, setting, &format!("{scheme}{}:{port}", host.value))
+    }
+
+    /// Kafka has two names for it, and -1 is its default.
+    fn translate_id(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+        let chosen = |name| self.value(name).filter(|given| given.value != "-1");
+        match (chosen("node_id"), chosen("broker_id")) {
+            (Some(node), Some(broker)) if node.value != broker.value => Err(refused(
+                broker,
+                &format!(
+                    "it is not the same as node.id = {}, and means the same: remove one of them",
+                    node.value
+                ),
+            )),
+            (None, Some(broker)) => merged.apply(&broker.origin, &broker.written, &broker.value),
+            _ => Ok(()),
+        }
+    }
+
+    /// The value as this broker takes it.
+    fn value_here(&self, given: &Given, controllers: &[String]) -> Result<String, ConfigError> {
+        if let Some((_, rest)) = given.value.split_once("${")
+            && rest.contains('}')
+        {
+            return Err(refused(given, "nothing is put in for ${…} here: write the value itself"));
+        }
+        match given.name.as_str() {
+            "log_dir" | "log_dirs" | "data_dir" => one_folder(given),
+            "listeners" | "advertised_listeners" => Ok(quorum::without(&given.value, controllers)),
+            name if name.ends_with("ssl_enabled_protocols") => {
+                // Older ones are in many files, and nobody gains by them.
+                let known =
+                    |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
+                Ok(given.value.split(',').map(str::trim).filter(known).collect::<Vec<_>>().join(","))
+            }
+            name if name.ends_with("store_location") && is_java_keystore(&given.value) => Err(refused(
+                given,
+                "this is a keystore of Java, and certificates are read from PEM files: see docs/from-kafka.md",
+            )),
+            _ => Ok(given.value.clone()),
+        }
+    }
+
+    /// Checks what only the whole configuration shows.
+    ///
+    /// # Errors
+    /// A setting that would be dangerous to ignore.
+    pub(super) fn settle(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+        self.settle_quorum(merged)?;
+        self.settle_client_auth(merged)?;
+        self.settle_cluster_tls(merged)?;
+        let listeners = merged.config.client_listeners().map_err(ConfigError::Contradiction)?;
+        let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
+        let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
+        let why_harmless = |matters| match matters {
+            Matters::WithTls if !has_tls => Some("no listener has TLS"),
+            Matters::WithSasl if !has_sasl => Some("no listener has SASL"),
+            _ => None,
+        };
+        for (given, refusal) in std::mem::take(&mut self.refused_if) {
+            let instead = why_harmless(refusal.matters).ok_or_else(|| refused(&given, refusal.reason))?;
+            self.unused.push(unused(&given, instead));
+        }
+        for Unused { given, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
+            if security::danger_of_unknown(given).is_some_and(|matters| why_harmless(matters).is_none()) {
+                let reason = format!("it looks like a security setting, so it is not ignored, but {reason}");
+                return Err(refused(given, &reason));
+            }
+        }
+        self.unused.sort_by(|a, b| a.given.name.cmp(&b.given.name));
+        Ok(())
+    }
+
+    /// What is said of the unused settings when the broker starts: one line for all that have no meaning, and one for each that nobody knows.
+    pub fn notes(&self) -> Vec<String> {
+        let (unknown, known): (Vec<_>, Vec<_>) = self.unused.iter().partition(|unused| unused.is_unknown);
+        let names: Vec<_> = known.iter().map(|unused| unused.given.written.as_str()).collect();
+        let ignored = (!names.is_empty()).then(|| {
+            format!(
+                "settings of Kafka that have no meaning here: {} (--print-config says why)",
+                names.join(", ")
+            )
+        });
+        let told = unknown.iter().map(|unused| {
+            format!("{}: {} is ignored: {}", unused.given.origin, unused.given.written, unused.reason)
+        });
+        ignored.into_iter().chain(told).chain(self.warnings.iter().cloned()).collect()
+    }
+}
+
+fn unused(given: &Given, reason: &str) -> Unused {
+    Unused { given: given.clone(), reason: reason.to_owned(), is_unknown: false }
+}
+
+/// Named as Kafka names it, because that is what the file is in.
+fn unknown(given: Given) -> Unused {
+    let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
+    let meant = nearest(&given.name).map(|name| format!("; did you mean {}?", kafkas(name)));
+    let reason = format!("there is no such setting{}", meant.unwrap_or_default());
+    Unused { given, reason, is_unknown: true }
+}
+
+fn refused(given: &Given, reason: &str) -> ConfigError {
+    ConfigError::Refused {
+        origin: given.origin.clone(),
+        key: given.written.clone(),
+        reason: reason.to_owned(),
+    }
+}
+
+/// Data would be spread over several folders by Kafka; which one was meant here, nobody can tell at the next start if the list is changed.
+fn one_folder(given: &Given) -> Result<String, ConfigError> {
+    let folders: Vec<_> = given.value.split(',').map(str::trim).filter(|folder| !folder.is_empty()).collect();
+    let [folder] = folders.as_slice() else {
+        return Err(refused(
+            given,
+            "there is one folder for all data here: name one, on a file system over all disks (LVM, RAID) if one disk is too small",
+        ));
+    };
+    if let [drive, b':', ..] = folder.as_bytes()
+        && drive.is_ascii_alphabetic()
+    {
+        return Err(refused(
+            given,
+            &format!(
+                "{folder:?} is a folder of Windows, and this broker runs on Linux: name a folder such as /var/lib/broker"
+            ),
+        ));
+    }
+    Ok((*folder).to_owned())
+}
+
+fn is_java_keystore(path: &str) -> bool {
+    let extension = Path::new(path).extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+    ["jks", "p12", "pfx", "pkcs12", "keystore", "truststore"]
+        .iter()
+        .any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+#[cfg(test)]
+mod tests;
+
+/// The port, if all the addresses of `zookeeper.connect` are this machine's.
+pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
+    let addresses = zookeeper_connect.split('/').next()?.split(',').map(str::trim);
+    let mut port = None;
+    for address in addresses {
+        let (host, given) = address.rsplit_once(':').unwrap_or((address, "2181"));
+        let host = host.trim_matches(['[', ']']);
+        let is_here = host.eq_ignore_ascii_case("localhost")
+            || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        port = port.or(Some(given.parse().ok()?));
+        if !is_here {
+            return None;
+        }
+    }
+    port
+}

@@ -1,0 +1,334 @@
+use std::ffi::OsString;
+
+use super::*;
+use crate::{Config, HostPort, Loaded, read};
+
+fn from_file(text: &str) -> Result<Loaded, ConfigError> {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = dir.path().join("server.properties");
+    std::fs::write(&path, text).expect("written");
+    read(Some(&path), std::iter::empty(), &[])
+}
+
+fn from_variables(text: &str) -> Result<Loaded, ConfigError> {
+    let variables = text.lines().map(|line| line.trim().split_once('=').expect("NAME=VALUE"));
+    read(None, variables.map(|(name, value)| (OsString::from(name), OsString::from(value))), &[])
+}
+
+fn refusal(outcome: Result<Loaded, ConfigError>) -> String {
+    outcome.expect_err("refused").to_string()
+}
+
+fn unused_names(loaded: &Loaded) -> Vec<&str> {
+    loaded.from_kafka.unused.iter().map(|unused| unused.given.written.as_str()).collect()
+}
+
+/// Name, protocol, address and advertised address of each listener.
+fn listeners(config: &Config) -> Vec<String> {
+    let told = |address: Option<HostPort>| address.map_or("-".to_owned(), |address| address.to_string());
+    let all = config.client_listeners().expect("consistent").into_iter();
+    all.map(|one| format!("{} {} {} {}", one.name, one.protocol.name(), one.listen, told(one.advertise)))
+        .collect()
+}
+
+const STOCK: &str = "num.network.threads=3\nnum.io.threads=8\nsocket.send.buffer.bytes=102400\nsocket.receive.buffer.bytes=102400\n\
+    socket.request.max.bytes=104857600\nnum.partitions=1\nnum.recovery.threads.per.data.dir=1\noffsets.topic.replication.factor=1\n\
+    transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\nlog.retention.hours=168\nlog.segment.bytes=1073741824\n\
+    log.retention.check.interval.ms=300000\n";
+
+#[test]
+fn a_file_of_zookeepers_time_is_a_broker_by_itself_on_all_addresses() {
+    let text = format!(
+        "{STOCK}broker.id=0\nlog.dirs=/tmp/kafka-logs\nzookeeper.connect=localhost:2181\nzookeeper.connection.timeout.ms=18000\n"
+    );
+    let loaded = from_file(&text).unwrap();
+    let config = &loaded.merged.config;
+    assert_eq!((config.node_id, config.data_dir.to_str()), (0, Some("/tmp/kafka-logs")));
+    assert_eq!(listeners(config), ["PLAINTEXT PLAINTEXT 0.0.0.0:9092 -"]);
+    assert_eq!(config.topic_defaults["log.retention.hours"], "168");
+    let [note] = loaded.from_kafka.notes().try_into().expect("one line");
+    assert_eq!(
+        note,
+        "settings of Kafka that have no meaning here: num.io.threads, num.network.threads, num.recovery.threads.per.data.dir, \
+         socket.receive.buffer.bytes, socket.send.buffer.bytes, zookeeper.connection.timeout.ms (--print-config says why)"
+    );
+}
+
+#[test]
+fn a_node_that_is_its_own_controller_needs_no_cluster() {
+    let own = [
+        "controller.quorum.voters=1@localhost:9093",
+        "controller.quorum.bootstrap.servers=localhost:9093",
+        "controller.quorum.bootstrap.servers=kafka-1:9093",
+    ];
+    for quorum in own {
+        let text = format!(
+            "{STOCK}process.roles=controller,broker\nnode.id=1\n{quorum}\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
+             inter.broker.listener.name=PLAINTEXT\nadvertised.listeners=PLAINTEXT://kafka-1:9092,CONTROLLER://kafka-1:9093\n\
+             controller.listener.names=CONTROLLER\nlistener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
+             listener.name.controller.ssl.client.auth=required\n"
+        );
+        let loaded = from_file(&text).unwrap_or_else(|error| panic!("{quorum}: {error}"));
+        let config = &loaded.merged.config;
+        assert!(config.controller_quorum_voters.is_empty() && config.cluster_listen.is_none());
+        assert_eq!(listeners(config), ["PLAINTEXT PLAINTEXT 0.0.0.0:9092 kafka-1:9092"]);
+        assert!(unused_names(&loaded).contains(&quorum.split('=').next().unwrap()));
+    }
+}
+
+#[test]
+fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
+    let node = |id: i32, more: &str| {
+        from_file(&format!(
+            "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters=1@a:9093,2@b:9093\ncontroller.listener.names=CONTROLLER\n\
+             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n{more}"
+        ))
+    };
+    let config = node(2, "cluster.secret.file=/etc/broker/secret").unwrap().merged.config;
+    assert_eq!(config.cluster_listen, Some(HostPort { host: "0.0.0.0".into(), port: 9093 }));
+    assert_eq!(config.controller_quorum_voters.0.len(), 2);
+    assert!(refusal(node(1, "")).contains("needs cluster_secret_file"));
+    // Nothing else than a cluster, either.
+    for other in [
+        "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@a:9093",
+        "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@a:9093",
+    ] {
+        let error = refusal(from_file(other));
+        assert!(error.contains("needs cluster_secret_file"), "{error}");
+    }
+    for servers in ["a:9093,b:9093", "elsewhere:9093", "localhost:9095"] {
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers={servers}\ncontroller.listener.names=CONTROLLER\n\
+             listeners=PLAINTEXT://:9092,CONTROLLER://:9093"
+        );
+        let error = refusal(from_file(&text));
+        assert!(
+            error.contains("controller.quorum.bootstrap.servers is refused: it speaks of other"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn an_id_that_is_not_given_is_chosen_and_kept() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let id = |lines: &str| {
+        let text = format!("log.dirs={}\n{lines}", dir.path().display());
+        from_file(&text).unwrap().merged.config.node_id
+    };
+    assert_eq!([id("broker.id=-1"), id(""), id("broker.id=4\nnode.id=-1")], [1001, 1001, 4]);
+    std::fs::write(dir.path().join("meta.properties"), "version=1\ncluster.id=x\nnode.id=7\n")
+        .expect("written");
+    assert_eq!([id("broker.id=-1"), id(""), id("node.id=5")], [7, 7, 5]);
+    assert!(refusal(from_file("broker.id=1\nnode.id=2")).contains("not the same as node.id = 2"));
+}
+
+#[test]
+fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
+    let loaded =
+        from_file("delete.topic.enble=false\n \nlisteners=PLAINTEXT://a:1\nlisteners=PLAINTEXT://b:2\n")
+            .unwrap();
+    let [note] = loaded.from_kafka.notes().try_into().expect("one line");
+    assert!(note.ends_with("server.properties: delete.topic.enble is ignored: there is no such setting; did you mean delete.topic.enable?"), "{note}");
+    assert!(loaded.merged.config.delete_topic_enable);
+    assert_eq!(listeners(&loaded.merged.config), ["PLAINTEXT PLAINTEXT b:2 -"]);
+}
+
+#[test]
+fn what_would_be_dangerous_to_ignore_is_refused() {
+    let sasl = "listeners=SASL_SSL://:9092\n";
+    for (text, told) in [
+        ("log.dirs=/a,/b".to_owned(), "log.dirs is refused: there is one folder for all data here"),
+        ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a folder of Windows"),
+        ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a folder of Windows"),
+        ("log.dirs=${env:DATA}".to_owned(), "nothing is put in for ${…} here"),
+        (
+            "authorizer.class.name=org.example.Mine".to_owned(),
+            "authorizer.class.name = \"org.example.Mine\" is not allowed",
+        ),
+        ("create.topic.policy.class.name=org.example.Mine".to_owned(), "clients could do what it forbids"),
+        ("principal.builder.class=org.example.Mine".to_owned(), "users would have other names"),
+        ("remote.log.storage.system.enable=True".to_owned(), "there is no tiered storage"),
+        ("max.connections.per.ip=0".to_owned(), "0 shuts all of them out"),
+        ("max.connections.per.ip.overrides=1.2.3.4:0".to_owned(), "may shut some out"),
+        (format!("{sasl}ssl.keystore.type=JKS"), "read from PEM files"),
+        (format!("{sasl}ssl.keystore.location=/a/server.keystore.jks"), "this is a keystore of Java"),
+        (format!("{sasl}listener.name.sasl_ssl.ssl.keystore.location=/a.p12"), "this is a keystore of Java"),
+        (format!("{sasl}sasl.enabled.mechanisms=GSSAPI"), "a list of some of: SCRAM-SHA-256"),
+        (
+            format!(
+                "{sasl}listener.name.sasl_ssl.plain.sasl.jaas.config=a.PlainLoginModule required \\\n username=\"b\" user_alice=\"s3cret\";"
+            ),
+            "users and their passwords belong to the cluster",
+        ),
+        (
+            format!(
+                "{sasl}listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class=org.example.Mine"
+            ),
+            "others could log in",
+        ),
+    ] {
+        let error = refusal(from_file(&text));
+        assert!(error.contains(told) && !error.contains("s3cret"), "{text}: {error}");
+    }
+    // Where there is neither TLS nor SASL, their settings do no harm.
+    let loaded = from_file(
+        "ssl.keystore.type=JKS\nsasl.jaas.config=a required user_b=\"c\";\nssl.keystore.password=x",
+    )
+    .unwrap();
+    assert_eq!(unused_names(&loaded), ["sasl.jaas.config", "ssl.keystore.password", "ssl.keystore.type"]);
+}
+
+#[test]
+fn hosts_and_ports_of_old_files_are_a_listener() {
+    let config = |text| listeners(&from_file(text).unwrap().merged.config);
+    assert_eq!(config("port=9093\nadvertised.host.name=a"), ["PLAINTEXT PLAINTEXT 0.0.0.0:9093 a:9093"]);
+    assert_eq!(
+        config("host.name=10.0.0.1\nadvertised.host.name=a\nadvertised.port=19092"),
+        ["PLAINTEXT PLAINTEXT 10.0.0.1:9092 a:19092"]
+    );
+    assert_eq!(config("port=9093\nlisteners=PLAINTEXT://b:9094"), ["PLAINTEXT PLAINTEXT b:9094 -"]);
+    let both = "listeners=SSL://:9093, PLAINTEXT://0.0.0.0:9094\nadvertised.host.name=a";
+    assert_eq!(config(both), ["SSL SSL 0.0.0.0:9093 -", "PLAINTEXT PLAINTEXT 0.0.0.0:9094 a:9094"]);
+    for (more, advertised) in
+        [("advertised.port=19094", "a:19094"), ("advertised.listeners=PLAINTEXT://b:1", "b:1")]
+    {
+        let found = listeners(&from_file(&format!("{both}\n{more}")).unwrap().merged.config);
+        assert_eq!(found[1], format!("PLAINTEXT PLAINTEXT 0.0.0.0:9094 {advertised}"));
+    }
+    let loaded = from_file(
+        "listeners=OUTSIDE://:9092\nlistener.security.protocol.map=OUTSIDE:PLAINTEXT\nadvertised.host.name=a",
+    )
+    .unwrap();
+    assert_eq!(unused_names(&loaded), ["advertised.host.name"]);
+}
+
+#[test]
+fn variables_of_kafkas_images_mean_what_they_mean_there() {
+    let confluent = "KAFKA_BROKER_ID=2\nKAFKA_ZOOKEEPER_CONNECT=zookeeper:2181\nKAFKA_HEAP_OPTS=-Xmx1g\nKAFKA_HOME=/opt/kafka\n\
+        KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:29092,PLAINTEXT_HOST://localhost:9092\nKAFKA_AUTO_CREATE_TOPICS.ENABLE=False\n\
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\nKAFKA_LOG_DIRS=/data\nKAFKA_NUM_PARTITONS=3\n\
+        KAFKA_PORT_9092_TCP=tcp://10.0.0.1:9092";
+    let loaded = from_variables(confluent).unwrap();
+    let config = &loaded.merged.config;
+    assert_eq!(
+        (config.node_id, config.auto_create_topics_enable, config.data_dir.to_str()),
+        (2, false, Some("/data"))
+    );
+    assert_eq!(
+        listeners(config),
+        [
+            "PLAINTEXT PLAINTEXT 0.0.0.0:29092 broker:29092",
+            "PLAINTEXT_HOST PLAINTEXT 0.0.0.0:9092 localhost:9092"
+        ]
+    );
+    assert_eq!(unused_names(&loaded), ["HEAP_OPTS", "NUM_PARTITONS", "ZOOKEEPER_CONNECT"]);
+    assert!(loaded.from_kafka.notes()[1].contains("did you mean num.partitions?"));
+
+    let bitnami = "KAFKA_CFG_NODE_ID=0\nKAFKA_CFG_PROCESS_ROLES=controller,broker\nKAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@kafka:9093\n\
+        KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093\nKAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER\nALLOW_PLAINTEXT_LISTENER=yes\n\
+        KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\nKAFKA_ENABLE_KRAFT=yes";
+    let config = from_variables(bitnami).unwrap().merged.config;
+    assert_eq!(
+        (config.node_id, listeners(&config)),
+        (0, vec!["PLAINTEXT PLAINTEXT 0.0.0.0:9092 -".to_owned()])
+    );
+
+    let with_users = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092\nKAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf";
+    assert!(refusal(from_variables(with_users)).contains("users and their passwords belong to the cluster"));
+}
+
+#[test]
+fn variables_of_clients_and_services_called_kafka_configure_no_broker() {
+    let of_others = "KAFKA_HOME=/opt/kafka\nKAFKA_PORT=9092\nKAFKA_HOST=a\nKAFKA_BOOTSTRAP_SERVERS=a:9092\nKAFKA_GROUP_ID=g\nKAFKA_OPTS=-Xmx1g\n\
+        KAFKA_SASL_JAAS_CONFIG=x\nKAFKA_SSL_KEYSTORE_LOCATION=/k\nKAFKA_COMPRESSION_TYPE=lz4\nKAFKA_SERVICE_HOST=10.0.0.1\nKAFKA_ADMIN=x";
+    let loaded = from_variables(of_others).unwrap();
+    assert_eq!(loaded.merged, Merged::default());
+    assert!(loaded.from_kafka.notes().is_empty());
+}
+
+#[test]
+fn variables_of_kafka_beat_its_file_and_do_not_count_beside_an_own_one() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let file = |name: &str, text: &str| {
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).expect("written");
+        let variables = [("KAFKA_NUM_PARTITIONS", "2"), ("KAFKA_BROKER_ID", "2"), ("BROKER_NODE_ID", "3")];
+        let variables = variables.map(|(name, value)| (OsString::from(name), OsString::from(value)));
+        read(Some(&path), variables.into_iter(), &[]).unwrap().merged.config
+    };
+    let kafkas = file("server.properties", "num.partitions=1\nbroker.id=1\ndefault.replication.factor=1");
+    assert_eq!((kafkas.num_partitions, kafkas.node_id, kafkas.listen.host.as_str()), (2, 3, "0.0.0.0"));
+    let own = file("broker.toml", "delete_topic_enable = false");
+    assert_eq!((own.num_partitions, own.node_id, own.listen), (1, 3, Config::default().listen));
+}
+
+#[test]
+fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let partitions = |name: &str, text: &str| {
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).expect("written");
+        read(Some(&path), std::iter::empty(), &[]).map(|loaded| loaded.merged.config.num_partitions)
+    };
+    for (name, text) in [
+        ("server-1.properties.bak", "num.partitions=3"),
+        ("kafka.conf", "log.dirs=/a\nnum.partitions=3"),
+        ("kafka.conf", "num_partitions = 3"),
+        ("broker.toml", "\u{feff}num_partitions = 3\r\n"),
+    ] {
+        assert_eq!(partitions(name, text).unwrap(), 3, "{name}");
+    }
+    assert!(refusal_of(partitions("broker.toml", "log.dirs=/a")).contains("is not valid TOML"));
+    assert!(refusal_of(partitions("kafka.conf", "num_partitions = x y")).contains("is not valid TOML"));
+    assert!(
+        refusal_of(partitions("a.properties", "a=b\nlog.dirs=C:\\users")).contains("line 2: \\u needs four")
+    );
+}
+
+fn refusal_of(outcome: Result<i32, ConfigError>) -> String {
+    outcome.expect_err("refused").to_string()
+}
+
+#[test]
+fn the_volume_of_the_image_whose_place_is_taken_is_used() {
+    let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted));
+    assert_eq!(volume("/bitnami/kafka"), Some("/bitnami/kafka/data".into()));
+    assert_eq!(volume("/var/lib/kafka/data"), Some("/var/lib/kafka/data".into()));
+    assert_eq!(volume("/var/lib/broker"), None);
+}
+
+#[test]
+fn names_are_given_one_treatment() {
+    let groups = WITHOUT_MEANING.iter().chain(OF_IMAGES).flat_map(|group| group.names);
+    let names: Vec<_> = groups.chain(REFUSED.iter().flat_map(|refusal| refusal.names)).collect();
+    for name in &names {
+        let normalised = normalised(name);
+        let is_used = find(&normalised).is_some_and(|setting| setting.kafka_name.is_some());
+        assert!(!is_used && topic_default(&normalised).is_none(), "{name} is used");
+    }
+}
+
+#[test]
+fn groups_are_kept_by_three_brokers_unless_the_file_says_otherwise() {
+    let replicas =
+        |text| [1, 2, 5].map(|brokers| from_file(text).unwrap().merged.config.offsets_replicas(brokers));
+    assert_eq!(replicas("broker.id=0\n"), [1, 2, 3]);
+    assert_eq!(replicas("broker.id=0\noffsets.topic.replication.factor=2\n"), [2, 2, 2]);
+}
+
+#[test]
+fn only_addresses_of_this_machine_make_neighbours() {
+    for (text, port) in [
+        ("localhost:2181", Some(2181)),
+        ("localhost", Some(2181)),
+        ("127.0.0.1:2182/kafka", Some(2182)),
+        ("[::1]:2181,localhost:2181", Some(2181)),
+        ("localhost:2181,zk2:2181", None),
+        ("zookeeper:2181", None),
+        ("10.0.0.1:2181", None),
+        ("localhost:x", None),
+    ] {
+        assert_eq!(super::port_of(text), port, "{text}");
+    }
+}

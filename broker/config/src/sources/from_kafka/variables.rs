@@ -1,0 +1,180 @@
+//! Variables `KAFKA_…`, by which Kafka's container images are configured: those of apache/kafka, confluentinc/cp-kafka and wurstmeister/kafka are
+//! `KAFKA_LOG_DIRS`, those of bitnami/kafka `KAFKA_CFG_LOG_DIRS`.
+//!
+//! Clients and tools have variables that begin like them, also on machines where nobody thinks of an image. So none counts unless one of them can only be meant
+//! for a broker: see [`Scope`].
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use super::{Given, is_setting_of_kafka, security, without_meaning};
+use crate::settings::names::{canonical, find};
+use crate::sources::environment::is_of_others;
+
+/// Folders in which the images keep their data: the first at which a volume is mounted is used if no variable names another.
+const VOLUMES: [(&str, &str); 3] =
+    [("/bitnami/kafka", "data"), ("/var/lib/kafka/data", ""), ("/kafka", "kafka-logs")];
+
+/// How names begin that clients have, too, or that say nothing of a broker.
+const OF_CLIENTS_TOO: [&str; 18] = [
+    "client_",
+    "compression_",
+    "connections_",
+    "console",
+    "fetch_",
+    "group_",
+    "host_name",
+    "message_",
+    "metric",
+    "opts",
+    "port",
+    "request_",
+    "sasl_",
+    "security_",
+    "socket_",
+    "ssl_",
+    "tls_",
+    "transaction_timeout",
+];
+
+/// Of the images, and nobody's setting.
+const OF_NO_INTEREST: [&str; 6] = ["home", "version", "user", "group", "scala_version", "volume_dir"];
+
+/// Settings that identify a node or say where it listens.
+const OF_A_NODE: [&str; 10] = [
+    "advertised_host_name",
+    "advertised_listeners",
+    "advertised_port",
+    "broker_id",
+    "controller_listener_names",
+    "controller_quorum_bootstrap_servers",
+    "controller_quorum_voters",
+    "listeners",
+    "node_id",
+    "process_roles",
+];
+
+/// What variables are meant for. The highest scope of any of them holds for all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// Clients have them too. They are not used.
+    #[default]
+    Clients,
+    /// Kafka's tools have them too, and they set nothing here: `KAFKA_HEAP_OPTS`. They are used only beside a `server.properties`.
+    Tools,
+    /// They are settings of a broker, and leave the default address alone.
+    Settings,
+    /// They describe a broker of Kafka, which by default listens on all addresses.
+    Broker,
+}
+
+impl Scope {
+    fn of_known(given: &Given) -> Scope {
+        let name = given.name.as_str();
+        if OF_A_NODE.contains(&name) {
+            Scope::Broker
+        } else if !given.is_plain_variable() || security::is_broker_only(name) || name == "zookeeper_connect"
+        {
+            Scope::Settings
+        } else if OF_CLIENTS_TOO.iter().any(|start| name.starts_with(start)) {
+            Scope::Clients
+        } else if without_meaning(name).is_some() {
+            Scope::Tools
+        } else {
+            Scope::Settings
+        }
+    }
+
+    /// An unknown security setting of a broker is not skipped.
+    fn of_unknown(given: &Given) -> Scope {
+        let is_of_broker = !given.is_plain_variable()
+            || given.name.contains("client_auth")
+            || security::misspelled(&given.name).is_some_and(security::is_broker_only);
+        if is_of_broker && security::danger_of_unknown(given).is_some() {
+            Scope::Settings
+        } else {
+            Scope::Clients
+        }
+    }
+}
+
+/// The settings in variables, and the names of those that are none.
+#[derive(Debug, Default)]
+pub struct Variables {
+    /// In the order of their names.
+    pub settings: Vec<Given>,
+    /// The listeners that follow from the advertised ones. Those of a file take precedence.
+    pub default_listeners: Option<Given>,
+    /// Begin like settings.
+    pub unknown: Vec<Given>,
+    /// Settings that are not used because all variables may be a client's.
+    pub of_clients: Vec<Given>,
+    /// What they are meant for.
+    pub scope: Scope,
+    /// The same without `KAFKA_*CLIENT_AUTH*`, which is never skipped but may be a client's. It decides on `KAFKA_HOST_NAME` and `KAFKA_PORT`.
+    pub address_scope: Scope,
+}
+
+/// Picks out the settings; there are none if all may be a client's.
+pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Variables {
+    let mut found = Variables::default();
+    for (variable, value) in environment {
+        let Some(rest) = variable.strip_prefix("KAFKA_") else { continue };
+        let (key, is_of_bitnami) = match rest.strip_prefix("CFG_") {
+            Some(key) => (key, true),
+            None => (rest, false),
+        };
+        let name = canonical(key);
+        let name = security::of_bitnami(&name).unwrap_or(name);
+        let value = value.to_string_lossy().trim().to_owned();
+        if name.is_empty() || OF_NO_INTEREST.contains(&name.as_str()) || is_of_others(rest, &value) {
+            continue;
+        }
+        // Compose files pass an unset variable as an empty one.
+        if value.is_empty() && name.ends_with(security::CLIENT_AUTH) {
+            continue;
+        }
+        let is_known = is_setting_of_kafka(&name)
+            || security::is_security_setting(&name)
+            || (is_of_bitnami && find(&name).is_some());
+        let given = Given {
+            name,
+            written: key.to_owned(),
+            value,
+            origin: format!("environment variable {variable}"),
+        };
+        let scope = if is_known { Scope::of_known(&given) } else { Scope::of_unknown(&given) };
+        found.scope = found.scope.max(scope);
+        let is_client_auth = given.name.contains("client_auth") && !given.name.starts_with("listener_name_");
+        if !(is_client_auth && given.is_plain_variable()) {
+            found.address_scope = found.address_scope.max(scope);
+        }
+        if is_known { found.settings.push(given) } else { found.unknown.push(given) }
+    }
+    if found.scope == Scope::Clients {
+        return Variables { of_clients: found.settings, ..Variables::default() };
+    }
+    found.settings.sort_by(|a, b| a.name.cmp(&b.name));
+    // Those images listen where they advertise.
+    let value_of = |name: &str| found.settings.iter().find(|given| given.name == name);
+    if value_of("listeners").is_none()
+        && let Some(advertised) = value_of("advertised_listeners")
+        && advertised.is_plain_variable()
+    {
+        let everywhere = |address: &str| {
+            let (name, address) = address.split_once("://")?;
+            Some(format!("{name}://:{}", address.rsplit_once(':')?.1))
+        };
+        if let Some(addresses) = advertised.value.split(',').map(everywhere).collect::<Option<Vec<_>>>() {
+            let origin = &advertised.origin;
+            found.default_listeners = Some(Given::new(origin, "LISTENERS", &addresses.join(",")));
+        }
+    }
+    found
+}
+
+/// The volume of the image whose place this broker has taken.
+pub fn volume(is_mounted: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    let (volume, folder) = VOLUMES.iter().find(|(volume, _)| is_mounted(Path::new(volume)))?;
+    Some(if folder.is_empty() { PathBuf::from(volume) } else { Path::new(volume).join(folder) })
+}

@@ -1,0 +1,108 @@
+//! Settings while they are put together: the values in force so far, and where each comes from.
+
+use std::collections::BTreeMap;
+
+use coord::config::broker::topic_default_names;
+
+use super::ConfigError;
+use crate::settings::listeners::{NamedAddresses, SecurityProtocol};
+use crate::settings::names::{canonical, find, normalised};
+use crate::settings::{Config, SETTINGS};
+
+/// The values in force, and their origins.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Merged {
+    /// The values.
+    pub config: Config,
+    /// Where each value that was given comes from, by the setting's name in `broker.toml`. What is not here has its default.
+    pub origins: BTreeMap<String, String>,
+}
+
+impl Merged {
+    /// Sets one value. `origin` is a file, a variable or the command line; `key` is the name as written there.
+    pub(crate) fn apply(&mut self, origin: &str, key: &str, value: &str) -> Result<(), ConfigError> {
+        let name = normalised(key);
+        let bad_value = |allowed| ConfigError::BadValue {
+            origin: origin.to_owned(),
+            key: key.to_owned(),
+            value: value.to_owned(),
+            allowed,
+        };
+        let is_plain = |known: &str| normalised(known) == name || normalised(origin).ends_with(&name);
+        let told = |known| if is_plain(known) { origin.to_owned() } else { format!("{origin}: {key}") };
+        let config = &mut self.config;
+        if let Some(setting) = find(&name) {
+            (setting.set)(config, value).map_err(bad_value)?;
+            self.origins.insert(setting.name.to_owned(), told(setting.name));
+            // The short form says the same as Kafka's settings: what is given last counts. For `listen` after `listeners`, see `settle_listen`.
+            let replaced = match setting.name {
+                "listeners" if !config.listeners.0.is_empty() => {
+                    config.listen = Config::default().listen;
+                    "listen"
+                }
+                "advertise" => {
+                    config.advertised_listeners = NamedAddresses::default();
+                    "advertised_listeners"
+                }
+                "advertised_listeners" if !config.advertised_listeners.0.is_empty() => {
+                    config.advertise = None;
+                    "advertise"
+                }
+                _ => return Ok(()),
+            };
+            self.origins.remove(replaced);
+            return Ok(());
+        }
+        if let Some(known) = topic_default(&name) {
+            config.topic_defaults.insert(known.to_owned(), value.trim().to_owned());
+            self.origins.insert(known.to_owned(), told(known));
+            return Ok(());
+        }
+        let name = canonical(&name);
+        if let Some(of_listener) = name.strip_prefix("listener_name_") {
+            // Whose it is can be told when all listeners are known.
+            config.of_listeners.insert(of_listener.to_owned(), value.to_owned());
+            self.origins.insert(name.clone(), told(&name));
+            return Ok(());
+        }
+        let hint = nearest(&name).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
+        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: key.to_owned(), hint })
+    }
+
+    /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address, never a security protocol.
+    pub(crate) fn settle_listen(&mut self) -> Result<(), ConfigError> {
+        let Merged { config, origins } = self;
+        let Some(origin) = origins.get("listen").cloned() else { return Ok(()) };
+        let is_plaintext = |(name, _): &(String, _)| {
+            config.listener_security_protocol_map.of(name) == Some(SecurityProtocol::Plaintext)
+        };
+        if config.listeners.0.iter().all(is_plaintext) {
+            config.listeners = NamedAddresses::default();
+            origins.remove("listeners");
+            return Ok(());
+        }
+        let [(_, address)] = config.listeners.0.as_mut_slice() else {
+            let reason = format!(
+                "it is one address, and there are several listeners, not all PLAINTEXT ({}): set listeners instead",
+                config.listeners
+            );
+            return Err(ConfigError::Refused { origin, key: "listen".to_owned(), reason });
+        };
+        *address = std::mem::replace(&mut config.listen, Config::default().listen);
+        origins.remove("listen");
+        origins.entry("listeners".to_owned()).or_default().push_str(&format!("; address: {origin}"));
+        Ok(())
+    }
+}
+
+/// Kafka's name of the default of a topic config, by its normalised name.
+pub(crate) fn topic_default(name: &str) -> Option<&'static str> {
+    topic_default_names().find(|known| normalised(known) == name)
+}
+
+/// The known name that is most like this one.
+pub(crate) fn nearest(name: &str) -> Option<&'static str> {
+    let known = SETTINGS.iter().map(|setting| setting.name).chain(topic_default_names());
+    let (distance, best) = known.map(|known| (strsim::levenshtein(name, &normalised(known)), known)).min()?;
+    (distance <= 2 + name.len() / 4).then_some(best)
+}

@@ -1,0 +1,21 @@
+//! Support for the tests of this crate and of those that depend on it.
+
+use coord::config::ConfigResourceType;
+use coord::metadata::MetadataImage;
+
+/// Changes a config in `image`, as a record of the metadata log does.
+pub fn set_at_run_time(
+    image: &mut MetadataImage,
+    resource_type: ConfigResourceType,
+    resource: &str,
+    config: &str,
+    value: &str,
+) {
+    let record = coord::metadata::MetadataRecord::ResourceConfig {
+        resource_type,
+        resource_name: resource.to_owned(),
+        config: config.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    image.replay(&record).expect("a config of a resource");
+}

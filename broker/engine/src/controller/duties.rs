@@ -1,0 +1,156 @@
+//! What the active controller does of itself: it names a new cluster, elects leaders for what has none, fences who is silent, and balances.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime as runtime;
+use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
+use coord::CoordError;
+use coord::metadata::decide::{
+    AlterCredential, alter_credentials, balance_leaders, create_cluster, elect_missing_leaders, fence_broker,
+    remove_expired_tokens,
+};
+use coord::metadata::{Decision, MetadataImage};
+use coord::security::UserLine;
+use coord::types::BrokerId;
+
+use super::host::ControllerHost;
+use super::{Controller, ControllerError};
+
+const LOGGER: &str = "broker::controller::duties";
+
+/// How often brokers that have gone or fallen silent are looked for.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// A controller whose rest between two looks has lasted for this part of a session stood still (its process was stopped, its machine overloaded).
+const STANDSTILL_SHARE: i64 = 3;
+/// Leaders that move at once when they are balanced.
+const MOVES_MAX: usize = 1000;
+
+/// The duties of a term, which end with it.
+pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
+    let (shard_of_first, shard_of_watch) = (Rc::clone(shard), Rc::clone(shard));
+    runtime::spawn(async move {
+        if let Err(error) = take_stock(&shard_of_first).await {
+            broker_log::info!(term, %error, "a new controller could not finish its first duties");
+        }
+    });
+    if shard.info().token_key.is_some() {
+        runtime::spawn(expire_tokens(Rc::clone(shard), term));
+    }
+    if shard.info().cluster.is_some() {
+        runtime::spawn(watch_sessions(shard_of_watch, term));
+        if shard.config().auto_leader_rebalance_enable {
+            runtime::spawn(balance(Rc::clone(shard), term));
+        }
+    }
+}
+
+/// What has to be decided once in the beginning.
+async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
+    let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
+    let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
+    let elected = controller.commit_view(|view| Ok(elect_missing_leaders(view)));
+    named.await?;
+    let users = shard.info().first_users.clone();
+    let entered = controller.commit(move |image, _| enter_first_users(image, users));
+    match entered.await?.0 {
+        0 => {}
+        users => broker_log::info!(users, "the cluster has its first users, those of bootstrap_users_file"),
+    }
+    elected.await.map(|_| ())
+}
+
+/// A cluster without users gets those of the settings; how many.
+pub fn enter_first_users(image: &MetadataImage, users: Vec<UserLine>) -> Result<Decision<usize>, CoordError> {
+    if users.is_empty() || !image.security().credentials.is_empty() {
+        return Ok(Decision::unchanged(0));
+    }
+    let changes = users.into_iter().map(|UserLine { user, mechanism, credential }| AlterCredential {
+        user,
+        mechanism: mechanism.wire(),
+        credential: Some(credential),
+    });
+    let Decision { records, reply } = alter_credentials(image, changes.collect())?;
+    let entered = reply.into_values().collect::<Result<Vec<()>, _>>()?.len();
+    Ok(Decision { records, reply: entered })
+}
+
+/// Whether this node is still the active controller of the term.
+fn is_in_office<H: ControllerHost>(shard: &Rc<H>, term: u64) -> bool {
+    !shard.is_closing()
+        && shard.metadata().controller.get().and_then(|controller| controller.term()) == Some(term)
+}
+
+async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
+    let session_ms = i64::from(shard.config().broker_session_timeout_ms);
+    while is_in_office(&shard, term) {
+        let rests_from_ms = monotonic_ms();
+        runtime::sleep(LOOK_INTERVAL).await;
+        let Some(controller) = shard.metadata().controller.get() else { return };
+        let gone = shard.metadata().quorum().map(|quorum| quorum.gone_members()).unwrap_or_default();
+        let (left, silent) = controller
+            .look(|image, sessions| {
+                let now_ms = monotonic_ms();
+                if now_ms - rests_from_ms > session_ms / STANDSTILL_SHARE {
+                    sessions.begin_anew(now_ms);
+                }
+                let left = sessions.left(image, &gone, now_ms);
+                let mut silent = sessions.expired(image, session_ms, now_ms);
+                silent.retain(|broker| !left.contains(broker));
+                (left, silent)
+            })
+            .unwrap_or_default();
+        for (broker, broker_epoch) in left {
+            fence(controller, broker, broker_epoch, "nobody listens at its address any more").await;
+        }
+        for (broker, broker_epoch) in silent {
+            fence(controller, broker, broker_epoch, "it has been silent for broker_session_timeout_ms").await;
+        }
+    }
+}
+
+async fn fence<H: ControllerHost>(
+    controller: &Controller<H>,
+    broker: BrokerId,
+    broker_epoch: i64,
+    reason: &'static str,
+) {
+    broker_log::warn!(broker = broker.0, reason, "a broker is fenced");
+    let fenced = controller.commit_view(move |view| fence_broker(view, broker, broker_epoch));
+    if let Err(error) = fenced.await {
+        broker_log::warn!(broker = broker.0, %error, "a broker could not be fenced");
+    }
+}
+
+async fn balance<H: ControllerHost>(shard: Rc<H>, term: u64) {
+    let pause = Duration::from_secs(u64::from(shard.config().leader_imbalance_check_interval_seconds));
+    loop {
+        runtime::sleep(pause).await;
+        if !is_in_office(&shard, term) {
+            return;
+        }
+        let Some(controller) = shard.metadata().controller.get() else { return };
+        let full = controller.look(|_, sessions| sessions.full().clone()).unwrap_or_default();
+        let balanced = controller.commit_view(|view| Ok(balance_leaders(view, &full, MOVES_MAX)));
+        match balanced.await {
+            Ok((0, _)) => {}
+            Ok((moved, _)) => broker_log::info!(moved, "partitions went back to their preferred leaders"),
+            Err(error) => broker_log::info!(%error, "leaders could not be balanced"),
+        }
+    }
+}
+
+/// Removes expired delegation tokens, at first those that have expired under another controller.
+async fn expire_tokens<H: ControllerHost>(shard: Rc<H>, term: u64) {
+    let pause = Duration::from_millis(shard.config().delegation_token_expiry_check_interval_ms);
+    while is_in_office(&shard, term) {
+        let Some(controller) = shard.metadata().controller.get() else { return };
+        let expired = controller.commit(|image, _| Ok(remove_expired_tokens(image, wall_clock_ms().0)));
+        match expired.await {
+            Ok((0, _)) => {}
+            Ok((removed, _)) => broker_log::info!(removed, "delegation tokens have expired"),
+            Err(error) => broker_log::info!(%error, "expired delegation tokens could not be removed"),
+        }
+        runtime::sleep(pause).await;
+    }
+}

@@ -1,0 +1,92 @@
+//! What one shard has of the metadata.
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+
+use coord::metadata::MetadataImage;
+use coord::quorum::LeaderChange;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::host::ControllerHost;
+use super::{Controller, ProducerIds, Quorum, apply, control, membership};
+use crate::metadata::shard_image::ShardImage;
+
+/// What one shard has of the metadata.
+pub struct ShardMetadata<H: ControllerHost> {
+    /// The metadata as far as the shard has heard. It is empty until [`super::start::load`] has filled it.
+    pub image: ShardImage,
+    /// This shard's producer ids.
+    pub producer_ids: ProducerIds,
+    /// Who leads the quorum, as this shard was told last.
+    pub(super) leadership: Cell<LeaderChange>,
+    // What follows is used on shard 0 only.
+    pub(super) quorum: OnceCell<Rc<Quorum<H>>>,
+    pub(super) controller: OnceCell<Controller<H>>,
+    /// How far this node's shards have come with what is committed.
+    pub applied: apply::Applied,
+    pub(super) control: control::ControlLinks,
+    /// This broker's registration.
+    pub membership: membership::Membership,
+    /// The id of this node's data directory.
+    pub(super) directory_id: Cell<Uuid>,
+    /// Whether the image has been loaded.
+    pub(super) is_loaded: watch::Sender<bool>,
+    /// Shards that follow what is published.
+    pub(super) open_shards: Cell<usize>,
+}
+
+impl<H: ControllerHost> Default for ShardMetadata<H> {
+    fn default() -> Self {
+        ShardMetadata {
+            image: ShardImage::default(),
+            producer_ids: ProducerIds::default(),
+            leadership: Cell::default(),
+            quorum: OnceCell::new(),
+            controller: OnceCell::new(),
+            applied: apply::Applied::default(),
+            control: control::ControlLinks::default(),
+            membership: membership::Membership::default(),
+            directory_id: Cell::default(),
+            is_loaded: watch::Sender::default(),
+            open_shards: Cell::default(),
+        }
+    }
+}
+
+impl<H: ControllerHost> ShardMetadata<H> {
+    /// The id of this node's data directory. Only the controller's shard has it.
+    pub fn directory_id(&self) -> Uuid {
+        self.directory_id.get()
+    }
+
+    /// Who leads the quorum: the active controller.
+    pub fn leadership(&self) -> LeaderChange {
+        self.leadership.get()
+    }
+
+    /// The broker that clients are told to be the controller: any takes what is meant for the controller, but the active one saves a step.
+    pub fn controller_id(&self, image: &MetadataImage) -> i32 {
+        let active = self.leadership.get().leader;
+        let shown = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
+        let mut shown = shown.peekable();
+        let first = shown.peek().copied();
+        shown.find(|id| *id == active).or(first).map_or(-1, |id| id.0)
+    }
+
+    /// This node's side of the quorum; only shard 0 has it.
+    pub fn quorum(&self) -> Option<Rc<Quorum<H>>> {
+        self.quorum.get().cloned()
+    }
+
+    /// Whether this node is the active controller; only shard 0 knows.
+    pub fn is_active(&self) -> bool {
+        self.controller.get().is_some_and(|controller| controller.term().is_some())
+    }
+
+    pub(super) fn leave_office(&self) {
+        if let Some(controller) = self.controller.get() {
+            controller.leave_office();
+        }
+    }
+}

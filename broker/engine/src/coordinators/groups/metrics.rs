@@ -1,0 +1,151 @@
+//! What the group coordinators of one shard count, under the names that Kafka's metrics have in Prometheus.
+
+use std::collections::BTreeMap;
+
+use broker_runtime::metrics::{Counter, Samples};
+use coord::group::GroupRecord;
+use coord::group::memory::Pool;
+
+use super::Groups;
+use crate::replication::Host;
+
+/// Protocols with the states that their groups can be in.
+const GROUP_STATES: [(&str, &str); 8] = [
+    ("classic", "empty"),
+    ("classic", "preparingrebalance"),
+    ("classic", "completingrebalance"),
+    ("classic", "stable"),
+    ("consumer", "empty"),
+    ("consumer", "assigning"),
+    ("consumer", "reconciling"),
+    ("consumer", "stable"),
+];
+
+/// The counters of one shard.
+#[derive(Debug, Default)]
+pub struct GroupMetrics {
+    /// Offsets committed: one for each partition of each commit.
+    pub offset_commits: Counter,
+    /// Offsets that expired, were deleted, or went with their group or topic.
+    pub offsets_removed: Counter,
+    /// Generations of classic groups, and epochs of consumer groups, that were written.
+    pub generations: Counter,
+}
+
+impl GroupMetrics {
+    /// Counts what was appended.
+    pub fn count_records(&self, records: &[GroupRecord<'_>]) {
+        for record in records {
+            match record {
+                GroupRecord::OffsetCommit(_, Some(_)) => self.offset_commits.increment(),
+                GroupRecord::OffsetCommit(_, None) => self.offsets_removed.increment(),
+                GroupRecord::GroupMetadata(_, Some(_)) | GroupRecord::ConsumerGroupMetadata(_, Some(_)) => {
+                    self.generations.increment();
+                }
+                GroupRecord::GroupMetadata(_, None)
+                | GroupRecord::ConsumerGroupMetadata(_, None)
+                | GroupRecord::ConsumerGroupPartitionMetadata(..)
+                | GroupRecord::ConsumerGroupMemberMetadata(..)
+                | GroupRecord::ConsumerGroupTargetAssignmentMetadata(..)
+                | GroupRecord::ConsumerGroupTargetAssignmentMember(..)
+                | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
+                | GroupRecord::ConsumerGroupRegularExpression(..)
+                | GroupRecord::Unknown { .. } => {}
+            }
+        }
+    }
+}
+
+impl<H: Host> Groups<H> {
+    /// Adds this shard's figures.
+    /// `missing` coordinators should be on the shard and are not.
+    pub fn collect(&self, shard: &str, missing: usize, samples: &mut Samples) {
+        const PREFIX: &str = "kafka_server_group_coordinator_metrics";
+        let mut offsets = 0;
+        // All of them, so that a graph shows none where there is none.
+        let none = GROUP_STATES.iter().map(|(kind, state)| ((kind.to_string(), state.to_string()), 0));
+        let mut groups: BTreeMap<(String, String), u64> = none.collect();
+        let states = self.coordinators.survey(|coordinator| {
+            offsets += coordinator.offset_count();
+            for group in coordinator.list_groups(&[], &[]) {
+                let state = (group.group_type.to_lowercase(), group.group_state.to_lowercase());
+                *groups.entry(state).or_default() += 1;
+            }
+        });
+        for (state, count) in states.into_iter().chain([("missing", missing)]) {
+            samples.gauge(
+                &format!("{PREFIX}_num_partitions"),
+                "Partitions of __consumer_offsets by the state of their coordinator.",
+                &[("state", state)],
+                count as f64,
+            );
+        }
+        for ((protocol, state), count) in &groups {
+            samples.gauge(
+                &format!("{PREFIX}_group_count"),
+                "Groups by protocol and state.",
+                &[("protocol", protocol), ("state", state)],
+                *count as f64,
+            );
+        }
+        samples.gauge(&format!("{PREFIX}_num_offsets"), "Committed offsets.", &[], offsets as f64);
+        let (metrics, hosting) = (&self.metrics, &self.coordinators.metrics);
+        let counters = [
+            ("offset_commit_total", "Offsets committed.", &metrics.offset_commits),
+            (
+                "offset_removal_total",
+                "Offsets that expired, were deleted, or went with their group or topic.",
+                &metrics.offsets_removed,
+            ),
+            (
+                "group_generation_total",
+                "Generations of classic groups and epochs of consumer groups that were written.",
+                &metrics.generations,
+            ),
+            ("append_refused_total", "Changes of groups that could not be kept.", &hosting.refused_appends),
+            ("partition_load_total", "Partitions loaded.", &hosting.loads),
+            ("partition_load_time_ms_total", "Time to load partitions.", &hosting.load_ms_sum),
+        ];
+        for (name, help, counter) in counters {
+            samples.counter(&format!("{PREFIX}_{name}"), help, &[], counter.get());
+        }
+        let labels = [("shard", shard)];
+        samples.gauge(
+            &format!("{PREFIX}_partition_load_time_max"),
+            "The longest time that a partition took to load, in ms.",
+            &labels,
+            hosting.load_ms_max.get() as f64,
+        );
+        samples.gauge(
+            "broker_group_requests_waiting",
+            "JoinGroup and SyncGroup requests that wait for their group.",
+            &labels,
+            self.coordinators.waiting.len() as f64,
+        );
+        self.collect_memory(shard, samples);
+    }
+
+    fn collect_memory(&self, shard: &str, samples: &mut Samples) {
+        for pool in Pool::ALL {
+            let labels = [("shard", shard), ("pool", pool.name())];
+            samples.gauge(
+                "broker_group_memory_bytes",
+                "Estimated memory of group coordinators.",
+                &labels,
+                self.memory.used_bytes(pool) as f64,
+            );
+            samples.gauge(
+                "broker_group_memory_limit_bytes",
+                "The size from which a pool of group coordinators takes nothing new.",
+                &labels,
+                self.memory.limit_bytes(pool) as f64,
+            );
+            samples.counter(
+                "broker_group_memory_rejections_total",
+                "Joins, assignments and offsets rejected because a pool was full.",
+                &labels,
+                self.memory.rejections(pool),
+            );
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Reading a coordinator's partition when this broker begins to lead it, and replaying what is found: in slices, so that the shard does its
+//! other work meanwhile.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::coordinator::{Coordinator, CoordinatorRecord};
+use coord::planted::PlantedBug;
+use futures::FutureExt;
+use protocol::records::{self, BatchError, RecordIter};
+use storage::{MonotonicMs, ReadError};
+
+use super::decide::decide;
+use super::host::CoordinatorHost;
+use super::hosted::{Partition, PartitionState};
+use super::marker;
+use crate::data::append_queue::AppendQueue;
+use crate::replication::Host;
+
+const LOGGER: &str = "broker::coordinators::load";
+
+/// Read at once.
+const READ_BYTES: usize = 1 << 20;
+/// Most bytes that one compressed batch may come to.
+const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
+/// After so many bytes of records others get their turn.
+const SLICE_BYTES: usize = 128 << 10;
+
+/// Between two attempts to load what could not be read.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// Why a partition cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error("it cannot be read: {0}")]
+    Read(#[from] ReadError),
+    #[error("a batch is damaged: {0}")]
+    Batch(#[from] BatchError),
+    #[error("offset {offset}: {error}. A newer version of the broker may have written it")]
+    Record { offset: i64, error: String },
+}
+
+impl LoadError {
+    /// Whether the same file may be read later on, as when too many were open.
+    fn may_pass(&self) -> bool {
+        matches!(self, LoadError::Read(ReadError::Storage(_)))
+    }
+}
+
+/// What was read.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct LoadReport {
+    /// Partitions that could not be loaded.
+    pub failed: usize,
+    /// Records that were replayed.
+    pub records: u64,
+    /// Bytes of their batches.
+    pub bytes: u64,
+    /// How long it took.
+    pub took: Duration,
+}
+
+/// Loads the partitions, one after the other, beside whatever else the shard does. A failure leaves its partition without coordinator and is logged.
+pub fn begin<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
+    if !partitions.is_empty() {
+        host.spawn(load_all(Rc::clone(host), partitions).boxed_local());
+    }
+}
+
+async fn load_all<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
+    let began = host.now_ms();
+    let mut total = LoadReport::default();
+    for partition in &partitions {
+        match try_to_load(&host, partition).await {
+            Ok(loaded) => {
+                total.records += loaded.records;
+                total.bytes += loaded.bytes;
+            }
+            Err(error) => {
+                total.failed += 1;
+                if error.may_pass() {
+                    host.spawn(load_later(Rc::clone(&host), Rc::clone(partition)).boxed_local());
+                }
+            }
+        }
+    }
+    total.took = since(&*host, began);
+    host.note_loaded(&partitions, &total);
+}
+
+/// Loads a partition that could not be read, again and again while that may help and this is its coordinator.
+async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partition: Rc<Partition<H, C>>) {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        host.sleep(pause).await;
+        if host.is_closing() || !host.coordinators().has(&partition) {
+            return;
+        }
+        *partition.state.borrow_mut() = PartitionState::Loading;
+        match try_to_load(&host, &partition).await {
+            Ok(_) => {
+                broker_log::info!(
+                    topic = C::TOPIC,
+                    partition = partition.index,
+                    "a coordinator is loaded after all"
+                );
+                return;
+            }
+            Err(error) if !error.may_pass() => return,
+            Err(_) => pause = (2 * pause).min(LONGEST_PAUSE),
+        }
+    }
+}
+
+/// A failure leaves the partition without coordinator and is logged.
+async fn try_to_load<H: CoordinatorHost<C>, C: Coordinator>(
+    host: &Rc<H>,
+    partition: &Rc<Partition<H, C>>,
+) -> Result<LoadReport, LoadError> {
+    let began = host.now_ms();
+    let outcome = load(host, partition).await;
+    if let Err(error) = &outcome {
+        broker_log::error!(
+            topic = C::TOPIC,
+            partition = partition.index,
+            %error,
+            "the coordinator of a partition cannot be loaded; its clients are told COORDINATOR_NOT_AVAILABLE"
+        );
+        *partition.state.borrow_mut() = PartitionState::Failed;
+    }
+    host.coordinators().metrics.note_load(since(&**host, began));
+    outcome
+}
+
+fn since(host: &impl Host, began: MonotonicMs) -> Duration {
+    Duration::from_millis(u64::try_from(host.now_ms() - began).unwrap_or(0))
+}
+
+async fn load<H: CoordinatorHost<C>, C: Coordinator>(
+    host: &Rc<H>,
+    partition: &Rc<Partition<H, C>>,
+) -> Result<LoadReport, LoadError> {
+    // What a follower has appended just now cannot be read before its commit has begun.
+    host.store().all_durable().await.map_err(ReadError::from)?;
+    let mut coordinator = host.new_coordinator();
+    let loaded = match host.replicas().planted().has(PlantedBug::LeadershipNotLoaded) {
+        true => LoadReport::default(),
+        false => replay_log(&**host, partition, &mut coordinator).await?,
+    };
+    let partition = Rc::clone(partition);
+    let began = AppendQueue::call(host, move |host| {
+        if !host.coordinators().has(&partition) {
+            // Somebody else leads meanwhile, or this broker leads anew.
+            return;
+        }
+        // Whatever the coordinator says follows from what was read, which has to be safe, too.
+        partition.last_appended.replace(partition.log.tail());
+        decide(host, &partition, &mut coordinator, None, C::loaded);
+        for news in partition.take_later() {
+            decide(host, &partition, &mut coordinator, None, news);
+        }
+        *partition.state.borrow_mut() = PartitionState::Active(Box::new(coordinator));
+    });
+    began.await;
+    Ok(loaded)
+}
+
+/// Replays the whole log. Nobody appends to it meanwhile: only the coordinator does.
+async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
+    host: &H,
+    partition: &Partition<H, C>,
+    coordinator: &mut C,
+) -> Result<LoadReport, LoadError> {
+    let log = partition.log.log();
+    let mut loaded = LoadReport::default();
+    let mut since_yield = 0;
+    let mut next = log.offsets().log_start_offset;
+    let end = log.offsets().log_end_offset;
+    while next < end {
+        let read = log.read(next, end, READ_BYTES, true).await?;
+        for slice in &read.slices {
+            for batch in records::iter_batches(slice) {
+                let batch = batch?;
+                batch.check_crc()?;
+                loaded.bytes += batch.size() as u64;
+                since_yield += batch.size();
+                if batch.is_control() {
+                    if !host.replicas().planted().has(PlantedBug::LoadSkipsMarkers) {
+                        marker::replay(&batch, coordinator);
+                    }
+                } else {
+                    let payload = records::decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
+                    since_yield += payload.len() - payload.len().min(batch.size());
+                    for record in RecordIter::new(&batch, &payload) {
+                        let record = record?;
+                        let key = record.key.unwrap_or_default();
+                        let decoded = C::Record::decode(key, record.value).map_err(|error| {
+                            LoadError::Record { offset: record.offset, error: error.to_string() }
+                        });
+                        match batch.is_transactional() {
+                            true => coordinator.replay_in_transaction(&decoded?, batch.producer_id()),
+                            false => coordinator.replay(&decoded?),
+                        }
+                        loaded.records += 1;
+                    }
+                }
+                if since_yield >= SLICE_BYTES {
+                    since_yield = 0;
+                    host.yield_now().await;
+                }
+            }
+        }
+        if read.next_offset <= next {
+            // What is left of the log has been compacted away.
+            break;
+        }
+        next = read.next_offset;
+    }
+    Ok(loaded)
+}

@@ -1,0 +1,52 @@
+//! What is counted of the coordinators of one kind on one shard.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use broker_runtime::metrics::Counter;
+use coord::coordinator::Coordinator;
+
+use super::hosted::{Coordinators, PartitionState};
+use crate::replication::Host;
+
+/// Counters of one shard.
+#[derive(Debug, Default)]
+pub struct CoordinatorMetrics {
+    /// Decisions that could not be appended.
+    pub refused_appends: Counter,
+    /// Partitions that were loaded.
+    pub loads: Counter,
+    /// How long that took.
+    pub load_ms_sum: Counter,
+    /// The longest of these times.
+    pub load_ms_max: Cell<u64>,
+}
+
+impl CoordinatorMetrics {
+    /// Counts a partition that was loaded.
+    pub fn note_load(&self, took: Duration) {
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        self.loads.increment();
+        self.load_ms_sum.add(took_ms);
+        self.load_ms_max.set(self.load_ms_max.get().max(took_ms));
+    }
+}
+
+impl<H: Host, C: Coordinator> Coordinators<H, C> {
+    /// Looks at all that serve; how many do, are being loaded, and cannot be loaded.
+    pub fn survey(&self, mut look: impl FnMut(&C)) -> [(&'static str, usize); 3] {
+        let mut states = [("active", 0), ("loading", 0), ("failed", 0)];
+        for partition in self.partitions() {
+            let at = match &*partition.state.borrow() {
+                PartitionState::Active(coordinator) => {
+                    look(coordinator);
+                    0
+                }
+                PartitionState::Loading => 1,
+                PartitionState::Failed => 2,
+            };
+            states[at].1 += 1;
+        }
+        states
+    }
+}

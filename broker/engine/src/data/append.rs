@@ -1,0 +1,237 @@
+//! Appends of one request on the shard that owns the logs: validate, give offsets, journal; then wait until it is durable.
+
+use std::future::Future;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::ErrorCode;
+use protocol::compression::{Compression, DecompressionLimit};
+use protocol::records::{self, BatchError, BatchView, Origin, RecordError, ValidatedBatch, ValidationLimits};
+use protocol::wire::Few;
+use storage::partition::config::{TimestampType, TopicCompression};
+use storage::{AppendContext, LeaderEpoch, LogConfig, TopicIdPartition, WallClockMs};
+
+use crate::data::append_queue::AppendQueue;
+use crate::data::host::AppendHost;
+use crate::data::led_log::{Appended, Awaited, LedLog, NotAcknowledged};
+
+/// Most bytes that the records of one compressed batch may come to.
+const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
+
+/// What a producer wants appended to one partition.
+#[derive(Debug)]
+pub struct PartitionAppend {
+    /// Where to.
+    pub id: TopicIdPartition,
+    /// The leader's epoch by the metadata that the request was routed with.
+    pub leader_epoch: LeaderEpoch,
+    /// One record batch.
+    pub records: Bytes,
+}
+
+/// Rules of the whole request.
+#[derive(Debug, Clone, Copy)]
+pub struct AppendRules {
+    /// Whether the request's version knows zstd.
+    pub allow_zstd: bool,
+    /// Whether anybody waits for the batches to be durable (acks is not 0).
+    pub wait_until_durable: bool,
+    /// Whether all in-sync replicas have to have them (acks is -1).
+    pub acks_all: bool,
+    /// How long other replicas may take.
+    pub timeout: Duration,
+    /// The transaction protocol (KIP-890) that the client speaks: 2, or 0 for the older ones.
+    pub transaction_version: i16,
+}
+
+/// Where a batch has gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AppendSuccess {
+    /// Offset of the first record.
+    pub base_offset: i64,
+    /// The broker's time on the batch in ms; -1 if the producer's timestamps were kept.
+    pub log_append_time_ms: i64,
+    /// First offset of the log.
+    pub log_start_offset: i64,
+}
+
+/// Why a batch was refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppendFailure {
+    /// For programs.
+    pub code: ErrorCode,
+    /// For people.
+    pub message: Option<String>,
+    /// The records that are to blame (KIP-467).
+    pub record_errors: Vec<RecordError>,
+}
+
+impl AppendFailure {
+    /// A failure without further details.
+    pub fn new(code: ErrorCode) -> Self {
+        Self { code, message: None, record_errors: Vec::new() }
+    }
+
+    /// A failure with an explanation.
+    pub fn explained(code: ErrorCode, message: impl ToString) -> Self {
+        Self { message: Some(message.to_string()), ..Self::new(code) }
+    }
+}
+
+impl From<BatchError> for AppendFailure {
+    fn from(error: BatchError) -> Self {
+        Self {
+            code: error.code(),
+            message: Some(error.to_string()),
+            record_errors: error.record_errors().to_vec(),
+        }
+    }
+}
+
+/// One partition's outcome.
+pub type AppendResult = Result<AppendSuccess, AppendFailure>;
+
+/// Appends all batches, in order, now or in their turn if the store has no room; answers when they are durable, in the order of `appends`.
+pub fn append_all<H: AppendHost>(
+    host: &Rc<H>,
+    appends: Few<PartitionAppend>,
+    rules: AppendRules,
+) -> impl Future<Output = Few<AppendResult>> + use<H> {
+    // Whoever asked may be gone; the batches are appended all the same.
+    let begun = AppendQueue::call(host, move |host| append_now(host, &appends, rules));
+    async move { begun.await.await }
+}
+
+/// Appends all batches now, for who is in an append job; the future answers when they are durable.
+pub fn append_now<H: AppendHost>(
+    host: &Rc<H>,
+    appends: &[PartitionAppend],
+    rules: AppendRules,
+) -> impl Future<Output = Few<AppendResult>> + use<H> {
+    let now_ms = host.wall_clock_ms();
+    let mut results = Few::with_capacity(appends.len());
+    let mut awaited = Awaited::new();
+    for append in appends {
+        match append_one(host, append, rules, now_ms) {
+            Ok(appended) => {
+                let outcome = appended.outcome;
+                let records = outcome.last_offset.next().0 - outcome.base_offset.0;
+                let bytes = append.records.len() as u64;
+                host.count_received(&append.id, u64::try_from(records).unwrap_or(0), bytes);
+                if rules.wait_until_durable {
+                    awaited.add(results.len(), appended, rules.acks_all);
+                }
+                results.push(Ok(AppendSuccess {
+                    base_offset: outcome.base_offset.0,
+                    log_append_time_ms: outcome.log_append_time_ms,
+                    log_start_offset: outcome.log_start_offset.0,
+                }));
+            }
+            Err(failure) => results.push(Err(failure)),
+        }
+    }
+    let acknowledged = awaited.acknowledged(host, rules.timeout);
+    async move {
+        match acknowledged.await {
+            Ok(refused) => {
+                for (place, why) in refused {
+                    results[place] = Err(AppendFailure::new(refusal_code(&why)));
+                }
+            }
+            Err(error) => {
+                let lost = AppendFailure::explained(ErrorCode::KAFKA_STORAGE_ERROR, error);
+                for result in results.iter_mut().filter(|result| result.is_ok()) {
+                    *result = Err(lost.clone());
+                }
+            }
+        }
+        results
+    }
+}
+
+/// What somebody is told whose batch is not safe.
+pub fn refusal_code(why: &NotAcknowledged) -> ErrorCode {
+    match why {
+        NotAcknowledged::Lost(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        NotAcknowledged::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        NotAcknowledged::Late => ErrorCode::REQUEST_TIMED_OUT,
+        NotAcknowledged::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    }
+}
+
+fn append_one<H: AppendHost>(
+    host: &Rc<H>,
+    append: &PartitionAppend,
+    rules: AppendRules,
+    now_ms: WallClockMs,
+) -> Result<Appended<H::Disk>, AppendFailure> {
+    let log =
+        host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
+    let log = LedLog::of(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
+    let config = log.log().config();
+    let limits = validation_limits(&config, rules);
+    let validated = records::validate(&append.records, &limits, now_ms.0)?;
+    let append_validated = |batch: &[u8], validated: &ValidatedBatch| {
+        let context = AppendContext {
+            leader_epoch: append.leader_epoch,
+            now_ms,
+            origin: Origin::Client,
+            transaction_version: rules.transaction_version,
+        };
+        let appended = log.append(host, batch, validated, context, rules.acks_all);
+        appended.map_err(|error| AppendFailure::explained(error.code(), error))
+    };
+    match wanted_codec(config.compression, validated.compression) {
+        None => append_validated(&append.records, &validated),
+        Some(codec) => {
+            let batch = BatchView::parse(&append.records)?;
+            let max_bytes = limits.max_message_bytes;
+            let recoded = records::recompress(&batch, codec, None, DECOMPRESSED_BATCH_MAX, max_bytes)?;
+            let validated = ValidatedBatch { size: recoded.len(), compression: codec, ..validated };
+            append_validated(&recoded, &validated)
+        }
+    }
+}
+
+fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits {
+    ValidationLimits {
+        max_message_bytes: config.max_message_bytes as usize,
+        decompression: DecompressionLimit::bytes(DECOMPRESSED_BATCH_MAX),
+        message_timestamp_type: match config.timestamp_type {
+            TimestampType::CreateTime => records::TimestampType::CreateTime,
+            TimestampType::LogAppendTime => records::TimestampType::LogAppendTime,
+        },
+        message_timestamp_before_max_ms: config.timestamp_before_max_ms,
+        message_timestamp_after_max_ms: config.timestamp_after_max_ms,
+        require_keys: config.cleanup_compact,
+        allow_zstd: rules.allow_zstd,
+        ..ValidationLimits::default()
+    }
+}
+
+/// The codec that a batch has to be re-coded to, if the topic wants another than it has.
+fn wanted_codec(topic: TopicCompression, batch: Compression) -> Option<Compression> {
+    let wanted = match topic {
+        TopicCompression::Producer => return None,
+        TopicCompression::Uncompressed => Compression::None,
+        TopicCompression::Gzip => Compression::Gzip,
+        TopicCompression::Snappy => Compression::Snappy,
+        TopicCompression::Lz4 => Compression::Lz4,
+        TopicCompression::Zstd => Compression::Zstd,
+    };
+    (wanted != batch).then_some(wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_are_recoded_only_where_the_topic_wants_another_codec() {
+        assert_eq!(wanted_codec(TopicCompression::Producer, Compression::Gzip), None);
+        assert_eq!(wanted_codec(TopicCompression::Gzip, Compression::Gzip), None);
+        assert_eq!(wanted_codec(TopicCompression::Uncompressed, Compression::Gzip), Some(Compression::None));
+        assert_eq!(wanted_codec(TopicCompression::Zstd, Compression::None), Some(Compression::Zstd));
+    }
+}

@@ -1,0 +1,26 @@
+//! The stateful parts of a broker: the I/O shells around the state machines of `coord` and the logs of `storage`.
+//!
+//! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the simulator implement.
+//! A module uses only those listed before it:
+//!
+//! - `metrics`: a shard's counters; `node`: what all shards of a node share, and startup errors;
+//! - `replication`: replicas, and the traffic between leaders and followers;
+//! - `data`: appends, reads and fetch sessions;
+//! - `links`: links to other nodes by node id, and requests over them;
+//! - `coordinators`: hosting of coordinators, and the group coordinator;
+//! - `transactions`, `znodes`: the transaction coordinator and the znode tree;
+//! - `metadata`: applies committed metadata to a shard's image, logs, replicas and coordinators;
+//! - `logs`: opens, maintains and compacts a shard's logs;
+//! - `controller`: the metadata quorum, the active controller and broker registration.
+
+pub mod controller;
+pub mod coordinators;
+pub mod data;
+pub mod links;
+pub mod logs;
+pub mod metadata;
+pub mod metrics;
+pub mod node;
+pub mod replication;
+pub mod transactions;
+pub mod znodes;

@@ -1,0 +1,53 @@
+//! Opens links to nodes by id, with addresses from the settings and the metadata.
+
+use std::rc::Rc;
+
+use broker_config::HostPort;
+use broker_runtime as runtime;
+use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Link, LinkError, Purpose};
+use coord::types::BrokerId;
+
+use super::ClusterHost;
+
+const LOGGER: &str = "broker::cluster::dial";
+
+/// Where a node's internal listener is: in the list of voters, else in its registration, else where it has said that it keeps its data.
+pub fn address_of(shard: &impl ClusterHost, node: BrokerId) -> Option<HostPort> {
+    if let Some(address) = shard.config().controller_quorum_voters.address(node.0) {
+        return Some(address.clone());
+    }
+    let image = shard.image();
+    let of_broker = image.broker(node).and_then(|broker| broker.endpoint(CLUSTER_LISTENER));
+    let of_broker = of_broker.map(|endpoint| (&endpoint.host, endpoint.port));
+    let (host, port) = of_broker.or_else(|| image.node(node).map(|node| (&node.host, node.port)))?;
+    Some(HostPort { host: host.clone(), port })
+}
+
+/// Opens a link to a node, once.
+pub async fn dial(
+    shard: &Rc<impl ClusterHost>,
+    node: BrokerId,
+    purpose: Purpose,
+) -> Result<Rc<Link>, LinkError> {
+    let address = address_of(&**shard, node).ok_or(LinkError::UnknownNode(node))?;
+    shard.cluster().dial(node, &address, purpose).await
+}
+
+/// Opens a link to a node, however long that takes: tries again with growing pauses. Says in the log when it begins not to work.
+pub async fn connect(shard: &Rc<impl ClusterHost>, node: BrokerId, purpose: Purpose) -> Rc<Link> {
+    let mut backoff = Backoff::default();
+    loop {
+        match dial(shard, node, purpose).await {
+            Ok(link) => return link,
+            Err(error) => {
+                let pause = backoff.failed();
+                if backoff.is_first() {
+                    broker_log::info!(node = node.0, ?purpose, %error, "no link to a node yet; trying again");
+                } else {
+                    broker_log::debug!(node = node.0, ?purpose, %error, "no link to a node");
+                }
+                runtime::sleep(pause).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Links to other nodes, addressed by node id.
+//!
+//! - `host`: what that needs from a shard;
+//! - `dial`: finds a node's address and connects, with retries;
+//! - `asking`: requests and responses over a link.
+
+pub mod asking;
+pub mod dial;
+mod host;
+
+pub use dial::{address_of, connect, dial};
+pub use host::ClusterHost;

@@ -1,0 +1,12 @@
+//! The lifecycle of a shard's partition logs.
+//!
+//! - `host`: what that needs from the shard;
+//! - `store`: recovery at startup, retention and producer expiration;
+//! - `compaction`: schedules log compaction.
+
+pub mod compaction;
+pub(crate) mod host;
+mod store;
+
+pub use host::LogsHost;
+pub use store::{ShardLog, Store, maintain, open, producer_expiration_ms};

@@ -1,0 +1,118 @@
+//! A shard's partition logs by the broker's settings: opening them at start, and looking after them. Which ones there are: [`table`].
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_config::{Config, Durability};
+use broker_runtime as runtime;
+use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
+use storage::disk::DirectDisk;
+use storage::journal::{Durability as JournalDurability, JournalConfig};
+use storage::{PartitionLog, ShardStore, StorageError, StoreConfig};
+use uuid::Uuid;
+
+use super::host::LogsHost;
+use crate::metadata::table;
+use crate::node::Error;
+use crate::replication::replicas;
+
+const LOGGER: &str = "broker::data::logs";
+
+/// The store that a shard has.
+pub type Store = ShardStore<DirectDisk>;
+
+/// The log of one partition.
+pub type ShardLog = PartitionLog<DirectDisk>;
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Opens the logs of all partitions that the metadata gives to this shard, and starts the store's loops.
+pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
+    let unusable = |error: StorageError| {
+        Error::Unsuitable(format!("shard {}: the logs cannot be opened: {error}", shard.shard_id()))
+    };
+    let config = store_config(shard);
+    let wanted = table::wanted(shard, &shard.image());
+    let began = std::time::Instant::now();
+    let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;
+    for (partition, why) in &report.offline {
+        broker_log::error!(%partition, why, "a partition is damaged and stays offline");
+    }
+    broker_log::info!(
+        shard = shard.shard_id().0,
+        partitions = report.partitions,
+        clean = report.was_clean,
+        replayed_batches = report.replayed_batches,
+        replayed_bytes = report.replayed_bytes,
+        scanned_bytes = report.scanned_bytes,
+        offline = report.offline.len(),
+        duration_ms = began.elapsed().as_millis() as u64,
+        "logs opened"
+    );
+    table::begin(shard, &store).await.map_err(unusable)?;
+    Ok(store)
+}
+
+/// Tells the store the time, and looks after retention and idle producers; ends when the store is shut down.
+pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
+    let interval_ms = i64::try_from(shard.config().log_retention_check_interval_ms).unwrap_or(i64::MAX);
+    let mut next_retention_ms = monotonic_ms() + interval_ms;
+    let producer_check_interval_ms =
+        i64::try_from(shard.config().producer_id_expiration_check_interval_ms).unwrap_or(i64::MAX);
+    let mut was_full = false;
+    while !shard.is_closing() {
+        runtime::sleep(TICK).await;
+        let (now_ms, proven_ms) = (monotonic_ms(), shard.info().clock.look());
+        if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
+            broker_log::warn!(shard = shard.shard_id().0, %error, "the store's state cannot be looked at");
+        }
+        shard.store().check_producers(producer_check_interval_ms);
+        let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
+        if std::mem::replace(&mut was_full, is_full) != is_full {
+            shard.note_disk(is_full).await;
+        }
+        if now_ms >= next_retention_ms {
+            next_retention_ms = now_ms + interval_ms;
+            if let Err(error) = shard.store().enforce_retention(proven_ms).await {
+                broker_log::warn!(shard = shard.shard_id().0, %error, "old segments cannot be removed");
+            }
+            replicas::log_starts_moved(&shard);
+        }
+    }
+}
+
+fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
+    let config = shard.config();
+    let number = |n: usize| u32::try_from(n).expect("a machine has fewer than 2^32 cores");
+    let mut store = StoreConfig::new(
+        shard.info().data_dir(),
+        number(shard.shard_id().0),
+        number(shard.count()),
+        Uuid::new_v4(),
+    );
+    store.journal = JournalConfig {
+        file_bytes: config.journal_file_bytes.0,
+        max_files: config.journal_files_max as usize,
+        ..store.journal
+    };
+    store.durability = match config.durability {
+        Durability::Sync => JournalDurability::Sync,
+        Durability::Write => JournalDurability::Write,
+    };
+    store.max_open_files = shard.info().shard_open_segments;
+    store.cache_bytes = usize::try_from(shard.info().shard_cache_bytes()).unwrap_or(usize::MAX);
+    store.index_cache_bytes = shard.info().shard_index_cache_bytes();
+    store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();
+    store.low_space_bytes = config.low_space_bytes.0;
+    store.recycle_ms = i64::try_from(config.log_segment_recycle_ms).unwrap_or(i64::MAX);
+    store.opened = wall_clock_ms();
+    store.producer_expiration_ms = producer_expiration_ms(&shard.live().config);
+    store.max_producers = shard.info().shard_max_producers();
+    store.topic_status = table::topic_statuses(shard);
+    store
+}
+
+/// `producer.id.expiration.ms` as storage takes it.
+pub fn producer_expiration_ms(config: &Config) -> i64 {
+    i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,17 @@
+//! Applies committed metadata to one shard.
+//!
+//! - `host`: what that needs from the shard; `shard_image`: its metadata image;
+//! - `backlog`: committed entries that have not been applied yet;
+//! - `follow`: applies them in order, to the partition logs (`table`), the image, the `replicas` and the coordinators;
+//! - `error`: why a metadata change failed.
+
+pub mod backlog;
+mod error;
+pub mod follow;
+mod host;
+pub mod replicas;
+pub mod shard_image;
+pub mod table;
+
+pub use error::ControllerError;
+pub use host::MetadataHost;

@@ -1,0 +1,143 @@
+//! What a shard's replicas hear of the metadata.
+
+use std::rc::Rc;
+
+use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
+use coord::replica::PartitionState;
+use futures::FutureExt;
+use storage::{PartitionId, TopicIdPartition};
+use uuid::Uuid;
+
+use crate::coordinators::kinds::Change;
+use crate::metadata::MetadataHost;
+use crate::metadata::table::high_watermark_mode;
+use crate::replication::host::LinkedHost;
+use crate::replication::{links, replicas};
+
+/// From now on the shard takes part in replication, if its image has this process's registration: its logs are open. Whether it does.
+pub fn open<H: MetadataHost + LinkedHost>(host: &Rc<H>) -> bool {
+    let host_of_commits = Rc::downgrade(host);
+    host.store().observe_commits(move |event| {
+        if let Some(host) = host_of_commits.upgrade() {
+            host.note_commit(event);
+            replicas::on_commit(&host, event);
+        }
+    });
+    let image = host.image();
+    let Some(registration) = image.broker(host.broker_id()) else { return false };
+    host.replicas().begin(host.replica_config(registration.broker_epoch));
+    for topic in image.topics() {
+        tell_topic(host, &image, topic);
+    }
+    host.spawn(links::keep_time(Rc::clone(host)).boxed_local());
+    true
+}
+
+/// The shard's image has taken the record; logs that it adds are there, logs that it takes away are still there.
+pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
+    let image = host.image();
+    match record {
+        MetadataRecord::Topic { topic_id, .. }
+        | MetadataRecord::Partitions { topic_id, .. }
+        | MetadataRecord::TopicConfig { topic_id, .. } => {
+            if let Some(topic) = image.topic_by_id(*topic_id) {
+                tell_topic(host, &image, topic);
+            }
+        }
+        MetadataRecord::PartitionChange { topic_id, partition, .. } => {
+            if let Some(topic) = image.topic_by_id(*topic_id) {
+                tell_partition(host, &image, topic, *partition);
+            }
+        }
+        MetadataRecord::RemoveTopic { topic_id } => forget_topic(host, *topic_id),
+        MetadataRecord::RegisterBroker(_)
+        | MetadataRecord::UnregisterBroker { .. }
+        | MetadataRecord::BrokerFencing { .. } => brokers_changed(host, &image),
+        _ => {}
+    }
+}
+
+/// The shard has another image, which has all topics of the last one.
+pub fn image_replaced<H: MetadataHost>(host: &Rc<H>) {
+    let image = host.image();
+    brokers_changed(host, &image);
+    for topic in image.topics() {
+        tell_topic(host, &image, topic);
+    }
+}
+
+fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) {
+    let replicas = host.replicas();
+    let registered = image.broker(host.broker_id()).map(|broker| broker.broker_epoch);
+    if let (Some(mine), Some(registered)) = (replicas.broker_epoch(), registered)
+        && mine != registered
+    {
+        if !replicas.all().is_empty() {
+            // What its replicas have said in the name of this process does not count any more, and nothing tells them so.
+            return host.fail(
+                "another process has registered under this broker's id, or this one again: it has to start anew"
+                    .to_owned(),
+            );
+        }
+        // Replicas to come belong to the new registration: with another epoch they would never lead.
+        replicas.begin(host.replica_config(registered));
+    }
+    for hosted in replicas.all() {
+        if let Some(topic) = image.topic_by_id(hosted.id.topic_id) {
+            tell_partition(host, image, topic, hosted.id.partition);
+        }
+    }
+}
+
+fn tell_topic<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, topic: &TopicImage) {
+    for (partition, _) in topic.indexed_partitions() {
+        tell_partition(host, image, topic, partition);
+    }
+}
+
+fn tell_partition<H: MetadataHost>(
+    host: &Rc<H>,
+    image: &MetadataImage,
+    topic: &TopicImage,
+    partition: PartitionId,
+) {
+    let (id, replicas) = (TopicIdPartition::new(topic.id, partition), host.replicas());
+    if host.owner_of(&id) != host.shard_id() {
+        return;
+    }
+    let Some(found) = topic.partition(partition) else { return };
+    if !found.replicas.contains(&host.broker_id()) {
+        host.tell_coordinators(Change::ReplicaGone(topic, partition));
+        return replicas.remove(&id);
+    }
+    let Some(log) = host.store().partition(&id) else { return };
+    let mode = high_watermark_mode(found);
+    if !is_replicated(found) {
+        replicas.remove(&id);
+        log.set_high_watermark_mode(mode);
+        return host.tell_coordinators(Change::SoleReplica(topic, partition, found));
+    }
+    if !log.is_replicated() {
+        // What its coordinator appends from now on has to reach the others: one begins when the replica leads.
+        host.tell_coordinators(Change::ReplicaGone(topic, partition));
+        log.set_high_watermark_mode(mode);
+    }
+    let min_insync_replicas = host.replication_config(&topic.configs).min_insync_replicas;
+    let state = PartitionState::new(found, min_insync_replicas, |id| {
+        image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
+    });
+    replicas::state_changed(host, &id, state);
+}
+
+/// Whether others hold the partition, too.
+fn is_replicated(partition: &PartitionImage) -> bool {
+    partition.replicas.len() > 1
+}
+
+fn forget_topic<H: MetadataHost>(host: &Rc<H>, topic_id: Uuid) {
+    for hosted in host.replicas().all() {
+        if hosted.id.topic_id == topic_id {
+            host.replicas().forget(&hosted.id);
+        }
+    }
+}

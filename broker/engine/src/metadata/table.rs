@@ -1,0 +1,261 @@
+//! Which logs a shard has: those of the partitions that the metadata gives to it. They come and go with what is committed.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+
+use ahash::AHashMap;
+use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
+use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
+use futures::FutureExt;
+use storage::disk::Disk;
+use storage::store::{HighWatermarkMode, TopicStatus};
+use storage::{LogConfig, PartitionId, PartitionSpec, ShardStore, StorageError, TopicIdPartition};
+use uuid::Uuid;
+
+use crate::metadata::host::MetadataHost;
+
+const LOGGER: &str = "broker::data::logs::table";
+
+// ---- at the start
+
+/// Removes what deletions have left behind that a crash interrupted. To be called before any shard opens its logs.
+pub async fn remove_deleted(
+    disk: &impl Disk,
+    data_dir: &Path,
+    image: &MetadataImage,
+) -> Result<(), StorageError> {
+    let is_wanted = |name: &str| partition_named(image, name).is_some();
+    let status = |topic_id| topic_status(image, topic_id);
+    let found = storage::store::remove_gone_partitions(disk, data_dir, is_wanted, status).await?;
+    for directory in found.removed {
+        broker_log::info!(directory, "removed what a deletion had left");
+    }
+    for directory in found.unknown {
+        broker_log::warn!(directory, "left alone: it names no topic that it belongs to");
+    }
+    Ok(())
+}
+
+/// All logs that `image` gives to the shard.
+pub fn wanted<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) -> Vec<PartitionSpec> {
+    image.topics().flat_map(|topic| NewLogs::of(topic).specs(host, 0, &topic.partitions)).collect()
+}
+
+/// Runs the loops of a store that was opened with what is [`wanted`], and removes what others hold now.
+pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -> Result<(), StorageError> {
+    for work in store.run() {
+        let host_of_work = Rc::clone(host);
+        let watched = async move {
+            if let Err(error) = work.await {
+                host_of_work.fail(format!("data cannot be made durable: {error}"));
+            }
+        };
+        host.spawn(watched.boxed_local());
+    }
+    let image = host.image();
+    let is_of_this_shard = |id: &TopicIdPartition| host.owner_of(id) == host.shard_id();
+    let is_held = |name: &str| partition_named(&image, name).is_some_and(|held| is_held(host, held));
+    store.remove_moved(is_held, is_of_this_shard).await.map(drop)
+}
+
+/// The partition whose directory has this name.
+fn partition_named<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i PartitionImage> {
+    let (topic, number) = name.rsplit_once('-')?;
+    let partition: i32 = number.parse().ok()?;
+    // One that we would not have written like this is not ours.
+    (partition.to_string() == number).then_some(())?;
+    image.topic(topic)?.partition(PartitionId(partition))
+}
+
+/// What the shard's store asks about topics.
+pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(Uuid) -> TopicStatus> {
+    // The shard holds the store.
+    let host = Rc::downgrade(host);
+    Rc::new(move |topic_id| match host.upgrade() {
+        Some(host) => topic_status(&host.image(), topic_id),
+        None => TopicStatus::Unknown,
+    })
+}
+
+/// The metadata log is complete, so a topic that it does not have is gone.
+fn topic_status(image: &MetadataImage, topic_id: Uuid) -> TopicStatus {
+    match image.topic_by_id(topic_id) {
+        Some(_) => TopicStatus::Live,
+        None => TopicStatus::Gone,
+    }
+}
+
+// ---- what a log is like
+
+/// A topic whose logs are to be made.
+struct NewLogs<'a> {
+    id: Uuid,
+    name: &'a str,
+    configs: &'a BTreeMap<String, String>,
+}
+
+impl<'a> NewLogs<'a> {
+    fn of(topic: &'a TopicImage) -> Self {
+        NewLogs { id: topic.id, name: &topic.name, configs: &topic.configs }
+    }
+
+    /// The partitions that this broker holds and that belong to this shard; `partitions` are those from `first` on.
+    fn specs<H: MetadataHost>(
+        &self,
+        host: &Rc<H>,
+        first: usize,
+        partitions: &[PartitionImage],
+    ) -> Vec<PartitionSpec> {
+        let name: Rc<str> = Rc::from(self.name);
+        let config = topic_log_config(host, self.name, self.configs);
+        let indexed = (first..).map(|index| PartitionId(index as i32)).zip(partitions);
+        let is_mine = |(partition, image): &(PartitionId, &PartitionImage)| {
+            is_held(host, image)
+                && host.owner_of(&TopicIdPartition::new(self.id, *partition)) == host.shard_id()
+        };
+        let spec = |(partition, image): (PartitionId, &PartitionImage)| PartitionSpec {
+            topic_id: self.id,
+            topic: name.clone(),
+            partition,
+            leader_epoch: image.leader_epoch,
+            config: config.clone(),
+            high_watermark: high_watermark_mode(image),
+        };
+        indexed.filter(is_mine).map(spec).collect()
+    }
+}
+
+/// Who says what is committed: the log itself where it is the only one.
+pub fn high_watermark_mode(partition: &PartitionImage) -> HighWatermarkMode {
+    match partition.replicas.len() {
+        0 | 1 => HighWatermarkMode::FollowsDurableEnd,
+        _ => HighWatermarkMode::Replicated,
+    }
+}
+
+/// Whether this broker has a replica of the partition.
+fn is_held<H: MetadataHost>(host: &Rc<H>, partition: &PartitionImage) -> bool {
+    partition.replicas.contains(&host.broker_id())
+}
+
+fn topic_log_config<H: MetadataHost>(
+    host: &Rc<H>,
+    topic: &str,
+    configs: &BTreeMap<String, String>,
+) -> Rc<LogConfig> {
+    // Groups must rebalance and commit, transactions must end and ZooKeeper sessions must open and expire on a full disk too. These logs are small and compacted.
+    let mut config = LogConfig { uses_reserve: is_internal(topic), ..host.log_config(configs) };
+    if is_internal(topic) {
+        // Coordinators act on what they have recorded, so it must survive a power loss whatever `durability` says.
+        config.flush_messages = 1;
+    }
+    if topic == TRANSACTION_STATE_TOPIC {
+        // A transaction's record grows when it ends. The coordinator's limits leave room for that within the default size.
+        config.max_message_bytes = config.max_message_bytes.max(LogConfig::default().max_message_bytes);
+    }
+    Rc::new(config)
+}
+
+/// Gives all logs the config that their topics have by now: the operator's defaults have changed.
+pub fn update_configs<H: MetadataHost>(host: &Rc<H>) {
+    let image = host.image();
+    let mut by_topic: AHashMap<Uuid, Option<Rc<LogConfig>>> = AHashMap::new();
+    host.store().update_configs(|id| {
+        let config =
+            || image.topic_by_id(id).map(|topic| topic_log_config(host, &topic.name, &topic.configs));
+        by_topic.entry(id).or_insert_with(config).clone()
+    });
+}
+
+// ---- while the shard follows the metadata
+
+/// Makes the logs of what `record` adds, before the shard's image has it.
+pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Result<(), StorageError> {
+    let specs = match record {
+        MetadataRecord::Topic { topic_id, name, configs, partitions } => {
+            let configs = configs.iter().cloned().collect();
+            let topic = NewLogs { id: *topic_id, name, configs: &configs };
+            topic.specs(host, 0, partitions)
+        }
+        MetadataRecord::Partitions { topic_id, first_partition, partitions } => {
+            let image = host.image();
+            // An image without the topic refuses the record itself.
+            let Some(topic) = image.topic_by_id(*topic_id) else { return Ok(()) };
+            NewLogs::of(topic).specs(host, first_partition.0.max(0) as usize, partitions)
+        }
+        // This broker may have become one of its replicas.
+        MetadataRecord::PartitionChange { topic_id, partition, state } => {
+            let image = host.image();
+            let Some(topic) = image.topic_by_id(*topic_id) else { return Ok(()) };
+            NewLogs::of(topic).specs(host, partition.0.max(0) as usize, std::slice::from_ref(state))
+        }
+        _ => return Ok(()),
+    };
+    create(host, specs).await
+}
+
+/// Makes the logs of everything that `image` gives to this shard and that is not there yet, before the shard has the image.
+pub async fn create_missing<H: MetadataHost>(
+    host: &Rc<H>,
+    image: &MetadataImage,
+) -> Result<(), StorageError> {
+    create(host, wanted(host, image)).await
+}
+
+/// Makes the logs that are not there yet.
+async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Result<(), StorageError> {
+    for spec in specs {
+        if host.store().partition(&spec.id()).is_none() {
+            let log = host.store().create_partition(spec).await?;
+            host.witness_created(&log);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the logs of what `record` has deleted or given to others, and gives logs their topic's new config, after the shard's image has it.
+pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Result<(), StorageError> {
+    match record {
+        MetadataRecord::RemoveTopic { topic_id } => {
+            let of_topic = |id: &TopicIdPartition| id.topic_id == *topic_id;
+            for id in host.store().partitions().into_iter().filter(of_topic) {
+                delete(host, &id).await?;
+            }
+        }
+        MetadataRecord::PartitionChange { topic_id, partition, state } if !is_held(host, state) => {
+            delete(host, &TopicIdPartition::new(*topic_id, *partition)).await?;
+        }
+        MetadataRecord::TopicConfig { topic_id, .. } => {
+            if let Some(topic) = host.image().topic_by_id(*topic_id) {
+                host.store().update_config(topic.id, &topic_log_config(host, &topic.name, &topic.configs));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Removes the logs of everything that the shard's image does not give to it.
+pub async fn remove_others<H: MetadataHost>(host: &Rc<H>) -> Result<(), StorageError> {
+    for id in host.store().partitions() {
+        let is_wanted = {
+            let image = host.image();
+            let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+            state.is_some_and(|state| is_held(host, state))
+        };
+        if !is_wanted {
+            delete(host, &id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes a log if it is there.
+async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
+    if host.store().partition(id).is_some() {
+        host.witness_deleted(id);
+        host.store().delete_partition(id).await?;
+    }
+    Ok(())
+}

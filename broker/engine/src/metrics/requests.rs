@@ -1,0 +1,71 @@
+//! Counts and latencies by request type.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use broker_runtime::metrics::{Histogram, Samples};
+use protocol::ApiKey;
+
+/// Kafka's request types have keys below this, and those of our own have larger ones; anything else was refused before it got here.
+const KEYS: usize = 128;
+
+/// One shard's requests by type.
+#[derive(Debug)]
+pub struct RequestMetrics {
+    by_key: RefCell<Vec<Option<Histogram>>>,
+    others: RefCell<BTreeMap<i16, Histogram>>,
+}
+
+impl Default for RequestMetrics {
+    fn default() -> Self {
+        RequestMetrics { by_key: RefCell::new(vec![None; KEYS]), others: RefCell::default() }
+    }
+}
+
+impl RequestMetrics {
+    /// Counts a request that took so long from its receipt until its answer's turn.
+    pub fn record(&self, api_key: i16, took: Duration) {
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let mut by_key = self.by_key.borrow_mut();
+        match usize::try_from(api_key).ok().and_then(|key| by_key.get_mut(key)) {
+            Some(slot) => slot.get_or_insert_default().record(took_us),
+            // Nobody fills this table with keys that he makes up.
+            None if ApiKey::from_i16(api_key).is_none() => {}
+            None => self.others.borrow_mut().entry(api_key).or_default().record(took_us),
+        }
+    }
+
+    /// The latencies of one type, in microseconds.
+    pub fn latency(&self, api_key: i16) -> Histogram {
+        let by_key = self.by_key.borrow();
+        usize::try_from(api_key).ok().and_then(|key| by_key.get(key)?.clone()).unwrap_or_default()
+    }
+
+    /// Adds count and latency quantiles of each type that has occurred.
+    pub fn collect(&self, samples: &mut Samples) {
+        let (by_key, others) = (self.by_key.borrow(), self.others.borrow());
+        let known = by_key.iter().zip(0i16..).filter_map(|(histogram, key)| Some((key, histogram.as_ref()?)));
+        for (key, histogram) in known.chain(others.iter().map(|(key, histogram)| (*key, histogram))) {
+            let labels = [("request", name_of(key))];
+            samples.counter(
+                "kafka_network_requestmetrics_requests_total",
+                "Requests by type.",
+                &labels,
+                histogram.count(),
+            );
+            samples.summary(
+                "kafka_network_requestmetrics_totaltimems",
+                "Milliseconds from a request's receipt until its answer's turn to be sent.",
+                &labels,
+                histogram,
+                1e-3,
+            );
+        }
+    }
+}
+
+/// The name of a request type in metrics, as Kafka's.
+pub fn name_of(api_key: i16) -> &'static str {
+    ApiKey::from_i16(api_key).map_or("Unknown", ApiKey::name)
+}

@@ -1,0 +1,160 @@
+//! Figures of single topics, for as many as `topic_metrics_max` allows: those with the most traffic.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use broker_runtime::metrics::Samples;
+use coord::metadata::MetadataImage;
+use storage::TopicIdPartition;
+use uuid::Uuid;
+
+/// Of more topics nothing is counted until deleted ones have been forgotten, which each look at the metrics does.
+const COUNTED_MAX: usize = 20_000;
+
+/// What a shard counts by topic.
+#[derive(Debug, Default)]
+pub struct TopicCounters(RefCell<HashMap<Uuid, TopicTraffic, ahash::RandomState>>);
+
+/// Traffic of one topic since the start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TopicTraffic {
+    /// Record bytes appended by producers.
+    pub bytes_in: u64,
+    /// Record bytes handed to consumers.
+    pub bytes_out: u64,
+    /// Records appended by producers.
+    pub messages_in: u64,
+}
+
+/// One topic, as far as a shard or the broker has it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TopicFigures {
+    traffic: TopicTraffic,
+    size_bytes: u64,
+}
+
+/// By name.
+pub type Topics = HashMap<Arc<str>, TopicFigures, ahash::RandomState>;
+
+impl TopicCounters {
+    /// Counts what has happened to a topic.
+    pub fn count(&self, topic_id: Uuid, count: impl FnOnce(&mut TopicTraffic)) {
+        let mut by_topic = self.0.borrow_mut();
+        if let Some(known) = by_topic.get_mut(&topic_id) {
+            count(known);
+        } else if by_topic.len() < COUNTED_MAX {
+            count(by_topic.entry(topic_id).or_default());
+        }
+    }
+
+    /// All topics that have partitions or traffic here, with the sizes of the logs; forgets topics that are gone.
+    pub fn figures(
+        &self,
+        image: &MetadataImage,
+        sizes: impl Iterator<Item = (TopicIdPartition, u64)>,
+    ) -> Topics {
+        let mut by_id: HashMap<Uuid, TopicFigures, ahash::RandomState> = HashMap::default();
+        for (partition, size_bytes) in sizes {
+            by_id.entry(partition.topic_id).or_default().size_bytes += size_bytes;
+        }
+        self.0.borrow_mut().retain(|topic_id, traffic| {
+            let is_known = image.topic_by_id(*topic_id).is_some();
+            if is_known {
+                by_id.entry(*topic_id).or_default().traffic = *traffic;
+            }
+            is_known
+        });
+        let named = by_id
+            .into_iter()
+            .filter_map(|(id, figures)| Some((Arc::clone(&image.topic_by_id(id)?.name), figures)));
+        named.collect()
+    }
+}
+
+impl TopicFigures {
+    fn add(&mut self, other: &TopicFigures) {
+        self.traffic.bytes_in += other.traffic.bytes_in;
+        self.traffic.bytes_out += other.traffic.bytes_out;
+        self.traffic.messages_in += other.traffic.messages_in;
+        self.size_bytes += other.size_bytes;
+    }
+
+    /// What makes a topic worth showing.
+    fn weight(&self) -> (u64, u64) {
+        (self.traffic.bytes_in + self.traffic.bytes_out, self.size_bytes)
+    }
+}
+
+/// Adds the topics of another shard.
+pub fn merge(all: &mut Topics, other: Topics) {
+    for (name, figures) in other {
+        all.entry(name).or_default().add(&figures);
+    }
+}
+
+/// Adds the figures of the `most` topics with the most traffic.
+pub fn collect(topics: Topics, most: usize, samples: &mut Samples) {
+    let left_out = topics.len().saturating_sub(most);
+    let mut topics: Vec<_> = topics.into_iter().collect();
+    topics.sort_unstable_by(|(one, a), (other, b)| b.weight().cmp(&a.weight()).then_with(|| one.cmp(other)));
+    for (name, TopicFigures { traffic, size_bytes }) in topics.into_iter().take(most) {
+        let labels = [("topic", &*name)];
+        for (metric, help, value) in [
+            ("bytes_in", "Record bytes of the topic appended by producers.", traffic.bytes_in),
+            ("bytes_out", "Record bytes of the topic handed to consumers.", traffic.bytes_out),
+            ("messages_in", "Records of the topic appended by producers.", traffic.messages_in),
+        ] {
+            samples.counter(&format!("broker_topic_{metric}_total"), help, &labels, value);
+        }
+        samples.gauge(
+            "broker_topic_size_bytes",
+            "Size of the topic's logs here.",
+            &labels,
+            size_bytes as f64,
+        );
+    }
+    samples.gauge(
+        "broker_topic_metrics_left_out",
+        "Topics without figures of their own: topic_metrics_max.",
+        &[],
+        left_out as f64,
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topics(all: &[(&str, u64, u64)]) -> Topics {
+        let figures = |(name, bytes_in, size_bytes): &(&str, u64, u64)| {
+            let traffic = TopicTraffic { bytes_in: *bytes_in, ..TopicTraffic::default() };
+            (Arc::from(*name), TopicFigures { traffic, size_bytes: *size_bytes })
+        };
+        all.iter().map(figures).collect()
+    }
+
+    #[test]
+    fn the_busiest_topics_of_the_whole_broker_are_told() {
+        let mut all = topics(&[("a", 10, 1), ("b", 9, 1), ("idle", 0, 7)]);
+        merge(&mut all, topics(&[("b", 9, 2), ("c", 11, 0)]));
+        let mut samples = Samples::default();
+        collect(all, 2, &mut samples);
+        let text = samples.to_text();
+        assert!(text.contains("broker_topic_bytes_in_total{topic=\"b\"} 18\n"), "{text}");
+        assert!(text.contains("broker_topic_size_bytes{topic=\"b\"} 3\n"), "{text}");
+        assert!(text.contains("{topic=\"c\"}") && !text.contains("{topic=\"a\"}"), "{text}");
+        assert!(text.contains("broker_topic_metrics_left_out 2\n"), "{text}");
+    }
+
+    #[test]
+    fn topics_that_are_gone_are_forgotten_and_there_is_a_limit() {
+        let counters = TopicCounters::default();
+        for topic in 0..=COUNTED_MAX as u128 {
+            counters.count(Uuid::from_u128(topic), |traffic| traffic.bytes_in += 1);
+        }
+        assert_eq!(counters.0.borrow().len(), COUNTED_MAX);
+        assert!(counters.figures(&MetadataImage::new(), std::iter::empty()).is_empty());
+        assert!(counters.0.borrow().is_empty());
+    }
+}

@@ -1,0 +1,169 @@
+//! What is the same on all shards, and how a shard's memory is divided.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use broker_config::{ClientListener, Config};
+use broker_runtime::Pulse;
+use broker_runtime::clock::DeletionClock;
+use broker_transport::cluster::{ClusterInfo, Secret};
+use broker_transport::net::listener::ListenerId;
+use coord::security::UserLine;
+
+use crate::metrics::history::History;
+
+/// With less the cache of a shard cannot hold what is on its way to the disk.
+pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
+/// What the process and its allocator take on top of data is an eighth of a shard's memory, at most so much.
+const OVERHEAD_BYTES_MAX: u64 = 32 << 20;
+/// What a shard keeps besides is a sixth of its memory, between these bounds.
+const SPARE_BYTES_MIN: u64 = 5 << 20;
+const SPARE_BYTES_MAX: u64 = 80 << 20;
+
+/// What is the same on all shards and does not change while the broker runs.
+#[derive(Debug)]
+pub struct BrokerInfo {
+    /// All settings.
+    pub config: Config,
+    /// The cores that the shards run on, by shard.
+    pub cores: Vec<usize>,
+    /// Whether each shard stays on its core.
+    pub cores_are_fixed: bool,
+    /// Memory of one shard.
+    pub shard_memory_bytes: u64,
+    /// Segment files that one shard keeps open.
+    pub shard_open_segments: usize,
+    /// Where clients connect: at least one.
+    pub listeners: Vec<ClientListener>,
+    /// Where HTTP is served, with the actual port.
+    pub admin_address: SocketAddr,
+    /// Where ZooKeeper's clients connect, if they can.
+    pub zookeeper_address: OnceLock<SocketAddr>,
+    /// Whether this broker has formed a cluster automatically with other brokers on this machine.
+    pub has_neighbours: bool,
+    /// Who asks for operators' pages has to know it, if there is one.
+    pub admin_token: Option<Secret>,
+    /// By what delegation tokens are made, if there are any.
+    pub token_key: Option<Secret>,
+    /// Users that a cluster without any gets.
+    pub first_users: Vec<UserLine>,
+    /// What makes this node one of several; none on a node by itself.
+    pub cluster: Option<ClusterInfo>,
+    /// What data is deleted by.
+    pub clock: Arc<DeletionClock>,
+    /// What the console shows of the last minutes.
+    pub history: Arc<History>,
+    /// When the process began to start.
+    pub started: Instant,
+    /// The signs of life of all shards, by shard.
+    pub pulses: Vec<Arc<Pulse>>,
+}
+
+impl BrokerInfo {
+    /// The listener that a connection has come to.
+    pub fn listener(&self, id: ListenerId) -> &ClientListener {
+        &self.listeners[usize::from(id.0)]
+    }
+
+    /// The listener that is named first: where people are sent who ask for one address.
+    pub fn main_listener(&self) -> &ClientListener {
+        &self.listeners[0]
+    }
+
+    /// Number of shards.
+    pub fn shards(&self) -> usize {
+        self.cores.len()
+    }
+
+    /// The part of a shard's memory for data: all but what the process and its allocator take.
+    fn shard_data_bytes(&self) -> u64 {
+        let needed = u64::from(self.config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
+        data_bytes(self.shard_memory_bytes, needed)
+    }
+
+    /// The part of a shard's memory for requests and answers in flight: half of that for data, but enough for the largest request.
+    pub fn shard_request_bytes(&self) -> u64 {
+        (self.shard_data_bytes() / 2).max(self.config.socket_request_max_bytes.into())
+    }
+
+    /// The part of a shard's memory for the tail cache: what is left.
+    pub fn shard_cache_bytes(&self) -> u64 {
+        let others = self.shard_request_bytes() + self.shard_spare_bytes();
+        self.shard_data_bytes().saturating_sub(others).max(SHARD_CACHE_BYTES_MIN)
+    }
+
+    /// The part of a shard's memory for what makes it quick and could be done without: unused disk buffers, indexes, what is read ahead.
+    fn shard_spare_bytes(&self) -> u64 {
+        spare_bytes(self.shard_data_bytes(), self.shard_request_bytes())
+    }
+
+    /// Most bytes of disk buffers that a shard keeps for reuse.
+    pub fn shard_free_buffer_bytes(&self) -> usize {
+        (self.shard_spare_bytes() / 5 * 2) as usize
+    }
+
+    /// Most bytes of indexes that a shard keeps.
+    pub fn shard_index_cache_bytes(&self) -> usize {
+        (self.shard_spare_bytes() / 5 * 2) as usize
+    }
+
+    /// Most bytes that a shard reads before they are asked for.
+    pub fn shard_read_ahead_bytes(&self) -> usize {
+        (self.shard_spare_bytes() / 5) as usize
+    }
+
+    /// Most producer entries of a shard: what fits in an eighth of its memory. The cache shrinks by what they take.
+    pub fn shard_max_producers(&self) -> usize {
+        usize::try_from(self.shard_memory_bytes / 8).unwrap_or(usize::MAX)
+            / storage::store::PRODUCER_STATE_BYTES
+    }
+
+    /// Most partitions that the fetch sessions of a shard remember: what fits in an eighth of its memory, at most 200,000.
+    pub fn shard_max_session_partitions(&self) -> usize {
+        const SESSION_PARTITION_BYTES: u64 = 256;
+        (self.shard_memory_bytes / 8 / SESSION_PARTITION_BYTES).min(200_000) as usize
+    }
+
+    /// Where data lives.
+    pub fn data_dir(&self) -> &PathBuf {
+        &self.config.data_dir
+    }
+}
+
+fn data_bytes(memory_bytes: u64, needed_bytes: u64) -> u64 {
+    let overhead = (memory_bytes / 8).min(OVERHEAD_BYTES_MAX);
+    (memory_bytes - overhead).max(needed_bytes.min(memory_bytes))
+}
+
+fn spare_bytes(memory_bytes: u64, request_bytes: u64) -> u64 {
+    let left = memory_bytes.saturating_sub(request_bytes + SHARD_CACHE_BYTES_MIN);
+    (memory_bytes / 6).min(left).clamp(SPARE_BYTES_MIN, SPARE_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_process_has_its_part_of_the_memory_as_far_as_the_least_for_data_is_left() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(data_bytes(256 * MIB, 116 * MIB), 224 * MIB);
+        assert_eq!(data_bytes(120 * MIB, 116 * MIB), 116 * MIB);
+        assert_eq!(data_bytes(64 << 30, 116 * MIB), (64 << 30) - OVERHEAD_BYTES_MAX);
+    }
+
+    #[test]
+    fn what_could_be_done_without_leaves_the_cache_its_least_and_is_bounded() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(spare_bytes(240 * MIB, 120 * MIB), 40 * MIB);
+        assert_eq!(
+            spare_bytes(130 * MIB, 100 * MIB),
+            14 * MIB,
+            "the largest request and the cache come first"
+        );
+        assert_eq!(spare_bytes(116 * MIB, 100 * MIB), SPARE_BYTES_MIN);
+        assert_eq!(spare_bytes(64 << 30, 32 << 30), SPARE_BYTES_MAX);
+    }
+}

@@ -1,0 +1,944 @@
+//! A cluster in one thread: real replicas over real stores on simulated disks, real controller decisions; frames are encoded, carried by hand, and lost.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coord::config::TopicDefaults;
+use coord::metadata::decide::{
+    ClusterView, CreateTopicsOptions, NewTopic, RegisterBroker, alter_partitions, create_topics,
+    fence_broker, register_replica_broker, relieve_full_brokers, unfence_broker,
+};
+use coord::metadata::{DecideContext, InSyncProposal, MetadataImage, MetadataRecord};
+use coord::planted::Planted;
+use coord::replica::{AlterPartition, AlterRefusal, PartitionState, ReplicaConfig, Role};
+use coord::types::BrokerId;
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::executor::{LocalPool, LocalSpawner};
+use futures::future::LocalBoxFuture;
+use futures::task::LocalSpawnExt;
+use protocol::ErrorCode;
+use protocol::records::{BatchBuilder, BatchOptions, Origin, ValidationLimits, iter_batches, validate};
+use storage::disk::sim::Survival;
+use storage::disk::{Disk, SimDisk};
+use storage::store::{HighWatermarkMode, TopicStatus};
+use storage::{
+    AppendContext, AppendError, LeaderEpoch, LogConfig, MonotonicMs, Offset, PartitionId, PartitionSpec,
+    ShardStore, StorageError, StoreConfig, TopicIdPartition, WakeSignal, WallClockMs,
+};
+use uuid::Uuid;
+
+use super::hosted::CommitOutcome;
+use super::message::{PartitionReply, Replies, decode_appends, decode_replies, encode_replies};
+use super::throttle::Ends;
+use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
+
+mod large;
+mod low_space;
+mod stale_leader;
+
+const NOW_MS: i64 = 1_700_000_000_000;
+const PARTITIONS: i32 = 2;
+const NODES: i32 = 3;
+/// The follower that a test may throttle.
+const THROTTLED: BrokerId = BrokerId(2);
+
+/// What a node asks of the world.
+enum Wish {
+    Reply(Route, Vec<PartitionReply>),
+    Break(Route),
+    Propose(TopicIdPartition, AlterPartition),
+}
+
+struct TestHost {
+    store: ShardStore<SimDisk>,
+    replicas: Replicas<SimDisk>,
+    now_ms: Rc<Cell<i64>>,
+    spawner: LocalSpawner,
+    sleepers: RefCell<Vec<(i64, oneshot::Sender<()>)>>,
+    wishes: RefCell<Vec<Wish>>,
+    roles: RefCell<BTreeMap<TopicIdPartition, Role>>,
+    throttled: Cell<Ends<bool>>,
+    rates: Cell<Ends<u64>>,
+}
+
+impl Host for TestHost {
+    type Disk = SimDisk;
+
+    fn store(&self) -> &ShardStore<SimDisk> {
+        &self.store
+    }
+
+    fn replicas(&self) -> &Replicas<SimDisk> {
+        &self.replicas
+    }
+
+    fn now_ms(&self) -> MonotonicMs {
+        MonotonicMs(self.now_ms.get())
+    }
+
+    fn wall_clock_ms(&self) -> WallClockMs {
+        WallClockMs(NOW_MS + self.now_ms.get())
+    }
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+        self.spawner.spawn_local(task).unwrap();
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        let (wake, woken) = oneshot::channel();
+        self.sleepers.borrow_mut().push((self.now_ms.get() + duration.as_millis() as i64, wake));
+        woken.map(|_| ()).boxed_local()
+    }
+
+    fn throttled(&self, _: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {
+        let throttled = self.throttled.get();
+        Ends { follower: throttled.follower && follower == THROTTLED, ..throttled }
+    }
+
+    fn throttled_rates(&self, _: BrokerId) -> Ends<u64> {
+        self.rates.get()
+    }
+
+    fn reply(&self, route: Route, replies: Vec<PartitionReply>) {
+        self.wishes.borrow_mut().push(Wish::Reply(route, replies));
+    }
+
+    fn break_link(&self, route: Route) {
+        self.wishes.borrow_mut().push(Wish::Break(route));
+    }
+
+    fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
+        self.wishes.borrow_mut().push(Wish::Propose(id, proposal));
+    }
+
+    fn follower_appeared(self: &Rc<Self>, _: BrokerId) {}
+
+    fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
+        self.roles.borrow_mut().insert(id, role);
+    }
+
+    fn fail(&self, reason: String) {
+        panic!("the broker has to stop: {reason}");
+    }
+}
+
+/// A process.
+struct Life {
+    pool: LocalPool,
+    host: Rc<TestHost>,
+}
+
+impl Life {
+    /// Lets it do what there is to do; a slow one gets to nothing.
+    fn run(&mut self, is_slow: bool) {
+        if !is_slow {
+            self.pool.run_until_stalled();
+        }
+    }
+}
+
+struct Node {
+    id: BrokerId,
+    disk: SimDisk,
+    /// `None` while it is down.
+    life: Option<Life>,
+}
+
+struct Cluster {
+    nodes: Vec<Node>,
+    image: MetadataImage,
+    defaults: TopicDefaults,
+    topic_id: Uuid,
+    now_ms: Rc<Cell<i64>>,
+    /// The number of the link from a leader to a follower; a frame of another one is lost.
+    links: BTreeMap<(BrokerId, BrokerId), u64>,
+    catch_up_bytes_per_second: u64,
+    sizes: FrameSizes,
+    /// Nodes do only a little at a time: disks are slow then, and crashes find things under way.
+    is_slow: bool,
+}
+
+fn log_config() -> Rc<LogConfig> {
+    Rc::new(LogConfig { segment_bytes: 16 << 10, index_interval_bytes: 1024, ..LogConfig::default() })
+}
+
+fn store_config() -> StoreConfig {
+    let mut config = StoreConfig::new("/data", 0, 1, Uuid::from_u128(1));
+    config.journal.file_bytes = 64 << 10;
+    config.journal.max_files = 4;
+    config.journal.max_commit_bytes = 16 << 10;
+    config.cache_bytes = 96 << 10;
+    config.low_space_bytes = 1 << 20;
+    config.topic_status = Rc::new(|_| TopicStatus::Live);
+    config
+}
+
+impl Cluster {
+    fn new(seed: u64, min_insync_replicas: &str) -> Cluster {
+        Cluster::with_sizes(seed, min_insync_replicas, FrameSizes::default())
+    }
+
+    fn with_sizes(seed: u64, min_insync_replicas: &str, sizes: FrameSizes) -> Cluster {
+        let mut cluster = Cluster {
+            nodes: Vec::new(),
+            image: MetadataImage::new(),
+            defaults: TopicDefaults::default(),
+            topic_id: Uuid::nil(),
+            now_ms: Rc::default(),
+            links: BTreeMap::new(),
+            catch_up_bytes_per_second: 0,
+            sizes,
+            is_slow: false,
+        };
+        for id in 0..NODES {
+            let disk = SimDisk::new(seed * 10 + id as u64);
+            cluster.nodes.push(Node { id: BrokerId(id), disk, life: None });
+        }
+        (0..NODES as usize).for_each(|at| cluster.start(at));
+        let ids: Vec<BrokerId> = (0..NODES).map(BrokerId).collect();
+        let rotated = |p: i32| {
+            let mut replicas = ids.clone();
+            replicas.rotate_left(p as usize % ids.len());
+            (p, replicas)
+        };
+        let topic = NewTopic {
+            name: "orders".to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: (0..PARTITIONS).map(rotated).collect(),
+            configs: vec![("min.insync.replicas".to_owned(), Some(min_insync_replicas.to_owned()))],
+        };
+        let options = CreateTopicsOptions {
+            validate_only: false,
+            default_partitions: 1,
+            default_replication_factor: 3,
+        };
+        let mut random = || 1u64 << 40;
+        let mut context = DecideContext { random: &mut random };
+        let created = create_topics(&cluster.image, &[topic], options, &mut context).unwrap();
+        cluster.replay(created.records);
+        cluster.topic_id = cluster.image.topic("orders").unwrap().id;
+        for at in 0..cluster.nodes.len() {
+            let Some(life) = &mut cluster.nodes[at].life else { continue };
+            for spec in specs(cluster.topic_id) {
+                let host = life.host.clone();
+                life.pool
+                    .run_until(async move { host.store.create_partition(spec).await.map(drop) })
+                    .unwrap();
+            }
+        }
+        cluster.publish();
+        cluster
+    }
+
+    fn view(&self) -> ClusterView<'_> {
+        ClusterView { image: &self.image, defaults: &self.defaults, planted: Planted::default() }
+    }
+
+    fn replay(&mut self, records: Vec<MetadataRecord>) {
+        self.image.replay_all(&records).unwrap();
+    }
+
+    fn id(&self, partition: i32) -> TopicIdPartition {
+        TopicIdPartition::new(self.topic_id, PartitionId(partition))
+    }
+
+    /// Everybody hears of the metadata as it is now.
+    fn publish(&mut self) {
+        self.publish_to(0..NODES);
+    }
+
+    fn publish_to(&mut self, nodes: std::ops::Range<i32>) {
+        let Some(topic) = self.image.topic("orders").cloned() else { return };
+        let min = coord::config::replication_config(&topic.configs, &self.defaults).min_insync_replicas;
+        let broker = |id: BrokerId| {
+            self.image.broker(id).map(|broker| (broker.broker_epoch, self.image.is_active(id)))
+        };
+        for (partition, state) in topic.indexed_partitions() {
+            let state = PartitionState::new(state, min, broker);
+            let id = TopicIdPartition::new(topic.id, partition);
+            for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id.0)) {
+                if let Some(life) = &mut node.life {
+                    replicas::state_changed(&life.host, &id, state.clone());
+                    life.pool.run_until_stalled();
+                }
+            }
+        }
+    }
+
+    /// A process begins: it recovers, registers, and takes part.
+    fn start(&mut self, at: usize) {
+        let node = &self.nodes[at];
+        let (id, disk) = (node.id, node.disk.clone());
+        let mut pool = LocalPool::new();
+        let wanted = if self.topic_id.is_nil() { Vec::new() } else { specs(self.topic_id) };
+        let opening = async move {
+            disk.create_dir_all(Path::new("/data")).await?;
+            ShardStore::open(disk, store_config(), wanted, MonotonicMs(NOW_MS)).await
+        };
+        let (store, report) = pool.run_until(opening).unwrap();
+        assert!(report.offline.is_empty(), "{report:?}");
+        for task in store.run() {
+            pool.spawner().spawn_local(task.map(|_: Result<(), StorageError>| ())).unwrap();
+        }
+        let host = Rc::new(TestHost {
+            store,
+            replicas: Replicas::new(self.catch_up_bytes_per_second, self.sizes),
+            now_ms: self.now_ms.clone(),
+            spawner: pool.spawner(),
+            sleepers: RefCell::default(),
+            wishes: RefCell::default(),
+            roles: RefCell::default(),
+            throttled: Cell::default(),
+            rates: Cell::default(),
+        });
+        let weak = Rc::downgrade(&host);
+        host.store.observe_commits(move |event| {
+            if let Some(host) = weak.upgrade() {
+                replicas::on_commit(&host, event);
+            }
+        });
+        let command = RegisterBroker {
+            id,
+            incarnation_id: Uuid::from_u128(self.image.next_offset() as u128 + 1),
+            rack: None,
+            endpoints: Vec::new(),
+            fenced: true,
+        };
+        let registered = register_replica_broker(self.view(), command, true, true).unwrap();
+        let broker_epoch = registered.reply;
+        self.replay(registered.records);
+        host.replicas.begin(ReplicaConfig {
+            me: id,
+            broker_epoch,
+            replica_lag_time_max_ms: 2_000,
+            slow_replica_time_max_ms: 500,
+            rejoin_after_ms: 300,
+            alter_partition_retry_ms: 200,
+            planted: Planted::default(),
+        });
+        let unfenced = unfence_broker(self.view(), id, broker_epoch).unwrap();
+        self.replay(unfenced.records);
+        self.nodes[at].life = Some(Life { pool, host });
+        for other in 0..NODES {
+            self.open_link(BrokerId(other), id);
+            self.open_link(id, BrokerId(other));
+        }
+        self.publish();
+    }
+
+    /// The power fails, and the controller notices.
+    fn crash(&mut self, at: usize, survival: Survival, seed: u64) {
+        let node = &mut self.nodes[at];
+        drop(node.life.take());
+        node.disk = node.disk.crash(survival, seed);
+        let (id, epoch) = (node.id, self.image.broker(node.id).unwrap().broker_epoch);
+        let fenced = fence_broker(self.view(), id, epoch).unwrap();
+        self.replay(fenced.records);
+        self.publish();
+    }
+
+    fn open_link(&mut self, leader: BrokerId, follower: BrokerId) {
+        *self.links.entry((leader, follower)).or_default() += 1;
+        if let Some(life) = self.nodes.get(leader.0 as usize).and_then(|node| node.life.as_ref()) {
+            replicas::link_opened(&life.host, follower);
+        }
+    }
+
+    /// Carries one frame from a leader's node to a follower's. A frame that gets lost takes the link with it.
+    fn carry(&mut self, leader: usize, follower: usize, is_lost: bool) {
+        let (from, to) = (self.nodes[leader].id, self.nodes[follower].id);
+        let Some(frame) = self.next_frame(leader, follower) else { return };
+        if is_lost || self.nodes[follower].life.is_none() {
+            return self.open_link(from, to);
+        }
+        let bytes = frame.len() as u64;
+        self.arrive(leader, follower, frame);
+        if let Some(life) = &mut self.nodes[leader].life {
+            life.host.replicas.outbox(to).unwrap().stored(bytes);
+        }
+    }
+
+    /// What a leader's node sends to a follower's.
+    fn next_frame(&mut self, leader: usize, follower: usize) -> Option<Bytes> {
+        let (is_slow, to) = (self.is_slow, self.nodes[follower].id);
+        let life = self.nodes[leader].life.as_mut()?;
+        let outbox = life.host.replicas.outbox(to)?;
+        life.run(is_slow);
+        if outbox.is_full() {
+            return None;
+        }
+        let host = life.host.clone();
+        let (frame, _) = life.pool.run_until(outbox.gather(&host));
+        Some(Bytes::from(frame?.concat()))
+    }
+
+    fn arrive(&mut self, leader: usize, follower: usize, frame: Bytes) {
+        let link = self.links[&(self.nodes[leader].id, self.nodes[follower].id)];
+        self.arrive_over(leader, follower, frame, link);
+    }
+
+    /// The same over the link of that number.
+    fn arrive_over(&mut self, leader: usize, follower: usize, frame: Bytes, link: u64) {
+        let (from, is_slow) = (self.nodes[leader].id, self.is_slow);
+        let life = self.nodes[follower].life.as_mut().unwrap();
+        let route = Route { leader: from, home: 0, link };
+        let taken = storing::receive(&life.host, route, decode_appends(frame).unwrap().into());
+        // In this test the follower gives back the room at once: what it has to do is never much.
+        drop(taken);
+        match is_slow {
+            // The message is taken, and the disk has not got to it.
+            true => drop(life.pool.try_run_one()),
+            false => life.pool.run_until_stalled(),
+        }
+    }
+
+    /// Carries out what nodes wish for; of replies, all or nothing.
+    fn grant(&mut self, loses_replies: bool) {
+        let is_slow = self.is_slow;
+        for at in 0..self.nodes.len() {
+            let me = self.nodes[at].id;
+            let Some(life) = &mut self.nodes[at].life else { continue };
+            life.run(is_slow);
+            for wish in life.host.wishes.take() {
+                match wish {
+                    Wish::Break(route) => self.open_link(route.leader, me),
+                    Wish::Reply(route, _) if loses_replies => self.open_link(route.leader, me),
+                    Wish::Reply(route, replies) => self.deliver(me, route, replies),
+                    Wish::Propose(id, proposal) => self.alter(me, id, &proposal),
+                }
+            }
+        }
+    }
+
+    fn deliver(&mut self, from: BrokerId, route: Route, replies: Vec<PartitionReply>) {
+        let is_slow = self.is_slow;
+        if self.links[&(route.leader, from)] != route.link {
+            return;
+        }
+        let frame = encode_replies(&Replies { stored_bytes: 0, replies });
+        if let Some(life) = &mut self.nodes[route.leader.0 as usize].life {
+            replicas::replied(&life.host, from, &decode_replies(frame).unwrap().replies);
+            life.run(is_slow);
+        }
+    }
+
+    fn alter(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
+        let (leader_epoch, partition_epoch) = (proposal.leader_epoch, proposal.partition_epoch);
+        let asked = InSyncProposal {
+            sender: from,
+            leader_epoch,
+            partition_epoch,
+            in_sync_replicas: &proposal.in_sync_replicas,
+        };
+        let Some(life) = &self.nodes[from.0 as usize].life else { return };
+        let broker_epoch = life.host.replicas.broker_epoch().unwrap();
+        let decided = alter_partitions(self.view(), broker_epoch, &[(id, asked)]);
+        let refusal = match decided {
+            Ok(decision) => {
+                let outcome = decision.reply.into_iter().next().unwrap();
+                self.replay(decision.records);
+                outcome.err()
+            }
+            Err(error) => Some(error),
+        };
+        match refusal {
+            None => self.publish(),
+            Some(error) => {
+                let refusal = match error.code() {
+                    ErrorCode::INELIGIBLE_REPLICA => AlterRefusal::Ineligible,
+                    _ => AlterRefusal::Outdated,
+                };
+                let host = self.nodes[from.0 as usize].life.as_ref().unwrap().host.clone();
+                replicas::refused(&host, &id, (leader_epoch, partition_epoch), refusal);
+            }
+        }
+    }
+
+    fn pass_time(&mut self, ms: i64) {
+        self.now_ms.set(self.now_ms.get() + ms);
+        for node in &mut self.nodes {
+            let Some(life) = &mut node.life else { continue };
+            let now_ms = self.now_ms.get();
+            life.host.sleepers.borrow_mut().retain(|(at, wake)| *at > now_ms && !wake.is_canceled());
+            replicas::tick(&life.host);
+            life.pool.run_until_stalled();
+        }
+    }
+
+    /// Everything works for a while.
+    fn settle(&mut self) {
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].life.is_none() {
+                self.start(at);
+            }
+        }
+        for _ in 0..60 {
+            for leader in 0..self.nodes.len() {
+                for follower in 0..self.nodes.len() {
+                    self.carry(leader, follower, false);
+                }
+            }
+            self.grant(false);
+            self.pass_time(20);
+        }
+    }
+
+    fn leader(&self, partition: i32) -> Option<usize> {
+        let topic = self.image.topic("orders").unwrap();
+        let leader = topic.partition(PartitionId(partition)).unwrap().leader;
+        (leader.is_some()).then_some(leader.0 as usize)
+    }
+
+    /// All that a node's log holds below its high watermark.
+    fn content(&mut self, at: usize, partition: i32) -> Vec<u8> {
+        let id = self.id(partition);
+        let life = self.nodes[at].life.as_mut().unwrap();
+        let log = life.host.store.partition(&id).unwrap();
+        let (mut next, end) = (log.offsets().log_start_offset, log.offsets().high_watermark);
+        let mut bytes = Vec::new();
+        while next < end {
+            let read = life.pool.run_until(log.read(next, end, 10_000, true)).unwrap();
+            read.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+            assert!(read.next_offset > next);
+            next = read.next_offset;
+        }
+        bytes
+    }
+
+    fn append(
+        &mut self,
+        at: usize,
+        partition: i32,
+        batch: &[u8],
+    ) -> Result<LocalBoxFuture<'static, CommitOutcome>, LeadError> {
+        let id = self.id(partition);
+        let not_leader = LeadError::Refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let host = self.nodes[at].life.as_ref().ok_or(not_leader.clone())?.host.clone();
+        let hosted = host.replicas.get(&id).ok_or(not_leader)?;
+        let limits = ValidationLimits { max_message_bytes: 1 << 20, ..ValidationLimits::default() };
+        let validated = validate(batch, &limits, NOW_MS).unwrap();
+        let context = AppendContext {
+            leader_epoch: LeaderEpoch(0),
+            now_ms: WallClockMs(NOW_MS),
+            origin: Origin::Client,
+            transaction_version: 0,
+        };
+        let outcome = replicas::append(&host, &hosted, batch, &validated, context, true)?;
+        Ok(hosted.committed(outcome.last_offset.next()).boxed_local())
+    }
+}
+
+fn specs(topic_id: Uuid) -> Vec<PartitionSpec> {
+    let spec = |partition| PartitionSpec {
+        topic_id,
+        topic: "orders".into(),
+        partition: PartitionId(partition),
+        leader_epoch: LeaderEpoch(0),
+        config: log_config(),
+        high_watermark: HighWatermarkMode::Replicated,
+    };
+    (0..PARTITIONS).map(spec).collect()
+}
+
+fn batch(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<u8> {
+    let options =
+        BatchOptions { producer_id, producer_epoch: 0, base_sequence: sequence, ..BatchOptions::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(NOW_MS, None, Some(&vec![sequence as u8; value_bytes]), &[]);
+    builder.build().unwrap().to_vec()
+}
+
+/// An idempotent producer of one partition: up to five batches under way, sent again in order when the leader changes.
+#[derive(Default)]
+struct Producer {
+    acknowledged: i32,
+    /// With the answers that have not come.
+    under_way: Vec<(i32, Option<LocalBoxFuture<'static, CommitOutcome>>)>,
+    sent_to: Option<usize>,
+    most_acknowledged_at_once: usize,
+}
+
+impl Producer {
+    fn run(&mut self, cluster: &mut Cluster, partition: i32, value_bytes: usize) {
+        let mut acknowledged = 0;
+        for (_, answer) in &mut self.under_way {
+            let Some(future) = answer else { break };
+            match future.now_or_never() {
+                Some(CommitOutcome::Committed) => acknowledged += 1,
+                Some(CommitOutcome::NotLeader) => *answer = None,
+                None => break,
+            }
+        }
+        self.most_acknowledged_at_once = self.most_acknowledged_at_once.max(acknowledged);
+        self.under_way.drain(..acknowledged);
+        self.acknowledged += acknowledged as i32;
+        let leader = cluster.leader(partition);
+        if leader != self.sent_to {
+            self.sent_to = leader;
+            self.under_way.iter_mut().for_each(|(_, answer)| *answer = None);
+        }
+        let Some(leader) = leader else { return };
+        let next = self.acknowledged + self.under_way.len() as i32;
+        if self.under_way.len() < 5 {
+            self.under_way.push((next, None));
+        }
+        let first_unsent = self.under_way.iter().position(|(_, answer)| answer.is_none());
+        // All behind one that has to be sent again are sent again.
+        let again = first_unsent.unwrap_or(self.under_way.len());
+        for (sequence, answer) in &mut self.under_way[again..] {
+            let bytes = batch(i64::from(partition) + 7, *sequence, value_bytes);
+            match cluster.append(leader, partition, &bytes) {
+                Ok(committed) => *answer = Some(committed),
+                Err(LeadError::Refused(_)) | Err(LeadError::Log(AppendError::NotWritable(_))) => return,
+                Err(other) => panic!("partition {partition}, sequence {sequence}: {other}"),
+            }
+        }
+    }
+}
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, n: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (z ^ (z >> 31)) % n
+    }
+}
+
+/// Everything acknowledged is in every log, once and in order, and the logs are the same.
+fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
+    for (partition, producer) in producers.iter().enumerate() {
+        let partition = partition as i32;
+        let first = cluster.content(0, partition);
+        for at in 1..cluster.nodes.len() {
+            let other = cluster.content(at, partition);
+            assert!(other == first, "{context}: partition {partition} differs on node {at}");
+        }
+        let batches = iter_batches(&first).map(|batch| batch.unwrap().base_sequence());
+        let sequences: Vec<i32> = batches.collect();
+        let expected: Vec<i32> = (0..sequences.len() as i32).collect();
+        assert_eq!(sequences, expected, "{context}: partition {partition}");
+        assert!(sequences.len() as i32 >= producer.acknowledged, "{context}: partition {partition} has lost");
+        let in_sync = &cluster.image.topic("orders").unwrap().partition(PartitionId(partition)).unwrap();
+        assert_eq!(in_sync.in_sync_replicas.len(), NODES as usize, "{context}: partition {partition}");
+    }
+}
+
+#[test]
+fn what_all_have_is_committed_and_everybody_has_it() {
+    let mut cluster = Cluster::new(1, "2");
+    let mut producers = [Producer::default(), Producer::default()];
+    for _ in 0..50 {
+        for (partition, producer) in producers.iter_mut().enumerate() {
+            producer.run(&mut cluster, partition as i32, 100);
+        }
+        for (leader, follower) in [(0, 1), (0, 2), (1, 0), (1, 2)] {
+            cluster.carry(leader, follower, false);
+        }
+        cluster.grant(false);
+        cluster.pass_time(1);
+    }
+    cluster.settle();
+    for (partition, producer) in producers.iter_mut().enumerate() {
+        producer.run(&mut cluster, partition as i32, 100);
+        assert!(producer.acknowledged >= 40, "{}", producer.acknowledged);
+    }
+    cluster.settle();
+    check(&mut cluster, &producers, "without faults");
+}
+
+#[test]
+fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed() {
+    let mut cluster = Cluster::new(2, "1");
+    cluster.catch_up_bytes_per_second = 100_000;
+    // The rate holds for processes that start from now on.
+    cluster.crash(0, Survival::Everything, 1);
+    cluster.settle();
+    cluster.crash(2, Survival::Nothing, 1);
+    let mut producers = [Producer::default(), Producer::default()];
+    for round in 0..300 {
+        for (partition, producer) in producers.iter_mut().enumerate() {
+            producer.run(&mut cluster, partition as i32, 1000);
+        }
+        for (leader, follower) in [(0, 1), (1, 0)] {
+            cluster.carry(leader, follower, false);
+        }
+        cluster.grant(false);
+        cluster.pass_time(1);
+        if round % 10 == 0 {
+            for node in &mut cluster.nodes {
+                let Some(life) = &mut node.life else { continue };
+                let host = life.host.clone();
+                life.pool.run_until(async move { host.store.flush().await }).unwrap();
+            }
+        }
+    }
+    for _ in 0..10 {
+        cluster.settle();
+    }
+    check(&mut cluster, &producers, "after catching up");
+    let cold_reads: u64 =
+        cluster.nodes[..2].iter().map(|node| node.life.as_ref().unwrap().host.store.stats().cold_reads).sum();
+    assert!(cold_reads > 0, "it was behind what is in memory");
+}
+
+#[test]
+fn a_replica_is_held_to_the_rate_of_its_throttled_leader_until_it_is_in_sync() {
+    catches_up_at_a_rate(|of_one| Ends { leader: of_one, follower: 0 });
+}
+
+#[test]
+fn a_throttled_replica_is_held_to_its_own_rate_until_it_is_in_sync() {
+    catches_up_at_a_rate(|of_one| Ends { leader: 0, follower: of_one });
+}
+
+#[test]
+fn the_lower_of_two_rates_counts() {
+    catches_up_at_a_rate(|of_one| Ends { leader: 10 * of_one, follower: of_one });
+    catches_up_at_a_rate(|of_one| Ends { leader: of_one, follower: 10 * of_one });
+}
+
+fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
+    const RATE: u64 = 4096;
+    let mut cluster = Cluster::new(5, "1");
+    cluster.crash(2, Survival::Everything, 1);
+    for sequence in 0..20 {
+        drop(cluster.append(0, 0, &batch(1, sequence, 1000)).unwrap());
+        cluster.carry(0, 1, false);
+        cluster.grant(false);
+    }
+    let leader = cluster.nodes[0].life.as_ref().unwrap().host.clone();
+    leader.throttled.set(Ends { leader: true, follower: true });
+    leader.rates.set(rates(RATE));
+    // By then everybody has looked.
+    cluster.pass_time(1_000);
+    let before = leader.replicas.counters.bytes_out.get();
+    cluster.start(2);
+    let is_in_sync = |cluster: &Cluster| {
+        let topic = cluster.image.topic("orders").unwrap();
+        topic.partition(PartitionId(0)).unwrap().in_sync_replicas.contains(&BrokerId(2))
+    };
+    let mut rounds = 0;
+    while !is_in_sync(&cluster) {
+        let sent = leader.replicas.counters.bytes_out.get() - before;
+        // What it is asked with where the logs agree, and one read beyond what the time allows for; the other follower's last batches.
+        let allowed = RATE * rounds * 20 / 1000 + 4 * RATE;
+        assert!(sent <= allowed, "{sent} bytes after {rounds} rounds");
+        assert!(rounds < 1000, "it never gets in sync");
+        for (from, to) in [(0, 2), (1, 2), (1, 0), (0, 1)] {
+            cluster.carry(from, to, false);
+        }
+        cluster.grant(false);
+        cluster.pass_time(20);
+        rounds += 1;
+    }
+    assert!(rounds > 75, "22 kB were there after {rounds} rounds of 20 ms");
+}
+
+#[test]
+fn without_enough_replicas_nothing_is_appended_for_acks_all() {
+    let mut cluster = Cluster::new(3, "3");
+    cluster.crash(2, Survival::Nothing, 1);
+    let refused = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
+    assert_eq!(refused.code(), ErrorCode::NOT_ENOUGH_REPLICAS);
+    cluster.settle();
+    assert!(cluster.append(cluster.leader(0).unwrap(), 0, &batch(1, 0, 10)).is_ok());
+}
+
+#[test]
+fn producers_of_a_deposed_leader_are_told() {
+    let mut cluster = Cluster::new(4, "1");
+    let waiting = cluster.append(0, 0, &batch(1, 0, 10)).unwrap();
+    // The controller takes node 0 for dead; it hears of that.
+    let epoch = cluster.image.broker(BrokerId(0)).unwrap().broker_epoch;
+    let fenced = fence_broker(cluster.view(), BrokerId(0), epoch).unwrap();
+    cluster.replay(fenced.records);
+    cluster.publish();
+    assert_eq!(waiting.now_or_never(), Some(CommitOutcome::NotLeader));
+    let refused = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
+    assert_eq!(refused.code(), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+}
+
+#[test]
+fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_one() {
+    let mut cluster = Cluster::new(6, "1");
+    cluster.settle();
+    cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
+    cluster.carry(0, 1, false);
+    cluster.grant(false);
+    let late = cluster.next_frame(0, 2).expect("the batch");
+    let full = BTreeSet::from([BrokerId(0)]);
+    let moved = relieve_full_brokers(cluster.view(), &full).records;
+    cluster.replay(moved);
+    cluster.publish();
+    assert_eq!(cluster.leader(0), Some(1));
+
+    // The new leader's message is taken, and before it is on disk comes what the former one has sent.
+    let host = cluster.nodes[2].life.as_ref().unwrap().host.clone();
+    let batches = || host.replicas.counters.bytes_in.get();
+    let before = batches();
+    cluster.is_slow = true;
+    for _ in 0..1000 {
+        cluster.nodes[1].life.as_mut().unwrap().run(false);
+        cluster.carry(1, 2, false);
+        cluster.grant(false);
+        if batches() > before {
+            break;
+        }
+        cluster.nodes[2].life.as_mut().unwrap().pool.try_run_one();
+    }
+    assert!(batches() > before, "the batch has come from the new leader");
+    cluster.arrive(0, 2, late);
+    cluster.is_slow = false;
+    cluster.settle();
+    let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
+    assert_eq!(in_sync.len(), 3, "{in_sync:?}");
+    assert_eq!(cluster.content(2, 0), cluster.content(1, 0));
+}
+
+#[test]
+fn a_replica_that_went_and_is_wanted_again_answers_the_leader_that_had_asked_the_one_before() {
+    let mut cluster = Cluster::new(8, "1");
+    cluster.settle();
+    let moved = relieve_full_brokers(cluster.view(), &BTreeSet::from([BrokerId(0)])).records;
+    cluster.replay(moved);
+    // The last node does not know of the new leader when that asks it.
+    cluster.publish_to(0..2);
+    cluster.carry(1, 2, false);
+    cluster.grant(false);
+    let id = cluster.id(0);
+    cluster.nodes[2].life.as_ref().unwrap().host.replicas.remove(&id);
+    cluster.publish();
+    cluster.append(1, 0, &batch(1, 0, 10)).map(drop).unwrap();
+    cluster.settle();
+    cluster.settle();
+    let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
+    assert_eq!(in_sync.len(), 3, "{in_sync:?}");
+    assert_eq!(cluster.content(2, 0), cluster.content(1, 0));
+}
+
+#[test]
+fn what_comes_late_over_a_link_that_broke_does_not_take_the_replies_away_from_the_next_one() {
+    let mut cluster = Cluster::new(7, "1");
+    cluster.settle();
+    cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
+    let late = cluster.next_frame(0, 2).expect("the batch");
+    cluster.open_link(BrokerId(0), BrokerId(2));
+    cluster.carry(0, 2, false);
+    cluster.grant(false);
+    // The follower takes the first link after the second one: then nobody listens there any more.
+    let taken_late = cluster.links[&(BrokerId(0), BrokerId(2))] + 1;
+    cluster.arrive_over(0, 2, late, taken_late);
+    cluster.grant(false);
+    cluster.append(0, 0, &batch(1, 1, 10)).map(drop).unwrap();
+    // Long enough for one whose replies are lost to fall behind.
+    cluster.settle();
+    cluster.settle();
+    let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
+    assert_eq!(in_sync.len(), 3, "{in_sync:?}");
+    assert_eq!(cluster.content(2, 0), cluster.content(0, 0));
+}
+
+#[test]
+fn readers_who_wait_at_a_follower_hear_of_what_is_committed_and_of_another_leader() {
+    let mut cluster = Cluster::new(5, "1");
+    let id = cluster.id(0);
+    let log = cluster.nodes[1].life.as_ref().unwrap().host.store.partition(&id).unwrap();
+    let signal = WakeSignal::new();
+    log.subscribe(&signal);
+    assert_eq!(signal.wait().now_or_never(), None);
+    cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
+    cluster.settle();
+    assert_eq!(signal.wait().now_or_never(), Some(()));
+    assert_eq!(log.offsets().high_watermark, Offset(1), "without any further record");
+
+    log.subscribe(&signal);
+    assert_eq!(signal.wait().now_or_never(), None);
+    let epoch = cluster.image.broker(BrokerId(0)).unwrap().broker_epoch;
+    let fenced = fence_broker(cluster.view(), BrokerId(0), epoch).unwrap();
+    cluster.replay(fenced.records);
+    cluster.publish();
+    assert_eq!(signal.wait().now_or_never(), Some(()));
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
+    let seeds = std::env::var("REPLICATION_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(40u64);
+    let mut acknowledged = 0;
+    for seed in 0..seeds {
+        let mut random = Random(seed);
+        let mut cluster = Cluster::new(seed, "2");
+        let mut producers = [Producer::default(), Producer::default()];
+        for _ in 0..600 {
+            cluster.is_slow = random.below(4) > 0;
+            match random.below(60) {
+                0 => {
+                    let at = random.below(NODES as u64) as usize;
+                    let survival = [Survival::Nothing, Survival::AnySubset][random.below(2) as usize];
+                    let up = cluster.nodes.iter().filter(|node| node.life.is_some()).count();
+                    if random.below(3) == 0 {
+                        // The power fails for all of them.
+                        let first = random.below(NODES as u64) as usize;
+                        let order = (0..NODES as usize).map(|n| (first + n) % NODES as usize);
+                        let running: Vec<usize> =
+                            order.filter(|at| cluster.nodes[*at].life.is_some()).collect();
+                        // At the same moment; the controller hears of one after the other.
+                        let lives: Vec<_> = running.iter().map(|at| cluster.nodes[*at].life.take()).collect();
+                        drop(lives);
+                        for at in running {
+                            cluster.crash(at, survival, seed + random.below(1000));
+                        }
+                    } else if up == NODES as usize || random.below(3) == 0 {
+                        cluster.crash(at, survival, seed + random.below(1000));
+                    }
+                }
+                1..=3 => {
+                    let at = random.below(NODES as u64) as usize;
+                    if cluster.nodes[at].life.is_none() {
+                        cluster.start(at);
+                    }
+                }
+                4 => {
+                    let at = random.below(NODES as u64) as usize;
+                    if let Some(life) = &mut cluster.nodes[at].life {
+                        let host = life.host.clone();
+                        life.pool.run_until(async move { host.store.flush().await }).unwrap();
+                    }
+                }
+                5..=20 => {
+                    let partition = random.below(PARTITIONS as u64) as i32;
+                    let bytes = 10 + random.below(600) as usize;
+                    producers[partition as usize].run(&mut cluster, partition, bytes);
+                }
+                21..=50 => {
+                    let (leader, follower) =
+                        (random.below(NODES as u64) as usize, random.below(NODES as u64) as usize);
+                    cluster.carry(leader, follower, random.below(40) == 0);
+                }
+                51..=56 => cluster.grant(random.below(40) == 0),
+                _ => cluster.pass_time(random.below(60) as i64),
+            }
+        }
+        cluster.is_slow = false;
+        for _ in 0..5 {
+            cluster.settle();
+            for (partition, producer) in producers.iter_mut().enumerate() {
+                producer.run(&mut cluster, partition as i32, 50);
+            }
+        }
+        cluster.settle();
+        check(&mut cluster, &producers, &format!("seed {seed}"));
+        acknowledged += producers.iter().map(|producer| producer.acknowledged).sum::<i32>();
+    }
+    assert!(acknowledged as u64 > seeds * 20, "{acknowledged} were acknowledged in {seeds} runs");
+}

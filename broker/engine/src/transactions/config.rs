@@ -1,0 +1,35 @@
+//! The configs of the transaction coordinator out of the broker's settings.
+
+use broker_config::Config;
+use coord::transaction::{Memory, TransactionConfig};
+
+/// What the coordinators of every shard are told.
+pub fn transaction_config(config: &Config) -> TransactionConfig {
+    TransactionConfig {
+        transaction_max_timeout_ms: config.transaction_max_timeout_ms,
+        transactional_id_expiration_ms: config.transactional_id_expiration_ms.into(),
+        expiration_check_interval_ms: config
+            .transaction_remove_expired_transaction_cleanup_interval_ms
+            .into(),
+        ..TransactionConfig::default()
+    }
+}
+
+/// The same with limits: an eighth of the shard's memory for transactional ids, and a sixteenth for the partitions of their transactions.
+pub fn transaction_config_within(config: &Config, shard_memory_bytes: u64) -> TransactionConfig {
+    let bytes = usize::try_from(shard_memory_bytes).unwrap_or(usize::MAX);
+    TransactionConfig {
+        memory_max: Memory { ids: bytes / 8, partitions: bytes / 16 },
+        ..transaction_config(config)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_settings_have_kafkas_defaults() {
+        assert_eq!(transaction_config(&Config::default()), TransactionConfig::default());
+    }
+}

@@ -1,0 +1,228 @@
+//! How far groups are behind: the end of each partition that they read, less what they have committed.
+//!
+//! A coordinator knows what its groups have committed. The ends are those of this broker's replicas where they are in sync, and are asked of the leaders
+//! elsewhere, over the links of transactions ([`crate::transactions::peers`]).
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime as runtime;
+use broker_runtime::metrics::Samples;
+use broker_runtime::placement::ShardId;
+use coord::group::GroupCoordinator;
+use coord::types::BrokerId;
+use futures::future::{join, join_all};
+use protocol::ErrorCode;
+use protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, ListOffsetsTopicResponse,
+};
+use storage::{PartitionId, TopicIdPartition};
+
+use crate::coordinators::host::CoordinatorHost;
+use crate::transactions::host::TransactionHost;
+use crate::transactions::peers;
+
+/// A node that does not answer for so long is not waited for: who asks for metrics waits for ten seconds.
+const PATIENCE: Duration = Duration::from_secs(3);
+const LATEST: i64 = -1;
+const VERSION: i16 = 7;
+
+/// How far groups are behind, by group and topic.
+pub type Lags = BTreeMap<(String, String), u64>;
+
+/// The ends of partitions, as far as they are known.
+type Ends = HashMap<TopicIdPartition, i64, ahash::RandomState>;
+
+/// The lags of all groups whose coordinators are on this shard. A topic of which no partition's end is known is left out.
+pub async fn of_shard<H: TransactionHost>(host: &Rc<H>) -> Lags {
+    let committed = committed(host).await;
+    let partitions: BTreeSet<TopicIdPartition> =
+        committed.iter().map(|(_, partition, _)| *partition).collect();
+    let ends = ends(host, partitions).await;
+    let mut lags = Lags::new();
+    for (place, partition, offset) in committed {
+        if let Some(end) = ends.get(&partition) {
+            *lags.entry(place).or_default() += u64::try_from(end - offset).unwrap_or(0);
+        }
+    }
+    lags
+}
+
+/// Group and topic, the partition, and the offset. One coordinator after the other, so that the shard's other tasks run in between.
+async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), TopicIdPartition, i64)> {
+    let mut all = Vec::new();
+    let coordinators = <H as CoordinatorHost<GroupCoordinator>>::coordinators(host);
+    for partition in coordinators.partitions() {
+        let is_busy = partition.look(|coordinator| {
+            let image = host.image();
+            for (group, topics) in coordinator.offsets().groups() {
+                for (name, partitions) in topics {
+                    let Some(topic) = image.topic(name) else { continue };
+                    let of_topic =
+                        partitions.iter().filter(|(_, offset)| !offset.is_of_another_topic(topic.id));
+                    all.extend(of_topic.map(|(index, offset)| {
+                        let place = (group.to_string(), name.to_string());
+                        (place, TopicIdPartition::new(topic.id, PartitionId(*index)), offset.offset)
+                    }));
+                }
+            }
+            coordinator.offset_count() > 0
+        });
+        if is_busy == Some(true) {
+            runtime::yield_now().await;
+        }
+    }
+    all
+}
+
+async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicIdPartition>) -> Ends {
+    let mut here = Vec::new();
+    let mut elsewhere: BTreeMap<BrokerId, Vec<TopicIdPartition>> = BTreeMap::new();
+    let (image, me) = (host.image(), host.broker_id());
+    for id in partitions {
+        let topic = image.topic_by_id(id.topic_id);
+        let Some(partition) = topic.and_then(|topic| topic.partition(id.partition)) else { continue };
+        match partition.leader == me || partition.in_sync_replicas.contains(&me) {
+            true => here.push(id),
+            false => elsewhere.entry(partition.leader).or_default().push(id),
+        }
+    }
+    drop(image);
+    let asked = elsewhere.into_iter().map(|(leader, partitions)| async move {
+        runtime::timeout(PATIENCE, ask(host, leader, &partitions)).await.unwrap_or_default()
+    });
+    let (mut ends, of_others) = join(ends_here(host, here), join_all(asked)).await;
+    ends.extend(of_others.into_iter().flatten());
+    ends
+}
+
+/// The high watermarks of this broker's replicas.
+async fn ends_here<H: TransactionHost>(host: &Rc<H>, partitions: Vec<TopicIdPartition>) -> Ends {
+    let mut by_owner: BTreeMap<ShardId, Vec<TopicIdPartition>> = BTreeMap::new();
+    for id in partitions {
+        by_owner.entry(host.owner_of(&id)).or_default().push(id);
+    }
+    let calls = by_owner.into_iter().map(|(owner, partitions)| {
+        host.call(owner, move |host| {
+            let store = host.store();
+            let end = |id: TopicIdPartition| Some((id, store.partition(&id)?.offsets().high_watermark.0));
+            std::future::ready(partitions.into_iter().filter_map(end).collect::<Vec<_>>())
+        })
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+async fn ask<H: TransactionHost>(host: &Rc<H>, leader: BrokerId, partitions: &[TopicIdPartition]) -> Ends {
+    let image = host.image();
+    let mut ids = HashMap::new();
+    let of_topic = |of_topic: &[TopicIdPartition]| {
+        let partition = |id: &TopicIdPartition| ListOffsetsPartition {
+            partition_index: id.partition.0,
+            timestamp: LATEST,
+            ..Default::default()
+        };
+        let topic = image.topic_by_id(of_topic[0].topic_id)?;
+        let name = topic.name.to_string();
+        ids.insert(name.clone(), topic.id);
+        Some(ListOffsetsTopic {
+            name: name.into(),
+            partitions: of_topic.iter().map(partition).collect(),
+            ..Default::default()
+        })
+    };
+    let topics = partitions.chunk_by(|one, other| one.topic_id == other.topic_id).filter_map(of_topic);
+    let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+    drop(image);
+    let answer =
+        peers::ask(host, leader, &request, VERSION, |response: ListOffsetsResponse<'_>| {
+            let mut ends = Ends::default();
+            for topic in &response.topics {
+                let Some(topic_id) = ids.get(&*topic.name) else { continue };
+                let answered = topic.partitions.iter().filter(|row| row.error_code == ErrorCode::NONE.0);
+                ends.extend(answered.map(|row| {
+                    (TopicIdPartition::new(*topic_id, PartitionId(row.partition_index)), row.offset)
+                }));
+            }
+            ends
+        });
+    // A node that cannot be reached, or is of an earlier version.
+    answer.await.unwrap_or_default()
+}
+
+/// Answers another node's coordinator: the ends of partitions that are led here.
+pub async fn answer<'q, H: TransactionHost>(
+    host: &Rc<H>,
+    request: &ListOffsetsRequest<'q>,
+) -> ListOffsetsResponse<'q> {
+    let ids: Vec<Option<TopicIdPartition>> = {
+        let image = host.image();
+        let id_of = |topic: &str, index: i32| {
+            let topic = image.topic(topic)?;
+            let is_led = topic.partition(PartitionId(index))?.leader == host.broker_id();
+            is_led.then(|| TopicIdPartition::new(topic.id, PartitionId(index)))
+        };
+        let of_topic = |topic: &ListOffsetsTopic<'_>| {
+            let ids = topic.partitions.iter().map(|partition| id_of(&topic.name, partition.partition_index));
+            ids.collect::<Vec<_>>()
+        };
+        request.topics.iter().flat_map(of_topic).collect()
+    };
+    let ends = ends_here(host, ids.iter().flatten().copied().collect()).await;
+    let mut ends = ids.into_iter().map(|id| ends.get(&id?).copied());
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut ends).map(|(partition, end)| {
+            let error = if end.is_some() { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER };
+            ListOffsetsPartitionResponse {
+                partition_index: partition.partition_index,
+                error_code: error.0,
+                offset: end.unwrap_or(-1),
+                ..Default::default()
+            }
+        });
+        let partitions = partitions.collect();
+        ListOffsetsTopicResponse { name: topic.name.clone(), partitions, ..Default::default() }
+    });
+    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+/// Adds the `most` largest lags.
+pub fn collect(lags: Lags, most: usize, samples: &mut Samples) {
+    let left_out = lags.len().saturating_sub(most);
+    let mut lags: Vec<_> = lags.into_iter().collect();
+    lags.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
+    for ((group, topic), lag) in lags.into_iter().take(most) {
+        samples.gauge(
+            "kafka_consumergroup_lag_sum",
+            "Records of the topic that the group has not committed yet.",
+            &[("consumergroup", &group), ("topic", &topic)],
+            lag as f64,
+        );
+    }
+    samples.gauge(
+        "broker_group_metrics_left_out",
+        "Pairs of a group and a topic without a lag of their own: group_metrics_max.",
+        &[],
+        left_out as f64,
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_lags_are_told() {
+        let lag = |group: &str, lag| ((group.to_owned(), "t".to_owned()), lag);
+        let mut samples = Samples::default();
+        collect([lag("a", 1), lag("b \"x\"", 3), lag("c", 2)].into(), 2, &mut samples);
+        let text = samples.to_text();
+        assert!(
+            text.contains("kafka_consumergroup_lag_sum{consumergroup=\"b \\\"x\\\"\",topic=\"t\"} 3\n"),
+            "{text}"
+        );
+        assert!(text.contains("{consumergroup=\"c\"") && !text.contains("{consumergroup=\"a\""), "{text}");
+        assert!(text.contains("broker_group_metrics_left_out 1\n"), "{text}");
+    }
+}

@@ -1,0 +1,44 @@
+//! What the transaction coordinators of one shard count, under names like those that Kafka's metrics have in Prometheus.
+
+use broker_runtime::metrics::Samples;
+use coord::transaction::TransactionState;
+
+use super::Transactions;
+use crate::replication::Host;
+
+const PREFIX: &str = "kafka_server_transaction_coordinator_metrics";
+
+impl<H: Host> Transactions<H> {
+    /// Adds this shard's figures. `missing` coordinators should be on the shard and are not.
+    pub fn collect(&self, missing: usize, samples: &mut Samples) {
+        // All of them, so that a graph shows none where there is none.
+        let mut ids = TransactionState::ALL.map(|state| (state, 0));
+        let states = self.coordinators.survey(|coordinator| {
+            for state in coordinator.states() {
+                ids[state as usize].1 += 1;
+            }
+        });
+        for (state, count) in states.into_iter().chain([("missing", missing)]) {
+            samples.gauge(
+                &format!("{PREFIX}_num_partitions"),
+                "Partitions of __transaction_state by the state of their coordinator.",
+                &[("state", state)],
+                count as f64,
+            );
+        }
+        for (state, count) in ids {
+            samples.gauge(
+                &format!("{PREFIX}_transactional_id_count"),
+                "Transactional ids by the state of their transaction.",
+                &[("state", &state.name().to_lowercase())],
+                f64::from(count),
+            );
+        }
+        samples.counter(
+            &format!("{PREFIX}_append_refused_total"),
+            "Changes of transactions that could not be kept.",
+            &[],
+            self.coordinators.metrics.refused_appends.get(),
+        );
+    }
+}

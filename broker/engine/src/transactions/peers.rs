@@ -1,0 +1,77 @@
+//! What nodes ask of each other about transactions: Kafka's requests and responses without their length, over links of their own ([`crate::links::asking`]).
+//! Group coordinators ask here, too, where the partitions end that their groups read.
+
+use std::rc::Rc;
+
+use broker_runtime as runtime;
+use broker_transport::cluster::{LinkError, Purpose};
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::types::BrokerId;
+use protocol::frame::{decode_request_header, decode_response, encode_request, encode_response};
+use protocol::messages::{AddPartitionsToTxnRequest, ListOffsetsRequest, WriteTxnMarkersRequest};
+use protocol::{ApiKey, Message, Request};
+
+use super::host::TransactionHost;
+use super::{add, write};
+use crate::links::ClusterHost;
+use crate::links::asking::answer_all;
+use crate::transactions::lag;
+
+/// Asks another node.
+///
+/// # Errors
+/// There is no answer that can be read. The node may have carried out the request all the same.
+pub async fn ask<'a, H: TransactionHost, Q: Request<'a>, R>(
+    host: &Rc<H>,
+    node: BrokerId,
+    request: &Q,
+    version: i16,
+    read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
+) -> Result<R, LinkError> {
+    let segments = encode_request(0, None, request, version);
+    let segments = segments.map_err(|error| LinkError::Garbage(error.to_string()))?;
+    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let answer = host.ask_node(node, frame).await?;
+    let answer = answer.get(LENGTH_BYTES..).unwrap_or_default();
+    let (_, response) = decode_response::<Q::Response<'_>>(answer, version)
+        .map_err(|error| LinkError::Garbage(error.to_string()))?;
+    Ok(read(response))
+}
+
+/// Answers the requests that come over links of this shard.
+pub fn serve<H: TransactionHost + ClusterHost>(host: &Rc<H>) {
+    let host_of_links = Rc::downgrade(host);
+    host.cluster().serve(Purpose::Transactions, move |link| {
+        if let Some(host) = host_of_links.upgrade() {
+            runtime::spawn(answer_all(link, Bytes::new(), move |frame| answer(Rc::clone(&host), frame)));
+        }
+    });
+}
+
+/// Answers a request of another node. Nothing if there is no answer, which whoever asked takes for one that cannot be read.
+pub async fn answer<H: TransactionHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+    let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    let version = header.request_api_version;
+    match ApiKey::from_i16(header.request_api_key) {
+        Some(ApiKey::WriteTxnMarkers) => {
+            let Ok(request) = WriteTxnMarkersRequest::decode(&mut body, version) else { return Vec::new() };
+            respond(&write::write_for_coordinator(&host, &request).await, version)
+        }
+        Some(ApiKey::AddPartitionsToTxn) => {
+            let Ok(request) = AddPartitionsToTxnRequest::decode(&mut body, version) else {
+                return Vec::new();
+            };
+            respond(&add::add(&host, &request).await, version)
+        }
+        Some(ApiKey::ListOffsets) => {
+            let Ok(request) = ListOffsetsRequest::decode(&mut body, version) else { return Vec::new() };
+            respond(&lag::answer(&host, &request).await, version)
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn respond<'a, M: Message<'a>>(response: &M, version: i16) -> Vec<Bytes> {
+    encode_response(0, response, version).map(|segments| segments.into_iter().collect()).unwrap_or_default()
+}

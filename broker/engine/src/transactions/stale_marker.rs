@@ -1,0 +1,89 @@
+//! What a leader does with a coordinator's marker that the log refuses because it knows the producer under a later epoch.
+//!
+//! Usually the marker is a late duplicate. But a log can be ahead of the coordinator: a client has used an epoch that it was not given, or the coordinator
+//! has lost records. What is open in the log decides:
+//!
+//! | open transaction | result |
+//! |---|---|
+//! | began with an epoch that the marker ends | the marker is written with the log's epoch |
+//! | none, and the marker commits | the same: it ends nothing, and confirms that what precedes it is replicated |
+//! | began later, or none and the marker aborts | PRODUCER_FENCED: a coordinator that still waits for the marker retires the producer id |
+//!
+//! A late duplicate therefore never ends a later transaction.
+
+use coord::transaction::Producer;
+use coord::transaction::state::{EPOCH_PER_TRANSACTION, LAST_EPOCH};
+use protocol::{ErrorCode, records};
+use storage::{OpenTransaction, ProducerId, TopicIdPartition};
+
+use super::host::TransactionHost;
+
+/// How much is read at once in search of a transaction's first batch. Bytes.
+const READ_BYTES: usize = 64 << 10;
+
+/// What a log knows of a producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ProducerView {
+    pub epoch: i16,
+    pub open: Option<OpenTransaction>,
+}
+
+impl ProducerView {
+    pub fn of<H: TransactionHost>(host: &H, partition: TopicIdPartition, producer_id: i64) -> Option<Self> {
+        let (log, id) = (host.store().partition(&partition)?, ProducerId(producer_id));
+        Some(ProducerView { epoch: log.producer_epoch(id)?, open: log.open_transaction(id) })
+    }
+}
+
+/// Decides about the refused marker of `producer`. It may be written with the epoch of the returned view, as long as that is still what the log knows.
+///
+/// # Errors
+/// PRODUCER_FENCED as in the module's table. After any other error the coordinator sends the marker again.
+pub(super) async fn resolve<H: TransactionHost>(
+    host: &H,
+    partition: TopicIdPartition,
+    producer: Producer,
+    is_commit: bool,
+    transaction_version: i16,
+) -> Result<ProducerView, ErrorCode> {
+    let view = ProducerView::of(host, partition, producer.id).ok_or(ErrorCode::INVALID_PRODUCER_EPOCH)?;
+    let may_be_written = match view.open {
+        None if view.epoch <= producer.epoch => return Err(ErrorCode::INVALID_PRODUCER_EPOCH),
+        None => is_commit,
+        Some(open) => {
+            let first_epoch = first_epoch(host, partition, producer.id, open).await?;
+            let ends_own_epoch = transaction_version < EPOCH_PER_TRANSACTION || producer.epoch > LAST_EPOCH;
+            first_epoch < producer.epoch || first_epoch == producer.epoch && ends_own_epoch
+        }
+    };
+    if may_be_written { Ok(view) } else { Err(ErrorCode::PRODUCER_FENCED) }
+}
+
+/// The epoch of the open transaction's first batch that the log still has; its latest epoch if there is none.
+async fn first_epoch<H: TransactionHost>(
+    host: &H,
+    partition: TopicIdPartition,
+    producer_id: i64,
+    open: OpenTransaction,
+) -> Result<i16, ErrorCode> {
+    let log = host.store().partition(&partition).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let (mut next, end) = (open.start, log.offsets().log_end_offset);
+    // A batch cannot be read before its commit has begun.
+    host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+    while next < end {
+        let read = log.read(next, end, READ_BYTES, true).await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        for slice in &read.slices {
+            for batch in records::iter_batches(slice) {
+                let batch = batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+                if batch.producer_id() == producer_id {
+                    return Ok(batch.producer_epoch());
+                }
+            }
+        }
+        if read.next_offset <= next {
+            break;
+        }
+        next = read.next_offset;
+    }
+    Ok(open.producer_epoch)
+}

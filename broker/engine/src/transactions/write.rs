@@ -1,0 +1,252 @@
+//! Markers in the logs of partitions that this broker leads: what their transaction coordinators ask for (WriteTxnMarkers).
+//!
+//! Source: `KafkaApis.handleWriteTxnMarkersRequest`.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime::placement::ShardId;
+use coord::coordinator::Coordinator;
+use coord::group::GroupCoordinator;
+use coord::planted::PlantedBug;
+use coord::transaction::Producer;
+use futures::future::join_all;
+use protocol::ErrorCode;
+use protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use protocol::records::{self, EndTxnMarker, Origin, ValidationLimits, end_txn_marker};
+use storage::{AppendContext, WallClockMs};
+
+use super::add::may_be_in_transaction;
+use super::host::TransactionHost;
+use super::stale_marker::{self, ProducerView};
+use crate::coordinators::marker;
+use crate::data::append::refusal_code;
+use crate::data::append_queue::AppendQueue;
+use crate::data::led_log::{Appended, Awaited, LedLog};
+use crate::data::partitions::{LedPartition, TopicName, by_owner, find_led, find_topic};
+
+/// How long the other replicas may take before the coordinator is told to come again.
+const REPLICAS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One marker for one partition.
+#[derive(Debug, Clone, Copy)]
+struct MarkerAppend {
+    producer_id: i64,
+    producer_epoch: i16,
+    marker: EndTxnMarker,
+    transaction_version: i16,
+    partition: LedPartition,
+}
+
+/// Who sends markers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// An operator's tool, which is told why a marker is refused.
+    Client,
+    /// A coordinator of this cluster, whose transaction has to end.
+    Coordinator,
+}
+
+/// Writes the markers of a client, and answers when they are safe.
+pub async fn write<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+) -> WriteTxnMarkersResponse<'static> {
+    write_from(host, request, Source::Client).await
+}
+
+/// Writes the markers of a coordinator, and answers when they are safe. PRODUCER_FENCED says that the partition is ahead of the coordinator.
+pub async fn write_for_coordinator<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+) -> WriteTxnMarkersResponse<'static> {
+    write_from(host, request, Source::Coordinator).await
+}
+
+async fn write_from<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+    source: Source,
+) -> WriteTxnMarkersResponse<'static> {
+    let (mut codes, appends) = route(host, request, source);
+    let calls = by_owner(appends).into_iter().map(|(owner, group)| {
+        let (places, appends): (Vec<usize>, Vec<MarkerAppend>) = group.into_iter().unzip();
+        let answer = host.call(owner, move |host: &Rc<H>| append_all(host, appends, source));
+        async move { (places, answer.await) }
+    });
+    for (places, answers) in join_all(calls.collect::<Vec<_>>()).await {
+        places.into_iter().zip(answers).for_each(|(place, code)| codes[place] = code);
+    }
+    respond(request, codes)
+}
+
+/// The answer to a request of which nothing is written.
+pub fn refused(request: &WriteTxnMarkersRequest<'_>, error: ErrorCode) -> WriteTxnMarkersResponse<'static> {
+    let topics = request.markers.iter().flat_map(|marker| &marker.topics);
+    let partitions = topics.map(|topic| topic.partition_indexes.len()).sum();
+    respond(request, vec![error; partitions])
+}
+
+/// A marker with its place in the request, and the shard that has the log.
+type Routed = (ShardId, (usize, MarkerAppend));
+
+/// For each partition of the request, in its order, the error that it has already; and those that have a log here, with their places.
+fn route<H: TransactionHost>(
+    host: &Rc<H>,
+    request: &WriteTxnMarkersRequest<'_>,
+    source: Source,
+) -> (Vec<ErrorCode>, Vec<Routed>) {
+    let image = host.image();
+    let (mut codes, mut appends) = (Vec::new(), Vec::new());
+    for marker in &request.markers {
+        for topic in &marker.topics {
+            let found = match source {
+                _ if may_be_in_transaction(&topic.name) => find_topic(&image, TopicName::Name(&topic.name)),
+                Source::Client => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+                // Earlier releases let clients add these topics. They hold no batch of the transaction, so there is nothing to end.
+                Source::Coordinator => Err(ErrorCode::NONE),
+            };
+            for index in &topic.partition_indexes {
+                let led = found.and_then(|topic| find_led(host, topic, *index));
+                if let Ok(partition) = led {
+                    appends.push((partition.owner, (codes.len(), MarkerAppend::new(marker, partition))));
+                }
+                codes.push(led.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+            }
+        }
+    }
+    (codes, appends)
+}
+
+impl MarkerAppend {
+    fn new(marker: &WritableTxnMarker<'_>, partition: LedPartition) -> Self {
+        MarkerAppend {
+            producer_id: marker.producer_id,
+            producer_epoch: marker.producer_epoch,
+            marker: EndTxnMarker {
+                committed: marker.transaction_result,
+                coordinator_epoch: marker.coordinator_epoch,
+            },
+            transaction_version: marker.transaction_version.into(),
+            partition,
+        }
+    }
+}
+
+/// Appends to logs of this shard; answers when that is safe.
+fn append_all<H: TransactionHost>(
+    host: &Rc<H>,
+    appends: Vec<MarkerAppend>,
+    source: Source,
+) -> impl Future<Output = Vec<ErrorCode>> + use<H> {
+    let appended = AppendQueue::call(host, move |host| {
+        let now_ms = host.wall_clock_ms();
+        appends.into_iter().map(|append| (append, append_one(host, &append, now_ms))).collect::<Vec<_>>()
+    });
+    let host = Rc::clone(host);
+    async move {
+        let mut awaited = Awaited::new();
+        let (mut codes, mut stale) = (Vec::new(), Vec::new());
+        let mut note = |place, appended| match appended {
+            Ok(appended) => {
+                if !host.replicas().planted().has(PlantedBug::MarkerNotAwaited) {
+                    awaited.add(place, appended, true);
+                }
+                ErrorCode::NONE
+            }
+            Err(code) => code,
+        };
+        for (place, (append, appended)) in appended.await.into_iter().enumerate() {
+            codes.push(note(place, appended));
+            if source == Source::Coordinator && codes[place] == ErrorCode::INVALID_PRODUCER_EPOCH {
+                stale.push((place, append));
+            }
+        }
+        for (place, append) in stale {
+            codes[place] = note(place, append_stale(&host, append).await);
+        }
+        match awaited.acknowledged(&host, REPLICAS_TIMEOUT).await {
+            Ok(refused) => refused.into_iter().for_each(|(place, why)| codes[place] = refusal_code(&why)),
+            Err(_) => codes.fill(ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+        codes
+    }
+}
+
+/// Appends a marker that the log has refused for its epoch, if [`stale_marker`] allows it.
+async fn append_stale<H: TransactionHost>(
+    host: &Rc<H>,
+    append: MarkerAppend,
+) -> Result<Appended<H::Disk>, ErrorCode> {
+    let (id, producer) =
+        (append.partition.id, Producer { id: append.producer_id, epoch: append.producer_epoch });
+    let view =
+        stale_marker::resolve(&**host, id, producer, append.marker.committed, append.transaction_version)
+            .await?;
+    let appended = AppendQueue::call(host, move |host| {
+        if ProducerView::of(&**host, id, producer.id) != Some(view) {
+            return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+        }
+        // Markers of version 0 end a transaction of their own epoch.
+        let append = MarkerAppend { producer_epoch: view.epoch, transaction_version: 0, ..append };
+        append_one(host, &append, host.wall_clock_ms())
+    });
+    appended.await
+}
+
+fn append_one<H: TransactionHost>(
+    host: &Rc<H>,
+    append: &MarkerAppend,
+    now_ms: WallClockMs,
+) -> Result<Appended<H::Disk>, ErrorCode> {
+    let LedPartition { id, leader_epoch, .. } = append.partition;
+    host.transactions().admissions.withdraw(id, append.producer_id);
+    let batch = end_txn_marker(append.producer_id, append.producer_epoch, append.marker, now_ms.0);
+    let limits = ValidationLimits { origin: Origin::Coordinator, ..ValidationLimits::default() };
+    let validated = records::validate(&batch, &limits, now_ms.0).expect("it was built here");
+    let context = AppendContext {
+        leader_epoch,
+        now_ms,
+        origin: Origin::Coordinator,
+        transaction_version: append.transaction_version,
+    };
+    let is_of_groups =
+        host.image().topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *GroupCoordinator::TOPIC);
+    if is_of_groups {
+        return marker::append::<_, GroupCoordinator>(host, id.partition.0, &batch, &validated, context);
+    }
+    let log = host.store().partition(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let log = LedLog::of(&**host, log).map_err(|error| error.code())?;
+    log.append(host, &batch, &validated, context, true).map_err(|error| error.code())
+}
+
+fn respond(request: &WriteTxnMarkersRequest<'_>, codes: Vec<ErrorCode>) -> WriteTxnMarkersResponse<'static> {
+    let mut codes = codes.into_iter();
+    let markers = request.markers.iter().map(|marker| {
+        let topics = marker.topics.iter().map(|topic| {
+            let rows = topic.partition_indexes.iter().map(|partition_index| {
+                let code = codes.next().expect("one for each partition");
+                WritableTxnMarkerPartitionResult {
+                    partition_index: *partition_index,
+                    error_code: code.code(),
+                    ..Default::default()
+                }
+            });
+            let partitions = rows.collect();
+            WritableTxnMarkerTopicResult {
+                name: topic.name.to_string().into(),
+                partitions,
+                ..Default::default()
+            }
+        });
+        WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            topics: topics.collect(),
+            ..Default::default()
+        }
+    });
+    WriteTxnMarkersResponse { markers: markers.collect(), ..Default::default() }
+}

@@ -1,0 +1,75 @@
+//! The memory that one shard's ZooKeeper connections hold: partial requests, requests without a response, and responses not yet sent.
+//!
+//! Above half of the limit, connections stop pipelining. Above the limit, those that hold most are closed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use coord::znode::ConnectionId;
+
+use super::front::Front;
+
+const LOGGER: &str = "broker::znodes::buffers";
+
+/// The limit, however little memory there is. Bytes.
+const LIMIT_BYTES_MIN: usize = 64 << 20;
+
+/// See the module.
+#[derive(Default)]
+pub struct Buffers {
+    limit_bytes: Cell<usize>,
+    used_bytes: Cell<usize>,
+    /// Includes connections that are closed and still sending.
+    fronts: RefCell<BTreeMap<ConnectionId, Weak<Front>>>,
+}
+
+impl Buffers {
+    /// Sets the limit, if it is above the minimum.
+    pub fn set_limit(&self, bytes: usize) {
+        self.limit_bytes.set(bytes);
+    }
+
+    fn limit_bytes(&self) -> usize {
+        self.limit_bytes.get().max(LIMIT_BYTES_MIN)
+    }
+
+    /// Whether connections should wait for their responses before they are read again.
+    pub fn is_short(&self) -> bool {
+        self.used_bytes.get() > self.limit_bytes() / 2
+    }
+
+    pub(super) fn add(&self, connection: ConnectionId, front: &Rc<Front>) {
+        self.fronts.borrow_mut().insert(connection, Rc::downgrade(front));
+    }
+
+    pub(super) fn remove(&self, connection: ConnectionId, held_bytes: usize) {
+        self.fronts.borrow_mut().remove(&connection);
+        self.resize(held_bytes, 0);
+    }
+
+    pub(super) fn resize(&self, former_bytes: usize, bytes: usize) {
+        self.used_bytes.set(self.used_bytes.get() - former_bytes + bytes);
+    }
+
+    /// Closes connections until the rest is within the limit. One connection alone may exceed it, so that a very large response can be sent.
+    pub(super) fn enforce(&self) {
+        while self.used_bytes.get() > self.limit_bytes() {
+            let largest = self
+                .fronts
+                .borrow()
+                .values()
+                .filter_map(Weak::upgrade)
+                .max_by_key(|front| front.held_bytes());
+            let Some(largest) = largest else { return };
+            if self.used_bytes.get() - largest.held_bytes() <= self.limit_bytes() / 2 {
+                return;
+            }
+            broker_log::warn!(
+                bytes = largest.held_bytes(),
+                "ZooKeeper connections buffer more than their share of zookeeper_memory; closing the largest"
+            );
+            largest.abort();
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! `/v1/cluster`: what an operator sees first.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use broker_config::console::Console;
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::metrics::history::Point;
+use broker_server::shard::peers;
+use coord::types::BrokerId;
+use futures::future::join_all;
+use serde_json::json;
+
+use super::view::Problems;
+use crate::ask::Operator;
+use crate::history::{INTERVAL_MS, together};
+use crate::http::{Request, Response};
+
+/// A broker that does not answer for so long is left out.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// `GET /v1/cluster`
+pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
+    let view = operator.view().await?;
+    let info = &operator.admin.broker;
+    let mut problems = Problems::default();
+    let mut partitions = 0;
+    let mut held: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
+    for topic in view.topics.iter() {
+        problems.add(view.problems(topic));
+        partitions += topic.partitions.len();
+        for partition in &topic.partitions {
+            partition.replicas.iter().for_each(|replica| held.entry(*replica).or_default().0 += 1);
+            held.entry(partition.leader).or_default().1 += 1;
+        }
+    }
+    let brokers = view.brokers.iter().map(|broker| {
+        let endpoint = broker.endpoint(&info.main_listener().name).or(broker.endpoints.first());
+        let (replicas, leaders) = held.get(&broker.id).copied().unwrap_or_default();
+        json!({
+            "id": broker.id.0,
+            "host": endpoint.map(|endpoint| &endpoint.host),
+            "port": endpoint.map(|endpoint| endpoint.port),
+            "rack": broker.rack,
+            "is_up": !broker.fenced,
+            "partitions": replicas,
+            "leads": leaders,
+        })
+    });
+    Ok(Response::json(&json!({
+        "cluster_id": protocol::uuid_text(view.cluster_id),
+        "node_id": info.config.node_id,
+        "version": env!("CARGO_PKG_VERSION"),
+        "is_read_only": info.config.console == Console::ReadOnly,
+        "active_controller": view.controller.map(|controller| controller.0),
+        "brokers": brokers.collect::<Vec<_>>(),
+        "topics": view.topics.len(),
+        "partitions": partitions,
+        "offline": problems.offline,
+        "under_replicated": problems.under_replicated,
+        "under_min_isr": problems.under_min_isr,
+        "refuses_produce": view.produce_refusal,
+    })))
+}
+
+/// `GET /v1/history`: the last minutes of all brokers together, or of `broker`
+pub async fn history(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let brokers = match request.query.number("broker")? {
+        Some(broker) => vec![BrokerId(broker)],
+        None => operator.view().await?.active(),
+    };
+    let asked = brokers.iter().map(|broker| async move { (broker.0, points(operator, *broker).await) });
+    let answers = join_all(asked).await;
+    let silent: Vec<i32> =
+        answers.iter().filter(|(_, points)| points.is_none()).map(|(broker, _)| *broker).collect();
+    let points = together(answers.into_iter().filter_map(|(_, points)| points));
+    Ok(Response::json(&json!({ "interval_ms": INTERVAL_MS, "points": points, "silent_brokers": silent })))
+}
+
+async fn points(operator: Operator<'_>, broker: BrokerId) -> Option<Vec<Point>> {
+    if broker == operator.here() {
+        return Some(operator.admin.broker.history.all());
+    }
+    let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+        let shard = shard.clone();
+        async move { peers::history_of(&shard, broker).await }
+    });
+    tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()
+}

@@ -1,0 +1,105 @@
+//! The console's JSON, below `/v1/`; `docs/http-api.md` describes it for people. It shows and does what Kafka's own requests do.
+//!
+//! - [`view`]: the cluster's metadata; [`places`]: offsets and sizes of partitions, from the brokers that have them; [`list`]: pages of long lists;
+//! - everything else: the part that gives the file its name.
+
+mod acls;
+mod cluster;
+mod configs;
+pub(crate) mod groups;
+mod list;
+mod places;
+mod quorum;
+mod quotas;
+mod records;
+mod topics;
+mod transactions;
+mod users;
+pub(crate) mod view;
+mod znodes;
+
+use hyper::Method;
+
+use crate::ask::Operator;
+use crate::http::{Request, Response};
+use crate::{Admin, guard};
+
+/// Answers a request for something below `/v1/`.
+pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
+    if let Err(refusal) = guard::check(admin, request).await {
+        return refusal;
+    }
+    let operator = Operator { admin, address: request.peer.ip() };
+    let response = route(operator, request).await.unwrap_or_else(|refusal| refusal);
+    if request.method != Method::GET {
+        let (peer, status) = (request.peer, response.status);
+        // What users have named themselves is quoted.
+        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query, status, "a change through the console");
+    }
+    response
+}
+
+/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a request without a token, it catches up with the
+/// active controller and checks again. The state of the nodes is exempt, because operators need it while there is no quorum.
+async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
+    let broker = &operator.admin.broker;
+    let is_status = request.method == Method::GET
+        && request.path.get(1).is_some_and(|part| ["cluster", "history", "quorum"].contains(&part.as_str()));
+    if is_status || broker.admin_token.is_some() || broker.config.process_roles.broker() {
+        return Ok(());
+    }
+    // The controller's response arrives once this node has applied as much as the controller.
+    quorum::describe(operator).await?;
+    guard::check(operator.admin, request).await
+}
+
+async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+    confirm_access(operator, request).await?;
+    let path = request.path.clone();
+    let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
+    let method = request.method.as_str().to_owned();
+    match (method.as_str(), &path[..]) {
+        ("GET", ["cluster"]) => cluster::overview(operator).await,
+        ("GET", ["history"]) => cluster::history(operator, request).await,
+        ("GET", ["brokers", id, "configs"]) => configs::of_broker(operator, id).await,
+        ("GET", ["topics"]) => topics::list(operator, request).await,
+        ("POST", ["topics"]) => topics::create(operator, request).await,
+        ("GET", ["topics", topic]) => topics::describe(operator, request, topic).await,
+        ("DELETE", ["topics", topic]) => topics::delete(operator, topic).await,
+        ("POST", ["topics", topic, "partitions"]) => topics::add_partitions(operator, request, topic).await,
+        ("GET", ["topics", topic, "configs"]) => configs::of_topic(operator, topic).await,
+        ("POST", ["topics", topic, "configs"]) => configs::alter_topic(operator, request, topic).await,
+        ("GET", ["topics", topic, "records"]) => records::list(operator, request, topic).await,
+        ("POST", ["topics", topic, "records"]) => records::send(operator, request, topic).await,
+        ("GET", ["topics", topic, "records", partition, offset]) => {
+            records::whole(operator, request, topic, partition, offset).await
+        }
+        ("GET", ["groups"]) => groups::list(operator, request).await,
+        ("GET", ["group"]) => groups::describe(operator, request).await,
+        ("DELETE", ["group"]) => groups::delete(operator, request).await,
+        ("GET", ["group", "offsets"]) => groups::offsets::plan(operator, request).await,
+        ("POST", ["group", "offsets"]) => groups::offsets::commit(operator, request).await,
+        ("GET", ["quorum"]) => quorum::describe(operator).await,
+        ("GET", ["transactions"]) => transactions::list(operator, request).await,
+        ("POST", ["transaction", "abort"]) => transactions::abort(operator, request).await,
+        ("GET", ["transactions", "hanging"]) => transactions::hanging::list(operator, request).await,
+        ("POST", ["transactions", "hanging", "abort"]) => {
+            transactions::hanging::abort(operator, request).await
+        }
+        ("GET", ["users"]) => users::list(operator, request).await,
+        ("POST", ["users"]) => users::set(operator, request).await,
+        ("DELETE", ["user"]) => users::delete(operator, request).await,
+        ("GET", ["quotas"]) => quotas::list(operator, request).await,
+        ("POST", ["quotas"]) => quotas::alter(operator, request).await,
+        ("GET", ["acls"]) => acls::list(operator, request).await,
+        ("POST", ["acls"]) => acls::create(operator, request).await,
+        ("POST", ["acls", "delete"]) => acls::delete(operator, request).await,
+        ("GET", ["znodes"]) => znodes::show(operator, request).await,
+        ("POST", ["znodes"]) => znodes::set(operator, request).await,
+        ("DELETE", ["znodes"]) => znodes::delete(operator, request).await,
+        _ => Err(Response::error(
+            404,
+            "There is nothing here for this method; docs/http-api.md lists what there is.",
+        )),
+    }
+}

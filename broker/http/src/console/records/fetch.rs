@@ -1,0 +1,183 @@
+//! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
+
+use std::collections::VecDeque;
+
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+use protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use protocol::records::{BatchError, BatchView, RecordIter, decompress, iter_batches};
+use protocol::wire::{Few, Records};
+
+use super::filter::Filter;
+use super::shown::{Form, Shown};
+use crate::ask::{AskError, Operator};
+
+/// What one answer brings: little enough for a shard to send to another node between other things. A batch that is larger comes whole.
+const ANSWER_BYTES: i32 = 1 << 20;
+/// What one partition has of it.
+const PARTITION_BYTES: i32 = 256 << 10;
+/// A batch that becomes larger than this is not opened.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// How many records are kept of those that are found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// The first ones; reading ends there.
+    First(usize),
+    /// The last ones.
+    Last(usize),
+}
+
+/// A part of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wanted {
+    /// Which partition.
+    pub partition: i32,
+    /// The first offset.
+    pub from: i64,
+    /// The offset behind the last one.
+    pub until: i64,
+}
+
+/// What has come of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Piece {
+    /// Which partition.
+    pub partition: i32,
+    /// Everything before this offset has been looked at.
+    pub next: i64,
+    /// Whether there is nothing more to read now.
+    pub is_end: bool,
+    /// What was looked for.
+    pub found: VecDeque<Shown>,
+    /// Records that were looked at.
+    pub records_seen: u64,
+    /// Their bytes.
+    pub bytes_seen: u64,
+    /// What went wrong.
+    pub error: Option<String>,
+}
+
+impl Operator<'_> {
+    /// Reads on in some partitions. At least one of them gets on, unless all are at their ends; of each, as many records are found as `keep` says.
+    pub async fn fetch(
+        &self,
+        leader: BrokerId,
+        topic: &str,
+        wanted: &[Wanted],
+        filter: &Filter,
+        form: Form,
+        keep: Keep,
+    ) -> Result<Vec<Piece>, AskError> {
+        let partitions = wanted.iter().map(|wanted| FetchPartition {
+            partition: wanted.partition,
+            fetch_offset: wanted.from,
+            partition_max_bytes: PARTITION_BYTES,
+            ..Default::default()
+        });
+        let topic =
+            FetchTopic { topic: topic.into(), partitions: partitions.collect(), ..Default::default() };
+        let request = FetchRequest { max_bytes: ANSWER_BYTES, topics: Few::one(topic), ..Default::default() };
+        self.ask(leader, &request, 12, |response| {
+            let answered = response.responses.iter().flat_map(|topic| topic.partitions.iter());
+            let piece = |data: &PartitionData<'_>| {
+                let wanted = wanted.iter().find(|wanted| wanted.partition == data.partition_index)?;
+                Some(piece(data, *wanted, filter, form, keep))
+            };
+            answered.filter_map(piece).collect()
+        })
+        .await
+    }
+}
+
+fn piece(data: &PartitionData<'_>, wanted: Wanted, filter: &Filter, form: Form, keep: Keep) -> Piece {
+    let mut piece = Piece {
+        partition: wanted.partition,
+        next: wanted.from,
+        is_end: false,
+        found: VecDeque::new(),
+        records_seen: 0,
+        bytes_seen: 0,
+        error: None,
+    };
+    match ErrorCode(data.error_code) {
+        ErrorCode::NONE => {}
+        // Retention has removed what was there.
+        ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
+            piece.next = data.log_start_offset;
+            return piece;
+        }
+        ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
+        code => piece.error = Some(code.message().to_owned()),
+    }
+    let records = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
+    for batch in iter_batches(&records).tolerate_cut_tail() {
+        let batch = match batch {
+            Ok(batch) if batch.base_offset() >= wanted.until => {
+                piece.next = wanted.until;
+                break;
+            }
+            Ok(batch) => batch,
+            Err(error) => {
+                piece.error = Some(format!("What is at offset {} cannot be read: {error}", piece.next));
+                break;
+            }
+        };
+        piece.bytes_seen += batch.size() as u64;
+        match search(&batch, wanted, filter, form, keep, &mut piece) {
+            Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
+            // Enough was found; the rest of the batch is for the next time.
+            Ok(false) => return piece,
+            Err(error) => {
+                piece.error =
+                    Some(format!("The batch at offset {} cannot be read: {error}", batch.base_offset()));
+                piece.next = piece.next.max(batch.next_offset().min(wanted.until));
+            }
+        }
+        if piece.next >= wanted.until {
+            break;
+        }
+    }
+    let is_stuck = piece.next == wanted.from && records.is_empty();
+    piece.is_end |= piece.error.is_none()
+        && (piece.next >= data.high_watermark || is_stuck && data.high_watermark <= wanted.from);
+    piece
+}
+
+/// Looks at the records of a batch; whether it got to the end.
+fn search(
+    batch: &BatchView<'_>,
+    wanted: Wanted,
+    filter: &Filter,
+    form: Form,
+    keep: Keep,
+    piece: &mut Piece,
+) -> Result<bool, BatchError> {
+    // Marks of transactions are no records that anybody has sent.
+    if batch.is_control() {
+        return Ok(true);
+    }
+    let payload = decompress(batch, BATCH_BYTES_MAX)?;
+    for record in RecordIter::new(batch, &payload) {
+        let record = record?;
+        if record.offset < wanted.from {
+            continue;
+        }
+        if record.offset >= wanted.until {
+            return Ok(true);
+        }
+        piece.records_seen += 1;
+        if filter.takes(&record) {
+            piece.found.push_back(Shown::new(wanted.partition, batch, &record, form));
+        }
+        piece.next = record.offset + 1;
+        match keep {
+            Keep::First(most) if piece.found.len() >= most => return Ok(false),
+            Keep::Last(most) if piece.found.len() > most => {
+                piece.found.pop_front();
+            }
+            _ => {}
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,65 @@
+//! Where to go on, partition by partition: `0:15,1:20`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::http::Response;
+
+/// An offset for each partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Positions(BTreeMap<i32, i64>);
+
+impl Positions {
+    /// Reads what [`fmt::Display`] has written.
+    pub fn parse(text: &str) -> Result<Positions, Response> {
+        let position = |part: &str| {
+            let (partition, offset) = part.split_once(':')?;
+            let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+            (partition >= 0 && offset >= 0).then_some((partition, offset))
+        };
+        let read: Option<BTreeMap<i32, i64>> = text.split(',').map(position).collect();
+        let wrong = || Response::error(400, format!("'{text}' is no list of positions, such as 0:15,1:20."));
+        read.map(Positions).ok_or_else(wrong)
+    }
+
+    /// The offset of a partition.
+    pub fn get(&self, partition: i32) -> Option<i64> {
+        self.0.get(&partition).copied()
+    }
+
+    /// All of them.
+    pub fn iter(&self) -> impl Iterator<Item = (i32, i64)> + '_ {
+        self.0.iter().map(|(partition, offset)| (*partition, *offset))
+    }
+}
+
+impl FromIterator<(i32, i64)> for Positions {
+    fn from_iter<T: IntoIterator<Item = (i32, i64)>>(positions: T) -> Self {
+        Positions(positions.into_iter().collect())
+    }
+}
+
+impl fmt::Display for Positions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (partition, offset)) in self.0.iter().enumerate() {
+            write!(f, "{}{partition}:{offset}", if index == 0 { "" } else { "," })?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_read_as_they_are_written_and_nothing_else_is() {
+        let positions: Positions = [(3, i64::MAX), (0, 15)].into_iter().collect();
+        let text = positions.to_string();
+        assert_eq!(text, "0:15,3:9223372036854775807");
+        assert_eq!(Positions::parse(&text), Ok(positions));
+        for wrong in ["", "0", "0:", ":1", "0:-1", "-1:0", "0:1,", "0:99999999999999999999", "a:b"] {
+            assert_eq!(Positions::parse(wrong).expect_err(wrong).status, 400);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The cluster's metadata, as this node has heard of it. The shard gives shared parts away, and the rest is done here.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use coord::config::{TopicDefaults, replication_config};
+use coord::metadata::{BrokerRegistration, PartitionImage, TopicImage};
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::ask::{Operator, refusal};
+use crate::http::Response;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// So many topics are taken from the shard at once: it has other things to do.
+const TOPICS_AT_ONCE: usize = 500;
+/// For so long it is remembered which topics there are.
+const INTEREST: Duration = Duration::from_secs(60);
+
+/// The metadata at one moment.
+pub struct View {
+    /// The cluster.
+    pub cluster_id: Uuid,
+    /// The active controller, or none.
+    pub controller: Option<BrokerId>,
+    /// All registered brokers.
+    pub brokers: Vec<BrokerRegistration>,
+    /// All topics, by name.
+    pub topics: Topics,
+    /// The configs that topics have if they say nothing else.
+    pub defaults: TopicDefaults,
+    /// Why this broker takes no records from producers, if it does not.
+    pub produce_refusal: Option<String>,
+    offset: i64,
+}
+
+type Topics = Arc<[Arc<TopicImage>]>;
+
+/// The topics as somebody has last seen them: as long as the metadata does not change, no shard is asked for them again.
+#[derive(Debug, Default)]
+pub struct KnownTopics(Mutex<Option<Known>>);
+
+#[derive(Debug)]
+struct Known {
+    /// Of the metadata.
+    offset: i64,
+    topics: Topics,
+    looked: Instant,
+}
+
+impl KnownTopics {
+    fn known(&self) -> MutexGuard<'_, Option<Known>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn at(&self, offset: i64) -> Option<Topics> {
+        let mut known = self.known();
+        let known = known.as_mut().filter(|known| known.offset == offset)?;
+        known.looked = Instant::now();
+        Some(Arc::clone(&known.topics))
+    }
+
+    fn keep(&self, offset: i64, topics: &Topics) {
+        *self.known() = Some(Known { offset, topics: Arc::clone(topics), looked: Instant::now() });
+    }
+
+    /// Forgets them if nobody looks any more.
+    pub fn tidy(&self) {
+        self.known().take_if(|known| known.looked.elapsed() >= INTEREST);
+    }
+}
+
+fn starting() -> Response {
+    Response::error(503, "This node is starting, and does not know the cluster yet.")
+}
+
+impl Operator<'_> {
+    /// What this node knows of the cluster.
+    pub async fn view(&self) -> Result<View, Response> {
+        let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
+            let image = shard.image();
+            let leader = shard.metadata.quorum().map(|quorum| quorum.leadership().borrow().leader);
+            std::future::ready(View {
+                cluster_id: image.cluster_id(),
+                controller: leader.filter(|leader| leader.is_some()),
+                brokers: image.brokers().cloned().collect(),
+                topics: Topics::default(),
+                defaults: shard.live().topic_defaults.clone(),
+                produce_refusal: shard.produce_refusal(),
+                offset: image.next_offset(),
+            })
+        });
+        let mut view = timeout(PATIENCE, view).await.map_err(|_| starting())?;
+        if view.cluster_id.is_nil() {
+            return Err(starting());
+        }
+        let known = &self.admin.topics;
+        view.topics = match known.at(view.offset) {
+            Some(topics) => topics,
+            None => {
+                let topics = timeout(PATIENCE, self.all_topics()).await.map_err(|_| starting())?.into();
+                known.keep(view.offset, &topics);
+                topics
+            }
+        };
+        Ok(view)
+    }
+
+    async fn all_topics(&self) -> Vec<Arc<TopicImage>> {
+        let mut topics: Vec<Arc<TopicImage>> = Vec::new();
+        loop {
+            let last = topics.last().map(|topic| Arc::clone(&topic.name));
+            let more = self.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+                let (image, last) = (shard.image(), last.unwrap_or_default());
+                let behind = image.topics_from(&last).filter(|topic| topic.name != last);
+                std::future::ready(behind.take(TOPICS_AT_ONCE).cloned().collect::<Vec<_>>())
+            });
+            let more = more.await;
+            let is_all = more.len() < TOPICS_AT_ONCE;
+            topics.extend(more);
+            if is_all {
+                return topics;
+            }
+        }
+    }
+
+    /// A broker for what each of them knows: this node, if it is one.
+    pub async fn some_broker(&self) -> Result<BrokerId, Response> {
+        if self.admin.broker.config.process_roles.broker() {
+            return Ok(self.here());
+        }
+        let active = self.view().await?.active();
+        active.first().copied().ok_or_else(|| Response::error(503, "No broker is up."))
+    }
+
+    /// One topic.
+    pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
+        let wanted = name.to_owned();
+        let found = self
+            .admin
+            .shards
+            .call(CONTROLLER_SHARD, move |shard| std::future::ready(shard.image().topic(&wanted).cloned()));
+        let found = timeout(PATIENCE, found).await.map_err(|_| starting())?;
+        let missing =
+            || refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.code(), Some("There is no such topic."));
+        found.ok_or_else(missing)
+    }
+}
+
+impl View {
+    /// Brokers that take part.
+    pub fn active(&self) -> Vec<BrokerId> {
+        self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+    }
+
+    /// What is wrong with a topic's partitions.
+    pub fn problems(&self, topic: &TopicImage) -> Problems {
+        let least = replication_config(&topic.configs, &self.defaults).min_insync_replicas;
+        let mut problems = Problems::default();
+        topic.partitions.iter().for_each(|partition| problems.count(partition, least));
+        problems
+    }
+}
+
+/// How many partitions have which problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Problems {
+    /// Nobody leads them.
+    pub offline: usize,
+    /// Some replica is not in sync.
+    pub under_replicated: usize,
+    /// Producers with acks=all are refused.
+    pub under_min_isr: usize,
+}
+
+impl Problems {
+    fn count(&mut self, partition: &PartitionImage, min_insync_replicas: usize) {
+        let in_sync = partition.in_sync_replicas.len();
+        let wanted = partition.replicas.len() - partition.adding_replicas.len();
+        self.offline += usize::from(!partition.leader.is_some());
+        self.under_replicated += usize::from(in_sync < wanted);
+        self.under_min_isr += usize::from(in_sync < min_insync_replicas.min(partition.replicas.len()));
+    }
+
+    /// With those of others.
+    pub fn add(&mut self, other: Problems) {
+        self.offline += other.offline;
+        self.under_replicated += other.under_replicated;
+        self.under_min_isr += other.under_min_isr;
+    }
+
+    /// Whether there is any.
+    pub fn is_any(self) -> bool {
+        self != Problems::default()
+    }
+}

@@ -1,0 +1,75 @@
+//! The console's page and what belongs to it: files of `web`, which are part of the binary.
+
+use broker_config::console::Console;
+use hyper::{Method, header};
+
+use crate::Admin;
+use crate::http::{Request, Response};
+
+/// Nothing but what this port itself serves is loaded, run or talked to, and no other page may show this one.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+struct File {
+    name: &'static str,
+    content_type: &'static str,
+    content: &'static str,
+}
+
+macro_rules! files {
+    ($($name:literal $content_type:literal,)*) => {
+        &[$(File { name: $name, content_type: $content_type, content: include_str!(concat!("../web/", $name)) }),*]
+    };
+}
+
+const PAGE: &str = "index.html";
+
+static FILES: &[File] = files! {
+    "index.html" "text/html; charset=utf-8",
+    "style.css" "text/css; charset=utf-8",
+    "icon.svg" "image/svg+xml",
+    "api.js" "text/javascript; charset=utf-8",
+    "app.js" "text/javascript; charset=utf-8",
+    "chart.js" "text/javascript; charset=utf-8",
+    "dom.js" "text/javascript; charset=utf-8",
+    "format.js" "text/javascript; charset=utf-8",
+    "groups.js" "text/javascript; charset=utf-8",
+    "overview.js" "text/javascript; charset=utf-8",
+    "page.js" "text/javascript; charset=utf-8",
+    "quorum.js" "text/javascript; charset=utf-8",
+    "quotas.js" "text/javascript; charset=utf-8",
+    "records.js" "text/javascript; charset=utf-8",
+    "security.js" "text/javascript; charset=utf-8",
+    "topic.js" "text/javascript; charset=utf-8",
+    "topics.js" "text/javascript; charset=utf-8",
+    "transactions.js" "text/javascript; charset=utf-8",
+    "znodes.js" "text/javascript; charset=utf-8",
+};
+
+/// A file, if one is asked for: `/` is the page for browsers, and a list for others.
+pub fn answer(admin: &Admin, request: &Request) -> Option<Response> {
+    if request.method != Method::GET || admin.broker.config.console == Console::Off {
+        return None;
+    }
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    let name = match path[..] {
+        [""] if request.header(header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html")) => PAGE,
+        ["console", name] => name,
+        _ => return None,
+    };
+    let file = FILES.iter().find(|file| file.name == name)?;
+    let tag = format!("\"{:08x}\"", crc32c::crc32c(file.content.as_bytes()));
+    let is_known = request.header(header::IF_NONE_MATCH) == Some(&tag);
+    let response = match is_known {
+        true => Response::new(304, file.content_type, ""),
+        false => Response::new(200, file.content_type, file.content),
+    };
+    let response = response
+        .with(header::ETAG, &tag)
+        .with(header::CACHE_CONTROL, "no-cache")
+        .with(header::VARY, "Accept")
+        .with(header::CONTENT_SECURITY_POLICY, POLICY)
+        .with(header::REFERRER_POLICY, "no-referrer")
+        .with(header::X_FRAME_OPTIONS, "DENY");
+    Some(response)
+}

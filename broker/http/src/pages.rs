@@ -1,0 +1,125 @@
+//! What is served where.
+
+use std::time::Duration;
+
+use broker_config::ClientListener;
+use broker_config::console::Console;
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_runtime::memory;
+use broker_server::shard::figures::ShardFigures;
+use hyper::Method;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::guard::{check_host, is_known};
+use crate::http::{Request, Response};
+use crate::{Admin, console, files};
+
+/// A shard that does not answer for so long is not well.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+const INDEX: &str = "/metrics\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
+
+/// Answers one request.
+pub async fn answer(admin: &Admin, mut request: Request) -> Response {
+    if let Some(file) = files::answer(admin, &request) {
+        return file;
+    }
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    // Who looks whether the broker lives needs no token.
+    let is_open = path.first() == Some(&"health");
+    if !is_open && !is_known(admin, &request) {
+        return Response::text(
+            401,
+            "Authorization: Bearer TOKEN is needed, with the token of admin_token_file.\n",
+        );
+    }
+    if let ["v1", rest] | ["v1", rest, ..] = path[..]
+        && !["node", "shards"].contains(&rest)
+        && admin.broker.config.console != Console::Off
+    {
+        return console::answer(admin, &mut request).await;
+    }
+    if let Err(refusal) = check_host(admin, &request) {
+        return refusal;
+    }
+    if request.method != Method::GET {
+        return Response::text(405, "Only GET and HEAD are served here.\n");
+    }
+    let answered = match path[..] {
+        [""] => return Response::text(200, INDEX),
+        ["metrics"] => timeout(PATIENCE, metrics(admin)).await,
+        ["health", "live"] => timeout(PATIENCE, live(admin)).await,
+        ["health", "ready"] if admin.is_ready() => timeout(PATIENCE, ready(admin)).await,
+        ["health", "ready"] => return Response::text(503, "not ready: starting or stopping\n"),
+        ["v1", "node"] => return Response::json(&node(admin)),
+        ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await,
+        _ => return Response::text(404, "There is nothing here; / lists what there is.\n"),
+    };
+    answered.unwrap_or_else(|_| Response::text(503, "some shard does not answer\n"))
+}
+
+async fn live(admin: &Admin) -> Response {
+    admin.shards.call_all(|_| std::future::ready(())).await;
+    Response::text(200, "live\n")
+}
+
+/// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.
+async fn ready(admin: &Admin) -> Response {
+    let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
+    let text = match refusal.await {
+        Some(cause) => format!("ready\nbroker {} refuses produce: {cause}\n", admin.broker.config.node_id),
+        None => "ready\n".to_owned(),
+    };
+    Response::text(200, text)
+}
+
+async fn metrics(admin: &Admin) -> Response {
+    let of_shards = admin.shards.call_all(|shard| shard.figures()).await;
+    let mut all = ShardFigures::of_broker(of_shards, &admin.broker.config);
+    let uptime = admin.broker.started.elapsed().as_secs_f64();
+    all.gauge("broker_uptime_seconds", "Time since the start.", &[], uptime);
+    all.gauge("process_resident_memory_bytes", "Resident memory.", &[], memory::resident_bytes() as f64);
+    let labels = [("version", env!("CARGO_PKG_VERSION"))];
+    all.gauge("broker_build_info", "Always 1; the version is a label.", &labels, 1.0);
+    Response::new(200, "text/plain; version=0.0.4; charset=utf-8", all.to_text())
+}
+
+/// A listener as the node's page and the ready file show it.
+pub fn listener(listener: &ClientListener) -> serde_json::Value {
+    json!({
+        "name": *listener.name,
+        "protocol": listener.protocol.name(),
+        "address": listener.address.to_string(),
+        "advertised": listener.advertised.to_string(),
+    })
+}
+
+fn node(admin: &Admin) -> serde_json::Value {
+    let broker = &admin.broker;
+    json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "node_id": broker.config.node_id,
+        "listen": broker.main_listener().address.to_string(),
+        "advertised": broker.main_listener().advertised.to_string(),
+        "listeners": broker.listeners.iter().map(listener).collect::<Vec<_>>(),
+        "admin": broker.admin_address.to_string(),
+        "data_dir": broker.config.data_dir.display().to_string(),
+        "durability": broker.config.durability.to_string(),
+        "uptime_seconds": broker.started.elapsed().as_secs(),
+    })
+}
+
+async fn shards(admin: &Admin) -> Response {
+    let of_shards = admin.shards.call_all(|shard| {
+        std::future::ready(json!({
+            "shard": shard.id.0,
+            "core": shard.broker.cores_are_fixed.then_some(shard.broker.cores[shard.id.0]),
+            "connections": shard.net.get().map_or(0, |net| net.open()),
+            "requests_in_flight": shard.pulse.in_flight(),
+            "memory_budget_bytes": shard.budget.total_bytes(),
+            "memory_used_bytes": shard.budget.used_bytes(),
+        }))
+    });
+    Response::json(&of_shards.await)
+}

@@ -1,0 +1,258 @@
+//! What the control groups of this process allow it: memory and processor time, version 1 and 2.
+//!
+//! A limit holds for everything below it, so the least one counts, from the process's own group up to the highest that is mounted here. In a container
+//! that is mostly its own group and no more: what is above it the container does not see. Which cores may be used (cpuset) needs no look at the groups: the
+//! kernel takes the others out of the affinity mask ([`crate::cores::allowed`]).
+
+use std::fs::read_to_string;
+use std::path::{Component, Path, PathBuf};
+
+/// Limits of control groups; none where there is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct GroupLimits {
+    /// Memory of all processes in the group.
+    pub memory_bytes: Option<u64>,
+    /// Processor time as a number of cores: 1.5 is three seconds of work in two.
+    pub cpus: Option<f64>,
+}
+
+impl GroupLimits {
+    /// Those of this process.
+    pub fn of_this_process() -> GroupLimits {
+        GroupLimits::read(Path::new("/"))
+    }
+
+    /// Those of the process whose `/proc` and groups are below `root`. What cannot be read or understood limits nothing.
+    fn read(root: &Path) -> GroupLimits {
+        let proc = root.join("proc/self");
+        let (Ok(groups), Ok(mounts)) =
+            (read_to_string(proc.join("cgroup")), read_to_string(proc.join("mountinfo")))
+        else {
+            return GroupLimits::default();
+        };
+        let mut limits = GroupLimits::default();
+        for mount in mounts.lines().filter_map(Mount::parse) {
+            let group = groups.lines().filter_map(Membership::parse).find(|group| group.is_in(&mount));
+            for directory in group.into_iter().flat_map(|group| mount.directories(group.path)) {
+                limits.lower(&root.join(directory.strip_prefix("/").unwrap_or(&directory)));
+            }
+        }
+        limits
+    }
+
+    /// Takes the limits that the files in the directory of a group give, where they are lower.
+    fn lower(&mut self, group: &Path) {
+        let text = |file: &str| read_to_string(group.join(file)).ok();
+        let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
+        // Above `memory.high` the kernel holds the group's processes up. Version 1 also tells the least limit of the groups that cannot be seen from here.
+        let hierarchical = text("memory.stat").and_then(|stat| {
+            stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
+        });
+        let memory =
+            [number("memory.max"), number("memory.high"), number("memory.limit_in_bytes"), hierarchical];
+        // Version 1 has no word for "no limit" but a number that no machine has.
+        let memory = memory.into_iter().flatten().filter(|bytes| *bytes < NO_LIMIT_FROM_BYTES);
+        self.memory_bytes = self.memory_bytes.into_iter().chain(memory).min();
+
+        let quota = text("cpu.max").or_else(|| {
+            Some(format!("{} {}", text("cpu.cfs_quota_us")?.trim(), text("cpu.cfs_period_us")?.trim()))
+        });
+        // `max` and -1 are no limit.
+        let cpus = quota.and_then(|quota| {
+            let (quota, period) = quota.trim().split_once(' ')?;
+            let (quota, period) = (quota.parse::<u64>().ok()?, period.parse::<u64>().ok()?);
+            (quota > 0 && period > 0).then(|| quota as f64 / period as f64)
+        });
+        self.cpus = self.cpus.into_iter().chain(cpus).min_by(f64::total_cmp);
+    }
+}
+
+const NO_LIMIT_FROM_BYTES: u64 = 1 << 60;
+
+/// A line of `/proc/self/cgroup`: `4:memory:/docker/ab12`, in version 2 `0::/system.slice/broker.service`.
+struct Membership<'a> {
+    /// Empty in version 2.
+    controllers: &'a str,
+    path: &'a str,
+}
+
+impl<'a> Membership<'a> {
+    fn parse(line: &'a str) -> Option<Self> {
+        let mut fields = line.splitn(3, ':').skip(1);
+        Some(Membership { controllers: fields.next()?, path: fields.next()? })
+    }
+
+    fn is_in(&self, mount: &Mount) -> bool {
+        match &mount.controllers {
+            None => self.controllers.is_empty(),
+            Some(mounted) => {
+                let mut own = self.controllers.split(',');
+                own.any(|own| !own.is_empty() && mounted.iter().any(|mounted| mounted == own))
+            }
+        }
+    }
+}
+
+/// A mounted hierarchy of groups.
+struct Mount {
+    /// The group that is seen at the mount point.
+    root: PathBuf,
+    point: PathBuf,
+    /// None in version 2, which has them all.
+    controllers: Option<Vec<String>>,
+}
+
+impl Mount {
+    /// Reads a line of `/proc/self/mountinfo`, as proc(5) describes it, if it is one of a hierarchy that has limits of interest.
+    fn parse(line: &str) -> Option<Mount> {
+        let (mount, file_system) = line.split_once(" - ")?;
+        let mut mount = mount.split(' ').skip(3);
+        let (root, point) = (unescaped(mount.next()?), unescaped(mount.next()?));
+        let mut file_system = file_system.split(' ');
+        let controllers = match file_system.next()? {
+            "cgroup2" => None,
+            "cgroup" => {
+                let options = file_system.nth(1)?.split(',');
+                let limiting = options.filter(|option| matches!(*option, "memory" | "cpu"));
+                let limiting: Vec<String> = limiting.map(str::to_owned).collect();
+                (!limiting.is_empty()).then_some(())?;
+                Some(limiting)
+            }
+            _ => return None,
+        };
+        Some(Mount { root, point, controllers })
+    }
+
+    /// The directory of a group and those of the groups above it, as far as they are mounted. A group that the mount does not show, because
+    /// the process is in another namespace than who mounted it, is taken to be the one at the mount point.
+    fn directories(&self, group: &str) -> Vec<PathBuf> {
+        let group = Path::new(group);
+        let below = group.strip_prefix(&self.root).unwrap_or(Path::new(""));
+        let is_plain = below.components().all(|part| matches!(part, Component::Normal(_)));
+        let own = if is_plain { self.point.join(below) } else { self.point.clone() };
+        own.ancestors().take_while(|above| above.starts_with(&self.point)).map(Path::to_owned).collect()
+    }
+}
+
+/// The kernel writes blanks and backslashes in paths as `\040` and the like.
+fn unescaped(field: &str) -> PathBuf {
+    let mut parts = field.split('\\');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let code = part.get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
+        match code {
+            Some(code) if code.is_ascii() => {
+                text.push(char::from(code));
+                text.push_str(&part[3..]);
+            }
+            _ => {
+                text.push('\\');
+                text.push_str(part);
+            }
+        }
+    }
+    text.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
+
+    /// A folder with these files, and what is read from it.
+    fn limits(files: &[(&str, &str)]) -> GroupLimits {
+        let root = tempfile::tempdir().expect("a temporary folder");
+        for (name, content) in files {
+            let path = root.path().join(name);
+            std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            std::fs::write(path, content).expect("written");
+        }
+        GroupLimits::read(root.path())
+    }
+
+    #[test]
+    fn the_least_limit_of_all_groups_above_the_process_counts() {
+        let found = limits(&[
+            ("proc/self/cgroup", "0::/apps.slice/broker.service/main\n"),
+            ("proc/self/mountinfo", V2),
+            ("sys/fs/cgroup/apps.slice/memory.max", "1073741824\n"),
+            ("sys/fs/cgroup/apps.slice/cpu.max", "max 100000\n"),
+            ("sys/fs/cgroup/apps.slice/broker.service/memory.max", "4294967296\n"),
+            ("sys/fs/cgroup/apps.slice/broker.service/cpu.max", "150000 100000\n"),
+            ("sys/fs/cgroup/apps.slice/broker.service/main/memory.max", "max\n"),
+            ("sys/fs/cgroup/apps.slice/broker.service/main/cpu.max", "400000 100000\n"),
+            ("sys/fs/cgroup/other.slice/memory.max", "1\n"),
+        ]);
+        assert_eq!(found, GroupLimits { memory_bytes: Some(1 << 30), cpus: Some(1.5) });
+    }
+
+    #[test]
+    fn memory_above_which_the_kernel_holds_the_process_up_is_not_counted_on() {
+        let found = limits(&[
+            ("proc/self/cgroup", "0::/a\n"),
+            ("proc/self/mountinfo", V2),
+            ("sys/fs/cgroup/a/memory.max", "max\n"),
+            ("sys/fs/cgroup/a/memory.high", "2147483648\n"),
+        ]);
+        assert_eq!(found, GroupLimits { memory_bytes: Some(2 << 30), cpus: None });
+    }
+
+    #[test]
+    fn a_container_with_a_namespace_of_its_own_sees_its_limits_at_the_mount_point() {
+        for (group, mounted) in
+            [("/", "/"), ("/../../init", "/"), ("/kubepods/pod1/c1", "/kubepods/pod1/c1"), ("/x", "/../..")]
+        {
+            let found = limits(&[
+                ("proc/self/cgroup", &format!("0::{group}\n")),
+                ("proc/self/mountinfo", &V2.replacen(" / ", &format!(" {mounted} "), 1)),
+                ("sys/fs/cgroup/memory.max", "1073741824"),
+                ("sys/fs/cgroup/cpu.max", "50000 100000"),
+            ]);
+            assert_eq!(found, GroupLimits { memory_bytes: Some(1 << 30), cpus: Some(0.5) }, "{group}");
+        }
+    }
+
+    #[test]
+    fn version_1_has_a_hierarchy_for_each_controller() {
+        let found = limits(&[
+            ("proc/self/cgroup", "5:cpuacct,cpu:/docker/c1\n4:memory:/docker/c1\n3:cpuset:/\n0::/\n"),
+            (
+                "proc/self/mountinfo",
+                "31 23 0:27 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n\
+                 32 23 0:28 /docker/c1 /sys/fs/cgroup/memory rw master:9 - cgroup cgroup rw,memory\n\
+                 33 23 0:29 / /mnt/two\\040words rw - cgroup cgroup rw,cpu,cpuacct\n\
+                 34 23 0:30 / /sys/fs/cgroup/cpuset rw - cgroup cgroup rw,cpuset\n",
+            ),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("sys/fs/cgroup/memory/memory.stat", "cache 1\nhierarchical_memory_limit 3221225472\n"),
+            ("mnt/two words/docker/cpu.cfs_quota_us", "200000\n"),
+            ("mnt/two words/docker/cpu.cfs_period_us", "100000\n"),
+            ("mnt/two words/docker/c1/cpu.cfs_quota_us", "-1\n"),
+            ("mnt/two words/docker/c1/cpu.cfs_period_us", "100000\n"),
+        ]);
+        assert_eq!(found, GroupLimits { memory_bytes: Some(3 << 30), cpus: Some(2.0) });
+    }
+
+    #[test]
+    fn no_limit_in_any_of_its_spellings_and_no_groups_at_all_are_no_limit() {
+        assert_eq!(limits(&[]), GroupLimits::default());
+        let nonsense =
+            [("proc/self/cgroup", "::\n0\n\n"), ("proc/self/mountinfo", "- cgroup2\n1 2 3 - \n\n")];
+        assert_eq!(limits(&nonsense), GroupLimits::default());
+        let found = limits(&[
+            ("proc/self/cgroup", "2:memory,cpu:/a\n"),
+            ("proc/self/mountinfo", "33 23 0:29 / /cg rw - cgroup cgroup rw,cpu,memory\n"),
+            ("cg/a/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("cg/a/cpu.cfs_quota_us", "-1\n"),
+            ("cg/a/cpu.cfs_period_us", "100000\n"),
+        ]);
+        assert_eq!(found, GroupLimits::default());
+    }
+
+    #[test]
+    fn limits_of_this_process_can_be_read() {
+        let found = GroupLimits::of_this_process();
+        assert!(found.memory_bytes != Some(0) && found.cpus.is_none_or(|cpus| cpus > 0.0), "{found:?}");
+    }
+}

@@ -1,0 +1,140 @@
+//! The clocks, and which of them is for what. Nothing else in the broker asks for the time of day.
+//!
+//! Deadlines go by [`monotonic_ms`]. [`wall_clock_ms`] is for what is stored or shown. What data is deleted by, the [`DeletionClock`] says.
+
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use storage::clock::{ClockEvent, ClockGuard, MonotonicMs, ProvenWallClockMs, WallClockMs};
+
+use crate::metrics::Samples;
+
+const LOGGER: &str = "broker::runtime::clock";
+
+/// The clock that nobody sets, the same on all shards.
+pub fn monotonic_ms() -> MonotonicMs {
+    static BEGAN: OnceLock<Instant> = OnceLock::new();
+    MonotonicMs(i64::try_from(BEGAN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The time of day.
+pub fn wall_clock_ms() -> WallClockMs {
+    since_epoch(SystemTime::now())
+}
+
+fn since_epoch(time: SystemTime) -> WallClockMs {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    WallClockMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Milliseconds since the machine was started, those included in which it was suspended.
+fn since_boot_ms() -> i64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is a timespec that the call may fill.
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
+    assert_eq!(result, 0, "every Linux that has io_uring has this clock");
+    time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
+}
+
+/// The wall clock as far as data is deleted by it, one for all shards: see [`ClockGuard`].
+#[derive(Debug)]
+pub struct DeletionClock {
+    guard: Mutex<ClockGuard>,
+    latest_ms: AtomicI64,
+    jumps: AtomicU64,
+}
+
+impl DeletionClock {
+    /// Starts to watch the clocks; `last_written` is when this broker last wrote anything, if it ever has.
+    pub fn new(proving_ms: i64, last_written: Option<SystemTime>) -> Self {
+        let guard =
+            ClockGuard::new(proving_ms, last_written.map(since_epoch), wall_clock_ms(), since_boot_ms());
+        let away_ms = guard.doubted_ms();
+        if away_ms != 0 {
+            broker_log::info!(
+                away_ms,
+                proving_ms = guard.proving_ms(),
+                "this broker has not written for long, or the wall clock is wrong: nothing is deleted by it before it has gone on for a while"
+            );
+        }
+        let clock = DeletionClock {
+            guard: Mutex::new(guard),
+            latest_ms: AtomicI64::new(0),
+            jumps: AtomicU64::new(0),
+        };
+        clock.look();
+        clock
+    }
+
+    /// Looks at the clocks, and answers the time to delete by. To be called every second.
+    pub fn look(&self) -> ProvenWallClockMs {
+        let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
+        let (proven_ms, event) = guard.look(wall_clock_ms(), since_boot_ms());
+        self.latest_ms.store(proven_ms.0, Ordering::Relaxed);
+        match event {
+            None => {}
+            Some(ClockEvent::Jumped(ahead_ms)) => {
+                self.jumps.fetch_add(1, Ordering::Relaxed);
+                broker_log::warn!(
+                    ahead_ms,
+                    proving_ms = guard.proving_ms(),
+                    "the wall clock has jumped: nothing is deleted by its new time before it has gone on from there for a while"
+                );
+            }
+            Some(ClockEvent::Returned) => broker_log::info!("the wall clock is back where it was"),
+            Some(ClockEvent::Proven) => {
+                broker_log::info!("the wall clock has gone on: data is deleted by it again");
+            }
+        }
+        proven_ms
+    }
+
+    /// The time to delete by when somebody last looked.
+    pub fn latest_ms(&self) -> ProvenWallClockMs {
+        ProvenWallClockMs(self.latest_ms.load(Ordering::Relaxed))
+    }
+
+    /// The time to delete by, unless the wall clock is in doubt.
+    pub fn settled_ms(&self) -> Option<ProvenWallClockMs> {
+        let now_ms = self.look();
+        (self.doubted_ms() == 0).then_some(now_ms)
+    }
+
+    fn doubted_ms(&self) -> i64 {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner).doubted_ms()
+    }
+
+    /// Adds what is counted.
+    pub fn collect(&self, samples: &mut Samples) {
+        samples.counter(
+            "broker_clock_jumps_total",
+            "How often the wall clock was set by more than two seconds.",
+            &[],
+            self.jumps.load(Ordering::Relaxed),
+        );
+        samples.gauge(
+            "broker_clock_doubted_seconds",
+            "By how much the wall clock has jumped, while nothing is deleted by it for that reason; else 0.",
+            &[],
+            self.doubted_ms() as f64 / 1_000.0,
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_restart_deletes_by_the_wall_clock_and_one_after_a_month_waits_until_that_is_proven() {
+        let restarted = DeletionClock::new(0, Some(SystemTime::now() - Duration::from_secs(5)));
+        let before_ms = wall_clock_ms();
+        assert!(restarted.settled_ms().is_some_and(|now_ms| now_ms.0 >= before_ms.0));
+        let month = Duration::from_secs(30 * 24 * 3_600);
+        let away = DeletionClock::new(0, Some(SystemTime::now() - month));
+        assert_eq!(away.settled_ms(), None);
+        assert!(away.look().0 < before_ms.0);
+    }
+}

@@ -1,0 +1,23 @@
+//! The machine's cores, and those that this process may use.
+
+use std::io;
+
+/// The cores in the process's affinity mask, ascending.
+pub fn allowed() -> io::Result<Vec<usize>> {
+    // SAFETY: cpu_set_t is a plain bit set, for which all zeros is a valid value.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    // SAFETY: the pointer and the size describe `set`, which the kernel fills.
+    let result = unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &mut set) };
+    if result != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the index is below CPU_SETSIZE, the number of bits in the set.
+    Ok((0..libc::CPU_SETSIZE as usize).filter(|core| unsafe { libc::CPU_ISSET(*core, &set) }).collect())
+}
+
+/// How many cores are configured on the machine, whether or not the process may use them.
+pub fn on_machine() -> usize {
+    // SAFETY: sysconf only reads a number.
+    let count = unsafe { libc::sysconf(libc::_SC_NPROCESSORS_CONF) };
+    usize::try_from(count).unwrap_or(1).max(1)
+}

@@ -1,0 +1,70 @@
+//! A shard's disk: its writes and syncs go through the shard's ring, everything else through glommio. Each operation is work in flight for the guard.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use glommio::io::DmaFile;
+use storage::disk::{DirectDisk, DiskObserver, DiskResult, WriteRing};
+
+use crate::guard::Pulse;
+use crate::reactor::ring::Operation;
+use crate::reactor::turns::{self, Turns, with_glommio};
+
+/// The disk for data below `data_dir`, on this thread's executor; see [`DirectDisk::new`].
+pub async fn open(
+    data_dir: &Path,
+    max_free_buffer_bytes: usize,
+    pulse: &Arc<Pulse>,
+) -> DiskResult<DirectDisk> {
+    let disk = with_glommio(DirectDisk::new(data_dir, max_free_buffer_bytes)).await?;
+    let shard = Rc::new(ShardDisk { turns: turns::current(), pulse: Arc::clone(pulse) });
+    Ok(disk.observed_by(shard.clone()).writing_through(shard))
+}
+
+struct ShardDisk {
+    turns: Rc<Turns>,
+    pulse: Arc<Pulse>,
+}
+
+impl ShardDisk {
+    async fn in_flight(&self, operation: Operation) -> io::Result<usize> {
+        let _work = self.pulse.begin();
+        let outcome = operation.await;
+        self.pulse.turn();
+        outcome
+    }
+}
+
+impl DiskObserver for ShardDisk {
+    fn begun(&self) {
+        self.turns.glommio_begun();
+        self.pulse.begun();
+    }
+
+    fn ended(&self) {
+        self.turns.glommio_ended();
+        self.pulse.turn();
+        self.pulse.ended();
+    }
+}
+
+impl WriteRing for ShardDisk {
+    fn write(&self, file: Rc<DmaFile>, pos: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>> {
+        self.in_flight(self.turns.ring.write(file, pos, bytes)).boxed_local()
+    }
+
+    fn sync_data(&self, file: Rc<DmaFile>) -> LocalBoxFuture<'_, io::Result<()>> {
+        self.in_flight(self.turns.ring.sync_data(file)).map(|synced| synced.map(drop)).boxed_local()
+    }
+}
+
+impl fmt::Debug for ShardDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardDisk").finish_non_exhaustive()
+    }
+}

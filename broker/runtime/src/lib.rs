@@ -1,0 +1,69 @@
+//! What a shard runs on: glommio, and an io_uring ring of its own beside it. No other crate of the broker uses glommio's executor.
+//!
+//! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `nudge`: wake one that sleeps with work pending;
+//! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
+//! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at startup;
+//! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: which shard owns a partition;
+//! - `background`: long computations on idle-priority threads;
+//! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in flight;
+//! - `cores`, `cgroup`, `limits`, `descriptors`: the resources that the process may use;
+//! - `clock`: monotonic time and the wall clock;
+//! - `metrics`: counters, histograms and the Prometheus text format;
+//! - `recent`: a bounded map for keys that clients choose.
+
+mod allocator;
+mod background;
+pub mod budget;
+pub mod cgroup;
+pub mod clock;
+pub mod cores;
+pub mod descriptors;
+pub mod disk;
+mod executor;
+mod guard;
+mod inbox;
+pub mod launch;
+pub mod limits;
+pub mod memory;
+pub mod mesh;
+pub mod metrics;
+mod nudge;
+pub mod placement;
+pub mod probe;
+mod reactor;
+mod recent;
+mod small_blocks;
+mod task;
+mod tcp;
+#[cfg(test)]
+mod tests;
+pub mod uring;
+
+use uuid::Uuid;
+
+pub use allocator::Allocator;
+pub use background::Background;
+pub use executor::{ExecutorOptions, spawn_executor};
+pub use guard::InFlight;
+pub use guard::{Guard, Pulse};
+pub use launch::ExecutorThread;
+pub use reactor::timer::Timer;
+pub use recent::RecentMap;
+pub use task::{sleep, spawn, timeout, wait_for_next_poll, yield_now};
+pub use tcp::{TcpListener, TcpStream};
+
+/// Makes every panic end the process: a broken invariant on one shard is not survived by the others. Call it first thing in `main`.
+pub fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
+}
+
+/// Uniform bits from the system's generator.
+pub fn random_bits() -> u64 {
+    // The six fixed bits of a version 4 UUID meet random ones.
+    let (high, low) = Uuid::new_v4().as_u64_pair();
+    high.rotate_left(20) ^ low
+}

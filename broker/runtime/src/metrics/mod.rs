@@ -1,0 +1,13 @@
+//! Metric primitives. Each shard counts in cells of its own; a scrape collects [`Samples`] from all shards and merges them.
+//!
+//! - `counter`: a monotonic counter;
+//! - `histogram`: latencies, with a relative error of at most 1/16;
+//! - `samples`: values on their way to the Prometheus text format.
+
+mod counter;
+mod histogram;
+mod samples;
+
+pub use counter::Counter;
+pub use histogram::Histogram;
+pub use samples::Samples;

@@ -1,0 +1,8 @@
+//! A shard's event loop.
+//!
+//! - `turns`: runs the ready tasks, then enters the ring once;
+//! - `ring`, `timer`: the I/O operations and timers that tasks wait for.
+
+pub(crate) mod ring;
+pub(crate) mod timer;
+pub(crate) mod turns;

@@ -1,0 +1,219 @@
+//! A shard's own io_uring, for sockets and for writes: all that a turn has asked for enters the kernel together, in the call that also waits.
+//!
+//! An operation has a slot from its beginning until the kernel has ended it and its owner has taken note or gone. The slot keeps alive what the kernel uses.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::{AsRawFd, RawFd};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
+use io_uring::{EnterFlags, IoUring, opcode, squeue};
+use slab::Slab;
+
+/// Operations that enter the kernel at once; more take another call. Twice as many results fit, and the kernel keeps the others until there is room.
+const ENTRIES: u32 = 256;
+/// Names a result that nobody waits for.
+const NOBODY: u64 = u64::MAX;
+
+/// See the module.
+pub(crate) struct Ring {
+    uring: RefCell<IoUring>,
+    queued: RefCell<VecDeque<squeue::Entry>>,
+    slots: RefCell<Slab<Slot>>,
+}
+
+struct Slot {
+    state: State,
+    /// The file and the bytes of an operation on a file.
+    in_use: Option<(Rc<dyn Any>, Bytes)>,
+}
+
+enum State {
+    Awaited(Option<Waker>),
+    Ended(i32),
+    /// Its owner has gone.
+    Abandoned,
+}
+
+/// Something that the kernel does; its result can be asked for again. If it is dropped, a wait for a socket is called off, and a write or a sync goes on to its end.
+pub(crate) struct Operation {
+    ring: Rc<Ring>,
+    slot: usize,
+}
+
+impl Ring {
+    /// A ring for this thread, which writes to the eventfd `signal` while [`Ring::signal_results`] says so.
+    pub fn new(signal: RawFd, defers_results: bool) -> io::Result<Rc<Ring>> {
+        let mut builder = IoUring::builder();
+        if defers_results {
+            // From Linux 6.1 on, results are gathered when the shard asks for them, and nothing interrupts it before.
+            builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
+        }
+        let uring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
+        uring.submitter().register_eventfd(signal)?;
+        let ring = Ring { uring: RefCell::new(uring), queued: RefCell::default(), slots: RefCell::default() };
+        ring.signal_results(false);
+        Ok(Rc::new(ring))
+    }
+
+    /// Whether the eventfd tells of results from now on.
+    pub fn signal_results(&self, signals: bool) {
+        let mut uring = self.uring.borrow_mut();
+        if signals { uring.completion().enable_eventfd() } else { uring.completion().disable_eventfd() }
+    }
+
+    /// Ends when the descriptor is ready for these events of poll(2), or has an error.
+    pub fn ready(self: &Rc<Self>, descriptor: RawFd, events: libc::c_short) -> Operation {
+        self.begin(opcode::PollAdd::new(Fd(descriptor), events as u32).build(), None)
+    }
+
+    /// Writes at a position, and ends with the number of bytes written.
+    pub fn write(
+        self: &Rc<Self>,
+        file: Rc<impl AsRawFd + 'static>,
+        position: u64,
+        bytes: Bytes,
+    ) -> Operation {
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let write = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), length).offset(position);
+        self.begin(write.build(), Some((file, bytes)))
+    }
+
+    /// fdatasync(2).
+    pub fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
+        let sync = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC);
+        self.begin(sync.build(), Some((file, Bytes::new())))
+    }
+
+    fn begin(self: &Rc<Self>, entry: squeue::Entry, in_use: Option<(Rc<dyn Any>, Bytes)>) -> Operation {
+        let slot = self.slots.borrow_mut().insert(Slot { state: State::Awaited(None), in_use });
+        self.queued.borrow_mut().push_back(entry.user_data(slot as u64));
+        Operation { ring: Rc::clone(self), slot }
+    }
+
+    /// Hands over what is queued, waits for a result at most so long, and wakes the owners of all that have come.
+    pub fn enter(&self, mut patience: Duration) {
+        let mut uring = self.uring.borrow_mut();
+        loop {
+            let handed = self.fill(&mut uring);
+            let is_all = self.queued.borrow().is_empty();
+            let entered = if is_all && !patience.is_zero() {
+                uring.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&Timespec::from(patience)))
+            } else {
+                // SAFETY: there is no argument, and the entries are valid: see `fill`.
+                unsafe {
+                    uring.submitter().enter::<libc::sigset_t>(handed, 0, EnterFlags::GETEVENTS.bits(), None)
+                }
+            };
+            if let Err(error) = entered {
+                let passes = [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some);
+                assert!(passes.contains(&error.raw_os_error()), "io_uring_enter fails: {error}");
+            }
+            let results = uring.completion();
+            let count = results.len();
+            results.for_each(|result| self.ended(result.user_data(), result.result()));
+            let left = uring.submission();
+            if is_all && left.is_empty() && !has_more(count, left.taskrun() || left.cq_overflow()) {
+                return;
+            }
+            patience = Duration::ZERO;
+        }
+    }
+
+    /// Puts what is queued where the kernel finds it, as far as there is room; how many entries are there.
+    fn fill(&self, uring: &mut IoUring) -> u32 {
+        let (mut queued, mut submission) = (self.queued.borrow_mut(), uring.submission());
+        // SAFETY: the only memory that an entry names are the bytes in its slot. They stay there until its result has come, or for ever.
+        while queued.pop_front_if(|entry| unsafe { submission.push(entry) }.is_ok()).is_some() {}
+        submission.len() as u32
+    }
+
+    fn ended(&self, name: u64, result: i32) {
+        if name == NOBODY {
+            return;
+        }
+        let (slot, mut slots) = (name as usize, self.slots.borrow_mut());
+        match std::mem::replace(&mut slots[slot].state, State::Ended(result)) {
+            State::Awaited(waker) => waker.into_iter().for_each(Waker::wake),
+            State::Abandoned => drop(slots.remove(slot)),
+            State::Ended(_) => unreachable!("an operation has one result"),
+        }
+    }
+
+    /// Wakes everybody who waits.
+    pub fn wake_all(&self) {
+        for (_, slot) in self.slots.borrow_mut().iter_mut() {
+            if let State::Awaited(waker) = &mut slot.state {
+                waker.take().into_iter().for_each(Waker::wake);
+            }
+        }
+    }
+
+    /// Whether the kernel is at work on a file.
+    pub fn uses_files(&self) -> bool {
+        let is_at_work = |slot: &Slot| slot.in_use.is_some() && !matches!(slot.state, State::Ended(_));
+        self.slots.borrow().iter().any(|(_, slot)| is_at_work(slot))
+    }
+}
+
+/// Whether to ask for further results. The kernel gathers only so many at a time, signals none of the others, and raises a flag. That flag may also stay
+/// up with nothing behind it, until the next result comes: it counts only as long as asking brings something.
+fn has_more(gathered: usize, is_flagged: bool) -> bool {
+    is_flagged && gathered > 0
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        // After a panic the kernel may still read from there.
+        self.slots.get_mut().drain().for_each(|slot| std::mem::forget(slot.in_use));
+    }
+}
+
+impl Future for Operation {
+    type Output = io::Result<usize>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match &mut self.ring.slots.borrow_mut()[self.slot].state {
+            State::Ended(result) => {
+                return Poll::Ready(
+                    usize::try_from(*result).map_err(|_| io::Error::from_raw_os_error(-*result)),
+                );
+            }
+            State::Awaited(Some(waker)) => waker.clone_from(cx.waker()),
+            state => *state = State::Awaited(Some(cx.waker().clone())),
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Operation {
+    fn drop(&mut self) {
+        let mut slots = self.ring.slots.borrow_mut();
+        let slot = &mut slots[self.slot];
+        if let State::Ended(_) = std::mem::replace(&mut slot.state, State::Abandoned) {
+            slots.remove(self.slot);
+        } else if slot.in_use.is_none() {
+            // As long as the kernel waits for a socket, it keeps that open. Whoever gets the slot next is queued behind this.
+            let remove = opcode::PollRemove::new(self.slot as u64);
+            self.ring.queued.borrow_mut().push_back(remove.build().user_data(NOBODY));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_with_nothing_behind_it_does_not_keep_the_shard_from_its_tasks() {
+        assert!(has_more(20, true));
+        assert!(!has_more(0, true) && !has_more(20, false));
+    }
+}

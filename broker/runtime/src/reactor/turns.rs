@@ -1,0 +1,255 @@
+//! The turns of a shard: run the tasks that are ready, then enter the kernel once.
+//!
+//! Each time that glommio's own loop sleeps and wakes, it enters the kernel about ten times, sets two timers and interrupts the process's other cores
+//! (membarrier). So all of a shard's tasks run within one task of glommio's, which sleeps in [`Ring`]. glommio opens, reads and closes files, and has the
+//! thread for what blocks. While such an operation is in progress ([`with_glommio`]) the shard sleeps in glommio, and the ring wakes it by an eventfd.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::fs::File;
+use std::future::poll_fn;
+use std::io::{self, Read, Write};
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use async_task::{Runnable, Task};
+use glommio::io::BufferedFile;
+
+use super::ring::Ring;
+use super::timer::Timers;
+
+/// Tasks that are always ready keep the shard from its ring for so long, and for one more round of them.
+const BUSY: Duration = Duration::from_micros(500);
+/// While glommio has operations in progress, it looks at them at least so often.
+const GLOMMIO_BUSY: Duration = Duration::from_micros(100);
+/// Without any it gets a turn so often: it closes the files that were dropped.
+const GLOMMIO_IDLE: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static CURRENT: RefCell<Option<Rc<Turns>>> = const { RefCell::new(None) };
+}
+
+/// What one thread has for its turns.
+pub(crate) struct Turns {
+    pub ring: Rc<Ring>,
+    pub timers: Timers,
+    ready: RefCell<VecDeque<Runnable>>,
+    remote: Arc<Remote>,
+    /// The eventfd that ends a sleep in glommio.
+    signal: File,
+    /// glommio's task, while it sleeps there.
+    sleeper: Cell<Option<Waker>>,
+    glommio_operations: Cell<usize>,
+}
+
+/// Tasks that other threads have woken.
+struct Remote {
+    /// What is left when the shard has ended is not dropped: only its thread may do that.
+    woken: Mutex<Vec<ManuallyDrop<Runnable>>>,
+    signal: File,
+}
+
+/// Those of this thread, which has to be an executor's.
+pub(crate) fn current() -> Rc<Turns> {
+    CURRENT.with_borrow(Clone::clone).expect("this is the thread of an executor")
+}
+
+/// Awaits what glommio's own rings or its helper thread carry out. Without this such a future goes on once a second.
+pub async fn with_glommio<F: Future>(future: F) -> F::Output {
+    struct InProgress(Rc<Turns>);
+    impl Drop for InProgress {
+        fn drop(&mut self) {
+            self.0.glommio_ended();
+        }
+    }
+    let in_progress = InProgress(current());
+    in_progress.0.glommio_begun();
+    future.await
+}
+
+fn eventfd(flags: libc::c_int) -> io::Result<File> {
+    // SAFETY: a plain call; the descriptor is new, and nobody else has it.
+    unsafe {
+        let descriptor = libc::eventfd(0, libc::EFD_CLOEXEC | flags);
+        if descriptor < 0 { Err(io::Error::last_os_error()) } else { Ok(File::from_raw_fd(descriptor)) }
+    }
+}
+
+fn raise(mut eventfd: &File) {
+    eventfd.write_all(&1u64.to_ne_bytes()).expect("the counter of an eventfd does not run full");
+}
+
+impl Remote {
+    /// A task of this shard was woken, on whatever thread.
+    fn schedule(self: &Arc<Self>, task: Runnable) {
+        let here = CURRENT.try_with(|current| current.borrow().clone()).ok().flatten();
+        if let Some(turns) = here.filter(|turns| Arc::ptr_eq(&turns.remote, self)) {
+            turns.ready.borrow_mut().push_back(task);
+            return turns.wake();
+        }
+        let mut woken = self.woken.lock().expect("no panic while locked");
+        woken.push(ManuallyDrop::new(task));
+        let is_first = woken.len() == 1;
+        drop(woken);
+        if is_first {
+            raise(&self.signal);
+        }
+    }
+}
+
+impl Turns {
+    /// Those of this thread, which runs an executor of glommio's.
+    pub fn new(defers_results: bool) -> io::Result<Rc<Turns>> {
+        let signal = eventfd(0)?;
+        // SAFETY: the descriptor is new, and nobody else has it.
+        let signalled = unsafe { BufferedFile::from_raw_fd(signal.try_clone()?.into_raw_fd()) };
+        let turns = Rc::new(Turns {
+            ring: Ring::new(signal.as_raw_fd(), defers_results)?,
+            timers: Timers::default(),
+            ready: RefCell::default(),
+            remote: Arc::new(Remote { woken: Mutex::default(), signal: eventfd(libc::EFD_NONBLOCK)? }),
+            signal,
+            sleeper: Cell::new(None),
+            glommio_operations: Cell::new(0),
+        });
+        let sleeping = Rc::downgrade(&turns);
+        glommio::spawn_local(async move {
+            loop {
+                // A read that was interrupted costs a look too many.
+                let _ = signalled.read_at(0, size_of::<u64>()).await;
+                let Some(turns) = sleeping.upgrade() else { return };
+                turns.wake();
+            }
+        })
+        .detach();
+        Ok(turns)
+    }
+
+    /// Starts a task, which runs until its first wait at once.
+    pub fn spawn<F: Future + 'static>(&self, future: F) -> Task<F::Output> {
+        let remote = Arc::clone(&self.remote);
+        let (runnable, task) = async_task::spawn_local(future, move |task| remote.schedule(task));
+        runnable.run();
+        task
+    }
+
+    /// An operation of glommio's begins.
+    pub fn glommio_begun(&self) {
+        self.glommio_operations.update(|count| count + 1);
+    }
+
+    /// It has ended, or was dropped.
+    pub fn glommio_ended(&self) {
+        self.glommio_operations.update(|count| count - 1);
+    }
+
+    /// Makes turns until `main` has ended. A shard without work looks for some for as long as `spin` before it sleeps.
+    pub async fn run<F: Future + 'static>(self: Rc<Self>, spin: Duration, main: F) -> F::Output {
+        CURRENT.set(Some(Rc::clone(&self)));
+        self.spawn(Rc::clone(&self).take_remote_wakes()).detach();
+        let main = self.spawn(main);
+        let (mut worked, mut glommio_looked) = (Instant::now(), Instant::now());
+        loop {
+            let mut now = Instant::now();
+            self.timers.wake_due(now);
+            if !self.is_idle() {
+                now = self.run_ready(now);
+                worked = now;
+            }
+            if main.is_finished() {
+                self.end();
+                return main.await;
+            }
+            let patience = match self.is_idle() && now - worked >= spin {
+                true => self.timers.next().map_or(GLOMMIO_IDLE, |due| (due - now).min(GLOMMIO_IDLE)),
+                false => Duration::ZERO,
+            };
+            let is_needed = self.glommio_operations.get() > 0;
+            let is_due = now - glommio_looked >= if is_needed { GLOMMIO_BUSY } else { GLOMMIO_IDLE };
+            if is_due || is_needed && !patience.is_zero() {
+                self.sleep_in_glommio(if is_needed { patience } else { Duration::ZERO }).await;
+                glommio_looked = Instant::now();
+            } else {
+                self.ring.enter(patience);
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.ready.borrow().is_empty()
+    }
+
+    fn next_ready(&self) -> Option<Runnable> {
+        self.ready.borrow_mut().pop_front()
+    }
+
+    /// Runs tasks in the order in which they were woken; the time afterwards.
+    fn run_ready(&self, began: Instant) -> Instant {
+        loop {
+            let round = self.ready.borrow().len();
+            for task in (0..round).map_while(|_| self.next_ready()) {
+                task.run();
+            }
+            let now = Instant::now();
+            if self.is_idle() || now - began >= BUSY {
+                return now;
+            }
+        }
+    }
+
+    /// Lets glommio look at its rings, and sleep until something happens there or in ours.
+    async fn sleep_in_glommio(&self, patience: Duration) {
+        // In this order: a result is either found now, or signalled.
+        self.ring.signal_results(true);
+        self.ring.enter(Duration::ZERO);
+        let mut timer = pin!(glommio::timer::sleep(patience));
+        let mut has_slept = false;
+        poll_fn(|cx| {
+            if std::mem::replace(&mut has_slept, true) {
+                return Poll::Ready(());
+            }
+            // glommio does not look while a task is ready, so this one is woken through its ring.
+            if patience.is_zero() || !self.is_idle() || timer.as_mut().poll(cx).is_ready() {
+                raise(&self.signal);
+            }
+            self.sleeper.set(Some(cx.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+        self.sleeper.take();
+        self.ring.signal_results(false);
+        self.ring.enter(Duration::ZERO);
+    }
+
+    fn wake(&self) {
+        self.sleeper.take().into_iter().for_each(Waker::wake);
+    }
+
+    async fn take_remote_wakes(self: Rc<Self>) {
+        let mut signal = &self.remote.signal;
+        loop {
+            // Whatever these say, a look does no harm. The signal is lowered first: who comes after the look raises it again.
+            let _ = self.ring.ready(signal.as_raw_fd(), libc::POLLIN).await;
+            let _ = signal.read(&mut [0; size_of::<u64>()]);
+            let mut woken = self.remote.woken.lock().expect("no panic while locked");
+            self.ready.borrow_mut().extend(woken.drain(..).map(ManuallyDrop::into_inner));
+        }
+    }
+
+    /// Drops the tasks that are ready or wait for the ring or a timer, which closes their sockets. No write outlasts the shard.
+    fn end(&self) {
+        self.ring.wake_all();
+        self.timers.wake_all();
+        while self.next_ready().is_some() {}
+        self.ring.enter(Duration::ZERO);
+        while self.ring.uses_files() {
+            self.ring.enter(GLOMMIO_IDLE);
+        }
+        CURRENT.take();
+    }
+}

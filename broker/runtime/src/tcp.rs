@@ -1,0 +1,194 @@
+//! Sockets that wait in the shard's ring. Bytes move by plain system calls, so a connection that waits holds no buffer.
+//!
+//! Tried with a bare echo server over 64 connections: sends and multishot receives through the ring save nothing at 10,000 requests a second, and 2.6 of
+//! 14 µs when the core is saturated. For that the kernel would take in what a shard has no budget for, and from connections that are moving to another shard.
+
+use std::future::poll_fn;
+use std::io::{self, Read};
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::{AsyncRead, AsyncWrite, FutureExt};
+use socket2::{Domain, Socket, Type};
+
+use crate::reactor::ring::Operation;
+use crate::reactor::timer::Timer;
+use crate::reactor::turns;
+use crate::task::{timeout, yield_now};
+
+/// Bounds of the backoff between attempts to write to a full socket whose peer has half-closed it.
+const HALF_CLOSED_BACKOFF_MIN: Duration = Duration::from_millis(1);
+const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// One direction of a socket, which is not tried while the ring waits for it.
+struct Readiness {
+    events: libc::c_short,
+    awaited: Option<Operation>,
+    /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always reports POLLRDHUP, so every poll would complete at once.
+    backoff: Option<Box<Backoff>>,
+}
+
+struct Backoff {
+    timer: Option<Timer>,
+    next: Duration,
+}
+
+impl Readiness {
+    fn new(events: libc::c_short) -> Self {
+        Readiness { events, awaited: None, backoff: None }
+    }
+
+    /// Tries something that does not block, whenever the socket is ready for it.
+    fn poll<R>(
+        &mut self,
+        socket: &Socket,
+        cx: &mut Context<'_>,
+        mut attempt: impl FnMut(&Socket) -> io::Result<R>,
+    ) -> Poll<io::Result<R>> {
+        loop {
+            if let Some(awaited) = &mut self.awaited {
+                // If something is wrong, the attempt says what.
+                let events = ready!(awaited.poll_unpin(cx)).unwrap_or(0) as libc::c_short;
+                self.awaited = None;
+                if self.events == libc::POLLOUT && events & libc::POLLRDHUP != 0 {
+                    self.backoff = Some(Box::new(Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN }));
+                }
+            }
+            if let Some(timer) = self.backoff.as_mut().and_then(|backoff| backoff.timer.as_mut()) {
+                ready!(timer.poll_unpin(cx));
+            }
+            match attempt(socket) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.wait(socket),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                outcome => {
+                    self.reset_backoff();
+                    return Poll::Ready(outcome);
+                }
+            }
+        }
+    }
+
+    fn wait(&mut self, socket: &Socket) {
+        match &mut self.backoff {
+            None => self.awaited = Some(turns::current().ring.ready(socket.as_raw_fd(), self.events)),
+            Some(backoff) => {
+                backoff.timer = Some(Timer::after(backoff.next));
+                backoff.next = (backoff.next * 2).min(HALF_CLOSED_BACKOFF_MAX);
+            }
+        }
+    }
+
+    fn reset_backoff(&mut self) {
+        if let Some(backoff) = &mut self.backoff {
+            **backoff = Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN };
+        }
+    }
+}
+
+/// A connection of this thread's executor.
+pub struct TcpStream {
+    readable: Readiness,
+    writable: Readiness,
+    socket: Socket,
+}
+
+impl TcpStream {
+    /// The socket must not block. Those of [`TcpListener`] and [`TcpStream::connect`] do not, nor do their duplicates.
+    pub fn adopt(socket: OwnedFd) -> TcpStream {
+        let (readable, writable) = (Readiness::new(libc::POLLIN), Readiness::new(libc::POLLOUT));
+        TcpStream { readable, writable, socket: socket.into() }
+    }
+
+    /// Connects within a time.
+    pub async fn connect(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+        match socket.connect(&address.into()) {
+            Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => {
+                let connected = turns::current().ring.ready(socket.as_raw_fd(), libc::POLLOUT);
+                timeout(limit, connected).await.ok_or(io::ErrorKind::TimedOut)??;
+                socket.take_error()?.map_or(Ok(()), Err)?;
+            }
+            outcome => outcome?,
+        }
+        Ok(TcpStream::adopt(socket.into()))
+    }
+
+    /// Whether it is known that there is nothing to receive. Then the task is woken when there is.
+    pub fn is_silent(&mut self, cx: &mut Context<'_>) -> bool {
+        self.readable.awaited.as_mut().is_some_and(|awaited| awaited.poll_unpin(cx).is_pending())
+    }
+
+    /// Notes that a send on the raw descriptor has made progress.
+    pub fn note_sent(&mut self) {
+        self.writable.reset_backoff();
+    }
+
+    /// Waits until `receive`, which has room for so many bytes, gets some, or finds the end.
+    pub fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        room: usize,
+        receive: impl FnMut(&Socket) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        let received = ready!(self.readable.poll(&self.socket, cx, receive))?;
+        if (1..room).contains(&received) {
+            // That was all: another attempt would be a system call for nothing.
+            self.readable.wait(&self.socket);
+        }
+        Poll::Ready(Ok(received))
+    }
+}
+
+impl AsRawFd for TcpStream {
+    fn as_raw_fd(&self) -> RawFd {
+        self.socket.as_raw_fd()
+    }
+}
+
+impl AsyncRead for TcpStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().poll_receive(cx, buffer.len(), |mut socket| socket.read(buffer))
+    }
+}
+
+impl AsyncWrite for TcpStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let TcpStream { writable, socket, .. } = self.get_mut();
+        writable.poll(socket, cx, |socket| socket.send_with_flags(bytes, libc::MSG_NOSIGNAL))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.socket.shutdown(Shutdown::Write))
+    }
+}
+
+/// A socket that this thread's executor accepts connections from.
+pub struct TcpListener {
+    readable: Readiness,
+    socket: Socket,
+}
+
+impl TcpListener {
+    /// Listens on a bound socket.
+    pub fn listen(socket: Socket, backlog: u32) -> io::Result<TcpListener> {
+        socket.set_nonblocking(true)?;
+        socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+        Ok(TcpListener { readable: Readiness::new(libc::POLLIN), socket })
+    }
+
+    /// The next connection, and where it comes from.
+    pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
+        // However many connect, those who are connected have their turns.
+        yield_now().await;
+        let accept = |socket: &Socket| socket.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK);
+        let (socket, peer) = poll_fn(|cx| self.readable.poll(&self.socket, cx, accept)).await?;
+        Ok((TcpStream::adopt(socket.into()), peer.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?))
+    }
+}

@@ -1,0 +1,274 @@
+//! Hazards of glommio and of the ring beside it, and their cures. What a hazard does depends on timing and on the file system, so only cures are asserted;
+//! the hazards are printed (`--nocapture`).
+
+use std::cell::Cell;
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
+use storage::disk::{BLOCK, Disk, DiskFile, OpenMode};
+use tokio::sync::mpsc;
+
+use crate::guard::{Guard, Pulse};
+use crate::reactor::turns::with_glommio;
+use crate::{ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
+
+/// No test depends on this; it turns a hang into a failure.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Waits until `holds`, at most `limit`; says whether it came true.
+fn comes_true_within(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + limit;
+    while Instant::now() < deadline {
+        if holds() {
+            return true;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    holds()
+}
+
+#[test]
+fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
+    // Hazard: with a short preemption timer glommio parks although a task is ready, often within milliseconds.
+    let pulse: Arc<Pulse> = Arc::default();
+    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
+    let executor = spawn_executor(options, {
+        let (pulse, stop) = (pulse.clone(), stop.clone());
+        move || async move {
+            crate::spawn(pulse.clone().run());
+            let _work = pulse.begin();
+            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+                pulse.turn();
+                with_glommio(Timer::after(Duration::from_micros(20))).await;
+            }
+        }
+    });
+    let executor = executor.expect("an executor");
+    let mut last = (pulse.turns(), Instant::now());
+    let stands_still = comes_true_within(Duration::from_secs(4), || {
+        if pulse.turns() != last.0 {
+            last = (pulse.turns(), Instant::now());
+        }
+        last.0 > 0 && last.1.elapsed() > Duration::from_millis(300)
+    });
+    println!("without the guard: stands still = {stands_still} after {} turns", pulse.turns());
+    // Cure: whatever happened so far, it goes on.
+    let _guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let wanted = pulse.turns() + 1000;
+    assert!(comes_true_within(DEADLINE, || pulse.turns() >= wanted));
+    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    executor.join().expect("an orderly end");
+    println!("with it: {} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
+}
+
+#[test]
+fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
+    // Hazard: glommio parks with the completion of a read at hand; a recovery that nobody waited for stood still for ever.
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().to_owned();
+    let pulse: Arc<Pulse> = Arc::default();
+    let _guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
+    let executor = spawn_executor(options, {
+        let pulse = pulse.clone();
+        move || async move {
+            crate::spawn(pulse.clone().run());
+            let disk = crate::disk::open(&path, 1 << 20, &pulse).await.expect("a disk");
+            let file = disk.open(&path.join("file"), OpenMode::CREATE_NEW).await.expect("created");
+            let block = disk.alloc(BLOCK).freeze();
+            for at in 0..200 {
+                file.write_at(at * BLOCK as u64, &block, BLOCK).await.expect("written");
+                file.read_at(at * BLOCK as u64, BLOCK).await.expect("read");
+            }
+            file.close().await.expect("closed");
+        }
+    });
+    executor.expect("an executor").join().expect("an orderly end");
+    println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
+    assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
+    // 400 reads and writes, and the two around them; the probe's operations are not told of.
+    assert_eq!(pulse.turns(), 402);
+}
+
+#[test]
+fn an_idle_executor_is_not_woken_and_a_question_from_outside_wakes_it() {
+    let pulse: Arc<Pulse> = Arc::default();
+    let guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let executor = spawn_executor(ExecutorOptions::default(), {
+        let pulse = pulse.clone();
+        move || async move {
+            crate::spawn(pulse.run());
+            let _ = stopped.await;
+        }
+    });
+    assert!(comes_true_within(DEADLINE, || pulse.answers() == 1));
+    // One question may get lost, as the guard's wakes may: therefore it asks again and again.
+    let answered = comes_true_within(DEADLINE, || {
+        pulse.ask();
+        pulse.answers() >= 2
+    });
+    assert!(answered);
+    assert_eq!(pulse.guard_wakes(), 0);
+    let _work = pulse.begin();
+    drop(stop);
+    executor.expect("an executor").join().expect("an orderly end");
+    drop(guard);
+}
+
+/// What glommio thinks of a data file; it tells only in its debug output.
+async fn is_polled(path: &std::path::Path) -> bool {
+    let file = glommio::io::OpenOptions::new().read(true).write(true).create(true).dma_open(path).await;
+    let file = file.expect("direct I/O on the target folder's file system");
+    let text = format!("{file:?}");
+    assert!(text.contains("ollable"), "glommio no longer tells: {text}");
+    file.close().await.expect("closed");
+    !text.contains("NonPollable")
+}
+
+#[test]
+fn after_the_probe_no_disk_is_taken_for_pollable() {
+    let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder on a disk");
+    let (unprobed, probed) = (dir.path().join("unprobed"), dir.path().join("probed"));
+    let hazard = spawn_executor(ExecutorOptions::default(), move || async move {
+        with_glommio(is_polled(&unprobed)).await
+    });
+    println!("without the probe: polled = {}", hazard.expect("an executor").join().expect("an orderly end"));
+    let folder = dir.path().to_owned();
+    let cure = spawn_executor(ExecutorOptions::default(), move || async move {
+        crate::probe::settle_on_no_polling(&folder, 0).await.expect("probed");
+        with_glommio(is_polled(&probed)).await
+    });
+    assert!(!cure.expect("an executor").join().expect("an orderly end"));
+}
+
+/// Runs a test with the ring of older kernels, and with that of today's; what the latter comes to.
+fn on_executor<F: Future<Output: Send> + 'static>(
+    test: impl FnOnce() -> F + Clone + Send + 'static,
+) -> F::Output {
+    let [_, outcome] = [false, true].map(|defers_results| {
+        let (options, test) = (ExecutorOptions { defers_results, ..Default::default() }, test.clone());
+        let executor = spawn_executor(options, || timeout(DEADLINE, test()));
+        executor.expect("an executor").join().expect("an orderly end").expect("no hang")
+    });
+    outcome
+}
+
+/// A connection of this executor, and its other end.
+fn connection() -> (TcpStream, UnixStream) {
+    let (here, there) = UnixStream::pair().expect("a pair of sockets");
+    here.set_nonblocking(true).expect("set");
+    there.set_read_timeout(Some(DEADLINE)).expect("set");
+    (TcpStream::adopt(here.into()), there)
+}
+
+/// A task waits for a byte, and counts it; the end where it is to be sent.
+fn count_a_byte(count: &Rc<Cell<usize>>) -> UnixStream {
+    let ((mut here, there), count) = (connection(), Rc::clone(count));
+    crate::spawn(async move {
+        here.read_exact(&mut [0]).await.expect("one byte");
+        count.update(|count| count + 1);
+    });
+    there
+}
+
+#[test]
+fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
+    on_executor(|| async {
+        let done = Rc::new(Cell::new(0));
+        count_a_byte(&done).write_all(&[1]).expect("room for one byte");
+        let seen = Rc::clone(&done);
+        crate::spawn(async move {
+            crate::sleep(Duration::from_millis(1)).await;
+            with_glommio(glommio::executor().spawn_blocking(|| ())).await;
+            seen.update(|count| count + 1);
+        });
+        while done.get() < 2 {
+            yield_now().await;
+        }
+    });
+}
+
+#[test]
+fn one_look_at_the_ring_finds_everything_that_has_come() {
+    // Hazard: the ring has room for fewer operations, and the kernel gathers only some results at a time.
+    const SOCKETS: usize = 300;
+    on_executor(|| async {
+        let done = Rc::new(Cell::new(0));
+        let others: Vec<_> = (0..SOCKETS).map(|_| count_a_byte(&done)).collect();
+        crate::sleep(Duration::from_millis(1)).await;
+        others.iter().for_each(|mut there| there.write_all(&[1]).expect("room for one byte"));
+        Timer::after(Duration::ZERO).await;
+        assert_eq!(done.get(), SOCKETS);
+    });
+}
+
+#[test]
+fn sockets_and_other_threads_wake_a_shard_wherever_it_sleeps() {
+    // Hazard: glommio knows nothing of the shard's ring. A lost wake costs a second, so a few of them reach the deadline.
+    async fn echo() {
+        let ((mut here, mut there), (tell, mut told)) = (connection(), mpsc::unbounded_channel());
+        std::thread::spawn(move || {
+            while let Ok(1) = there.read(&mut [0]) {
+                there.write_all(&[1]).expect("sent");
+                there.read_exact(&mut [0]).expect("the second byte");
+                tell.send(2).expect("somebody waits");
+            }
+        });
+        for _ in 0..500 {
+            let mut byte = [0];
+            here.write_all(&byte).await.expect("sent");
+            here.read_exact(&mut byte).await.expect("an answer");
+            here.write_all(&byte).await.expect("sent");
+            assert_eq!((byte, told.recv().await), ([1], Some(2)));
+        }
+    }
+    on_executor(echo);
+    on_executor(|| with_glommio(echo()));
+}
+
+#[test]
+fn a_socket_that_was_waited_for_is_closed_when_it_is_dropped_or_its_shard_ends() {
+    // Hazard: the kernel keeps a socket open as long as the ring waits for it.
+    let mut left = on_executor(|| async {
+        let (mut here, mut there) = connection();
+        assert!(timeout(Duration::from_millis(1), here.read(&mut [0])).await.is_none());
+        drop(here);
+        crate::sleep(Duration::from_millis(1)).await;
+        assert_eq!(there.read(&mut [0]).expect("the end"), 0);
+        count_a_byte(&Rc::default())
+    });
+    assert_eq!(left.read(&mut [0]).expect("the end"), 0);
+}
+
+#[test]
+fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
+    // Hazard: the buffer and the descriptor would be somebody else's by the time that the kernel uses them.
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().to_owned();
+    on_executor(move || async move {
+        let disk = crate::disk::open(&path, 1 << 20, &Arc::default()).await.expect("a disk");
+        let file = disk.open(&path.join("file"), OpenMode::CREATE).await.expect("created");
+        file.truncate(0).await.expect("emptied");
+        let mut block = disk.alloc(BLOCK);
+        block.fill(7);
+        assert!(file.write_at(0, &block.freeze(), BLOCK).now_or_never().is_none());
+        drop(file);
+        disk.alloc(BLOCK).fill(8);
+    });
+    assert_eq!(std::fs::read(dir.path().join("file")).expect("there"), [7; BLOCK]);
+}
+
+#[test]
+fn a_connection_to_a_port_where_nobody_listens_is_refused() {
+    let bound = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    bound.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
+    let address = bound.local_addr().expect("bound").as_socket().expect("an address");
+    let error = on_executor(move || TcpStream::connect(address, DEADLINE).map(|connected| connected.err()));
+    assert_eq!(error.map(|error| error.kind()), Some(ErrorKind::ConnectionRefused));
+}

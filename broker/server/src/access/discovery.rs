@@ -1,0 +1,228 @@
+//! The active controller learns the security settings of other nodes.
+//!
+//! It asks each broker once per registration and records the result ([`broker_config::authorizer`]). It asks, instead of being told, because brokers of older releases
+//! announce nothing, but do answer DescribeAcls and DescribeConfigs on the links between nodes.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use broker_config::authorizer::{AuthorizerSettings, RecordedSettings, is_plaintext_only, rules_in_force};
+use broker_engine::controller::commands::submit;
+use broker_engine::controller::duties::enter_first_users;
+use broker_engine::node::BrokerInfo;
+use broker_runtime as runtime;
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::config::ConfigResourceType;
+use coord::metadata::decide::SECURITY_VERSION;
+use coord::metadata::{BrokerRegistration, Decision, MetadataImage};
+use coord::security::{Rules, UserLine};
+use coord::types::BrokerId;
+use futures::future::join_all;
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
+use protocol::messages::{DescribeAclsRequest, DescribeConfigsRequest};
+use protocol::{ErrorCode, Request};
+use serde::{Deserialize, Serialize};
+
+use crate::shard::{Shard, peers};
+
+const LOGGER: &str = "broker::security::authorize::discovery";
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// A controller of an older release never asks for a broker's bootstrap users.
+const FIRST_USERS_TIMEOUT: Duration = Duration::from_secs(10);
+const DESCRIBE_ACLS_VERSION: i16 = 3;
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+/// Matches every value in an ACL filter.
+const ANY: i8 = 1;
+
+/// What a node tells the active controller.
+#[derive(Serialize, Deserialize)]
+pub struct NodeSecurity {
+    authorizer: AuthorizerSettings,
+    /// The lines of `bootstrap_users_file`, while the cluster has no users.
+    bootstrap_users: Vec<String>,
+}
+
+impl NodeSecurity {
+    /// Of this node.
+    pub fn of(info: &BrokerInfo, image: &MetadataImage) -> NodeSecurity {
+        let users = info.first_users.iter().filter(|_| image.security().credentials.is_empty());
+        NodeSecurity {
+            authorizer: AuthorizerSettings::of(&info.config),
+            bootstrap_users: users.map(UserLine::to_string).collect(),
+        }
+    }
+}
+
+/// Keeps the brokers' settings recorded whenever this node is the active controller. Runs on shard 0.
+pub async fn run(shard: Rc<Shard>) {
+    let mut retry_at: BTreeMap<(BrokerId, i64), Instant> = BTreeMap::new();
+    while !shard.is_closing.get() {
+        let next_entry = shard.metadata.applied.reach(shard.metadata.applied.index() + 1);
+        retry_at.retain(|_, at| *at > Instant::now());
+        let mut missing = if shard.metadata.is_active() { unrecorded(&shard.image()) } else { Vec::new() };
+        missing.retain(|registration| !retry_at.contains_key(registration));
+        let outcomes = join_all(missing.iter().map(|(broker, epoch)| record(&shard, *broker, *epoch))).await;
+        for ((broker, epoch), outcome) in missing.into_iter().zip(outcomes) {
+            if let Err(error) = outcome {
+                broker_log::info!(
+                    broker = broker.0,
+                    error,
+                    "cannot record a broker's authorizer settings yet"
+                );
+                retry_at.insert((broker, epoch), Instant::now() + RETRY_BACKOFF);
+            }
+        }
+        runtime::timeout(CHECK_INTERVAL, next_entry).await;
+    }
+}
+
+/// The rules for a request that another node has forwarded: that node's, so that the result is the same under every active controller. Runs on shard 0.
+pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rules> {
+    let recorded = RecordedSettings::current(&shard.image(), sender);
+    let settings = match recorded {
+        Some(settings) => Some(settings),
+        None => fetch(shard, sender).await.ok().map(|security| security.authorizer),
+    };
+    let image = shard.image();
+    let settings = settings.or_else(|| Some(RecordedSettings::read(&image, sender)?.settings));
+    let is_known_broker = settings.is_some() && image.broker(sender).is_some();
+    // A controller with an authorizer of its own never accepts a request unchecked.
+    settings.and_then(|settings| settings.rules(sender, &image)).or_else(|| match is_known_broker {
+        true => shard.config().authorizer_rules(),
+        false => rules_in_force(shard.config(), &image),
+    })
+}
+
+/// Waits until the cluster has users, if this broker brings the first ones: a broker that is ready accepts their logins. Runs on shard 0.
+pub async fn wait_for_first_users(shard: &Shard) {
+    let is_pending = |image: &MetadataImage| {
+        // The active controller creates the users before it records the broker's settings.
+        image.security().credentials.is_empty()
+            && image.broker(shard.broker_id()).is_some_and(|broker| needs_record(image, broker))
+    };
+    if shard.broker.cluster.is_none() || shard.broker.first_users.is_empty() {
+        return;
+    }
+    let applied = &shard.metadata.applied;
+    let created = async {
+        while is_pending(&shard.image()) {
+            applied.reach(applied.index() + 1).await;
+        }
+    };
+    if runtime::timeout(FIRST_USERS_TIMEOUT, created).await.is_none() {
+        broker_log::warn!("the active controller has not created the users of bootstrap_users_file yet");
+    }
+}
+
+/// The running brokers whose current settings are not recorded, with their epochs.
+fn unrecorded(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
+    let missing = image.brokers().filter(|broker| !broker.fenced && needs_record(image, broker));
+    missing.map(|broker| (broker.id, broker.broker_epoch)).collect()
+}
+
+fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
+    // Below level 1 there are no ACLs, and brokers may be too old to be asked.
+    let has_security = image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0);
+    (has_security || !is_plaintext_only(broker) || RecordedSettings::read(image, broker.id).is_some())
+        && RecordedSettings::current(image, broker.id).is_none()
+}
+
+async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {
+    let NodeSecurity { authorizer, bootstrap_users } = fetch(shard, broker).await?;
+    let users = UserLine::read_all(&bootstrap_users.join("\n"))?;
+    if !users.is_empty() {
+        // Controller-only nodes need no copy of the file.
+        match submit(shard, |image, _| enter_first_users(image, users)).await {
+            Ok(0) => {}
+            Ok(users) => {
+                broker_log::info!(broker = broker.0, users, "created the users of bootstrap_users_file")
+            }
+            Err(error) => {
+                broker_log::info!(broker = broker.0, %error, "bootstrap_users_file was not applied")
+            }
+        }
+    }
+    let records = vec![RecordedSettings { broker_epoch, settings: authorizer }.record(broker)];
+    submit(shard, |_, _| Ok(Decision { records, reply: () })).await.map_err(|error| error.to_string())
+}
+
+async fn fetch(shard: &Rc<Shard>, node: BrokerId) -> Result<NodeSecurity, String> {
+    if node == shard.broker_id() {
+        return Ok(NodeSecurity::of(&shard.broker, &shard.image()));
+    }
+    let fetched = runtime::timeout(REQUEST_TIMEOUT, async {
+        match security_of(shard, node).await? {
+            Some(security) => Ok(security),
+            None => {
+                let authorizer = describe_settings(shard, node).await?;
+                Ok(NodeSecurity { authorizer, bootstrap_users: Vec::new() })
+            }
+        }
+    });
+    fetched.await.unwrap_or_else(|| Err("request timed out".to_owned()))
+}
+
+/// The settings of a broker of an older release, which enforces ACLs by its own configuration only.
+async fn describe_settings(shard: &Rc<Shard>, broker: BrokerId) -> Result<AuthorizerSettings, String> {
+    let no_acls = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: Some("".into()),
+        pattern_type_filter: ANY,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let error = call(shard, broker, &no_acls, DESCRIBE_ACLS_VERSION, |response| response.error_code).await?;
+    let resource = DescribeConfigsResource {
+        resource_type: ConfigResourceType::Broker.wire(),
+        resource_name: broker.to_string().into(),
+        configuration_keys: Some(vec![SUPER_USERS.into(), ALLOW_EVERYONE.into()]),
+        ..Default::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    call(shard, broker, &request, DESCRIBE_CONFIGS_VERSION, |response| {
+        let configs: Vec<&DescribeConfigsResourceResult<'_>> =
+            response.results.iter().flat_map(|result| &result.configs).collect();
+        let value = |name: &str| {
+            let config = configs.iter().find(|config| config.name == name);
+            config.and_then(|config| config.value.as_deref()).unwrap_or_default()
+        };
+        let super_users = value(SUPER_USERS).split(';').filter(|name| !name.is_empty());
+        AuthorizerSettings {
+            is_enabled: ErrorCode(error) != ErrorCode::SECURITY_DISABLED,
+            super_users: super_users.map(str::to_owned).collect(),
+            allow_everyone_if_no_acl_found: value(ALLOW_EVERYONE) == "true",
+        }
+    })
+    .await
+}
+
+async fn call<'q, Q: Request<'q>, R>(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    request: &Q,
+    version: i16,
+    read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
+) -> Result<R, String> {
+    let segments = encode_request(0, None, request, version).map_err(|error| error.to_string())?;
+    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let response = peers::answer_there(shard, node, frame).await?.concat();
+    let body = response.get(LENGTH_BYTES..).unwrap_or_default();
+    let (_, response) =
+        decode_response::<Q::Response<'_>>(body, version).map_err(|error| error.to_string())?;
+    Ok(read(response))
+}
+
+/// Another node's security settings; none if its release does not know the request.
+async fn security_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
+    let Ok(answer) = peers::ask(shard, node, peers::SECURITY, &[]).await? else { return Ok(None) };
+    serde_json::from_slice(&answer).map(Some).map_err(|error| error.to_string())
+}

@@ -1,0 +1,383 @@
+//! How a connection comes to its session: at once where nobody needs to say who he is, else by SASL.
+//!
+//! ```text
+//! ApiVersions ─► SaslHandshake ─► SaslAuthenticate … ─► everything else ─► SaslHandshake (once more, KIP-368) ─► …
+//! ```
+//!
+//! Until then a client may send these three only, one at a time, in small frames. After a failure it hears the same whatever was wrong, a little later, and is
+//! disconnected.
+
+use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_config::{ClientListener, Config};
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_oauth::bearer::{Bearer, BearerError};
+use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
+use broker_runtime::{self as runtime, random_bits};
+use broker_tls::subject::Subject;
+use coord::metadata::SecurityImage;
+use coord::security::decoy::Decoy;
+use coord::security::mapping::SubjectMapping;
+use coord::security::sasl::{LoginError, ScramExchange, Step, Surroundings};
+use coord::security::{Principal, ScramCredential, UserLine};
+use protocol::ErrorCode;
+use protocol::sasl::scram::{ClientFirst, Mechanism as ScramMechanism};
+use protocol::sasl::{bearer, plain};
+use storage::clock::MonotonicMs;
+
+use crate::net::Connection;
+use crate::security::login::{Exchange, Method, TokenInUse};
+use crate::security::{Session, tokens};
+use crate::shard::Shard;
+
+/// The users that a cluster without any gets.
+///
+/// # Errors
+/// What is wrong with `bootstrap_users_file`.
+pub fn first_users(config: &Config) -> Result<Vec<UserLine>, String> {
+    let Some(file) = &config.bootstrap_users_file else { return Ok(Vec::new()) };
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    let users = text.and_then(|text| UserLine::read_all(&text));
+    users.map_err(|error| format!("bootstrap_users_file {}: {error}", file.display()))
+}
+
+/// The limit on a principal's name and aliases together, so that they fit into one string of the protocol.
+const NAMES_BYTES_MAX: usize = 32_000;
+
+fn is_too_long(principal: &Principal) -> bool {
+    principal.names().map(str::len).sum::<usize>() > NAMES_BYTES_MAX
+}
+
+/// Who has proved who he is, and how.
+struct Proved {
+    principal: Principal,
+    mechanism: &'static str,
+    /// When what he has proved it by ends, in milliseconds since the epoch.
+    ends_ms: Option<i64>,
+    /// Whether that was a delegation token.
+    by_token: bool,
+}
+
+/// What a client is told that has been let in, or has to go on.
+#[derive(Debug)]
+pub struct Answer {
+    /// The mechanism's message.
+    pub message: Vec<u8>,
+    /// How long the session lasts; 0: for ever.
+    pub lifetime_ms: i64,
+}
+
+/// What a client hears that is not let in.
+pub const REFUSAL: &str = "Authentication failed: invalid credentials";
+
+/// What stands in the log for a mechanism where a client says who it is by its certificate.
+pub const CERTIFICATE: &str = "certificate";
+
+/// Counts a client that is not let in, and tells it in the log.
+pub fn note_refusal(shard: &Shard, connection: &Connection, mechanism: &str, reason: &str) {
+    let client_address = connection.peer.ip().to_canonical();
+    let listener = &listener(shard, connection).name;
+    broker_log::info!(target: "audit", %client_address, %listener, mechanism, reason, "login refused");
+    shard.metrics.failed_logins.increment();
+}
+
+/// The session of a connection; `None` if its client has to say first who it is.
+pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
+    let mut login = connection.login.borrow_mut();
+    if let Some(session) = &login.session {
+        return Some(Arc::clone(session));
+    }
+    let listener = listener(shard, connection);
+    if listener.protocol.has_sasl() {
+        return None;
+    }
+    let principal = match &login.subject {
+        None => Principal::anonymous(),
+        Some(subject) => {
+            principal_of(subject, &shard.live().subject_mapping).filter(|one| !is_too_long(one))?
+        }
+    };
+    let session = Arc::new(session_of(listener, connection, principal));
+    login.session = Some(Arc::clone(&session));
+    Some(session)
+}
+
+/// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only one of them.
+fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
+    let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
+    Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
+}
+
+/// Why a connection has no session although its client goes on as if it had one. A certificate that stands for nobody is told in the log and counted.
+pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
+    match &connection.login.borrow().subject {
+        Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
+            let reason = match principal_of(subject, &shard.live().subject_mapping) {
+                None => format!("no rule of ssl.principal.mapping.rules is for {}", subject.name),
+                Some(_) => format!("the certificate's subject is longer than {NAMES_BYTES_MAX} bytes"),
+            };
+            note_refusal(shard, connection, CERTIFICATE, &reason);
+            reason
+        }
+        _ => "the listener has SASL".to_owned(),
+    }
+}
+
+/// Who is not known yet: for the requests that come before.
+pub fn stranger(shard: &Shard, connection: &Connection) -> Arc<Session> {
+    Arc::new(session_of(listener(shard, connection), connection, Principal::anonymous()))
+}
+
+fn session_of(listener: &ClientListener, connection: &Connection, principal: Principal) -> Session {
+    Session {
+        may_have_tokens: principal != Principal::anonymous(),
+        principal,
+        client_address: connection.peer.ip().to_canonical(),
+        listener: Arc::clone(&listener.name),
+        is_node: false,
+        ends: None,
+    }
+}
+
+fn listener<'s>(shard: &'s Shard, connection: &Connection) -> &'s ClientListener {
+    shard.broker.listener(connection.listener)
+}
+
+/// The mechanisms that a connection's listener offers. A password or token in the clear is one for everybody on the way.
+pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
+    shard.live().listeners[usize::from(connection.listener.0)]
+        .offered_mechanisms(listener(shard, connection).protocol)
+}
+
+/// Begins a login.
+///
+/// # Errors
+/// What the client is told; the connection ends.
+pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bool) -> Result<(), ErrorCode> {
+    let is_again = connection.login.borrow().session.is_some();
+    if !listener(shard, connection).protocol.has_sasl() || (is_again && is_raw) {
+        return Err(ErrorCode::ILLEGAL_SASL_STATE);
+    }
+    let enabled = mechanisms(shard, connection).into_iter().find(|enabled| *enabled == mechanism);
+    let mechanism = enabled.ok_or(ErrorCode::UNSUPPORTED_SASL_MECHANISM)?;
+    let method = match ScramMechanism::from_name(mechanism) {
+        Some(scram) => Method::Scram(ScramExchange::new(scram)),
+        None if mechanism == bearer::NAME => Method::Bearer,
+        None => Method::Plain,
+    };
+    connection.login.borrow_mut().exchange = Some(Exchange { mechanism, method, token: None, is_raw });
+    Ok(())
+}
+
+/// Whether the next frame is a message of the mechanism alone.
+pub fn awaits_raw_message(connection: &Connection) -> bool {
+    connection.login.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
+}
+
+/// Takes the next message of a login.
+///
+/// # Errors
+/// The client is not let in: tell it [`REFUSAL`] and disconnect it. It has been waited for as long as the settings say.
+pub async fn step(
+    shard: &Rc<Shard>,
+    connection: &Rc<Connection>,
+    message: &[u8],
+) -> Result<Answer, ErrorCode> {
+    let exchange = connection.login.borrow_mut().exchange.take();
+    let Some(mut exchange) = exchange else { return Err(ErrorCode::ILLEGAL_SASL_STATE) };
+    let mechanism = exchange.mechanism;
+    let mut ends_ms = None;
+    let outcome = match &mut exchange.method {
+        Method::Scram(scram) => {
+            if !scram.has_begun() {
+                exchange.token = named_token(shard, mechanism, message).await;
+            }
+            let decoy_key = decoy_key(shard).await;
+            let image = shard.image();
+            let users = Users { image: image.security(), token: exchange.token.as_ref(), decoy_key };
+            scram.step(message, &users).map_err(|error| error.to_string())
+        }
+        Method::Plain => {
+            let decoy_key = decoy_key(shard).await;
+            plain_login(shard, message, &decoy_key).await.map_err(|error| error.to_string())
+        }
+        Method::Bearer => bearer_login(shard, message).await.map(|bearer| {
+            ends_ms = Some(bearer.ends_s.saturating_mul(1000));
+            Step::Done { user: bearer.user, message: String::new() }
+        }),
+    };
+    let refused = match outcome {
+        Ok(Step::Challenge(message)) => {
+            connection.login.borrow_mut().exchange = Some(exchange);
+            return Ok(Answer { message: message.into_bytes(), lifetime_ms: 0 });
+        }
+        Ok(Step::Done { user, message }) => {
+            let token = exchange.token.as_ref();
+            let proved = Proved {
+                principal: token.map_or_else(|| Principal::user(&user), |token| token.owner.clone()),
+                mechanism,
+                ends_ms: ends_ms.or(token.map(|token| token.ends_ms)),
+                by_token: token.is_some(),
+            };
+            match let_in(shard, connection, proved) {
+                Ok(lifetime_ms) => return Ok(Answer { message: message.into_bytes(), lifetime_ms }),
+                Err(problem) => problem,
+            }
+        }
+        Err(problem) => problem,
+    };
+    note_refusal(shard, connection, mechanism, &refused);
+    // Who guesses waits.
+    runtime::sleep(Duration::from_millis(shard.config().connection_failed_authentication_delay_ms.into()))
+        .await;
+    Err(ErrorCode::SASL_AUTHENTICATION_FAILED)
+}
+
+/// Gives the connection its session; how long it lasts. It ends with the token that it came by.
+fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64, String> {
+    let Proved { principal, mechanism, ends_ms, by_token } = proved;
+    if is_too_long(&principal) {
+        return Err(format!("the user name is longer than {NAMES_BYTES_MAX} bytes"));
+    }
+    let mut login = connection.login.borrow_mut();
+    if let Some(former) = &login.session
+        && (former.principal != principal || login.mechanism != Some(mechanism))
+    {
+        return Err(format!("{} may not become {principal} in the middle of a connection", former.principal));
+    }
+    let longest_ms = i64::try_from(shard.config().connections_max_reauth_ms).unwrap_or(i64::MAX);
+    let longest_ms = (longest_ms > 0).then_some(longest_ms);
+    let left_ms = ends_ms.map(|ends_ms| ends_ms.saturating_sub(wall_clock_ms().0).max(1));
+    let lifetime_ms = longest_ms.into_iter().chain(left_ms).min().unwrap_or(0);
+    let ends = (lifetime_ms > 0).then(|| MonotonicMs(monotonic_ms().0.saturating_add(lifetime_ms)));
+    let session = session_of(listener(shard, connection), connection, principal);
+    let session = Session { ends, may_have_tokens: session.may_have_tokens && !by_token, ..session };
+    let Session { principal, client_address, listener, .. } = &session;
+    broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "logged in");
+    shard.metrics.logins.increment();
+    login.session = Some(Arc::new(session));
+    login.mechanism = Some(mechanism);
+    connection.let_in();
+    Ok(lifetime_ms)
+}
+
+/// The password is checked by what SCRAM has of it. That takes milliseconds, on purpose, so it is done beside the shards.
+fn plain_login(
+    shard: &Shard,
+    message: &[u8],
+    decoy_key: &[u8],
+) -> impl Future<Output = Result<Step, LoginError>> + use<> {
+    let begun = plain::Login::parse(message).map_err(LoginError::from).and_then(|login| {
+        if !login.authorization_id.is_empty() && login.authorization_id != login.user {
+            return Err(LoginError::ActsForAnother { user: login.user.to_owned() });
+        }
+        let image = shard.image();
+        let known = image.security().credentials.of(login.user).next();
+        let known = known.map(|(mechanism, credential)| (mechanism, credential.clone()));
+        let (decoy_mechanism, decoy_iterations) =
+            Decoy::cost(&image.security().credentials, decoy_key, login.user);
+        let (user, password) = (login.user.to_owned(), login.password.to_owned());
+        let check = shard.background.run(move || {
+            // Hash for unknown users too, so that timing does not reveal them.
+            let Some((mechanism, ScramCredential { salt, iterations, keys })) = known else {
+                std::hint::black_box(decoy_mechanism.salt_password(&password, b"decoy", decoy_iterations));
+                return false;
+            };
+            keys.are_of(mechanism, &mechanism.salt_password(&password, &salt, iterations))
+        });
+        Ok((user, check))
+    });
+    async move {
+        let (user, check) = begun?;
+        match check.await {
+            true => Ok(Step::Done { user, message: String::new() }),
+            false => Err(LoginError::WrongPassword { user }),
+        }
+    }
+}
+
+/// A signature takes long enough to be checked beside the shards.
+fn bearer_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Bearer, String>> + use<> {
+    let begun = bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, acts_as)| {
+        let keys = shard.token_keys.get().ok_or("no tokens are taken any more")?;
+        let (token, acts_as) = (token.to_owned(), acts_as.to_owned());
+        let token_keys = Arc::clone(&shard.token_keys);
+        Ok(shard.background.run(move || {
+            let bearer = keys.check(&token, wall_clock_ms().0 / 1000).map_err(|error| {
+                if error == BearerError::UnknownKey {
+                    token_keys.note_unknown_key();
+                }
+                error.to_string()
+            })?;
+            match acts_as.is_empty() || acts_as == bearer.user {
+                true => Ok(bearer),
+                false => Err(LoginError::ActsForAnother { user: bearer.user }.to_string()),
+            }
+        }))
+    });
+    async move { begun?.await }
+}
+
+/// The delegation token that a client logs in with, if it does and the token is good.
+fn named_token(
+    shard: &Shard,
+    mechanism: &'static str,
+    message: &[u8],
+) -> impl Future<Output = Option<TokenInUse>> + use<> {
+    let begun = (|| {
+        let first = ClientFirst::parse(message).ok().filter(|first| first.is_token)?;
+        let mechanism = ScramMechanism::from_name(mechanism)?;
+        let key = shard.broker.token_key.clone()?;
+        let image = shard.image();
+        let token = image.security().tokens.get(&first.user)?;
+        if token.has_expired(wall_clock_ms().0) {
+            return None;
+        }
+        let token = token.clone();
+        Some(shard.background.run(move || TokenInUse {
+            credential: tokens::credential(&key, &token.id, mechanism),
+            owner: token.owner,
+            ends_ms: token.expires_ms,
+            id: token.id,
+        }))
+    })();
+    async move { Some(begun?.await) }
+}
+
+/// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone node has no
+/// cluster secret and uses the random id of its data directory.
+async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
+    if let Some(cluster) = &shard.broker.cluster {
+        return cluster.secret.proof("scram decoy", &[]).to_vec();
+    }
+    let directory_id = |there: &Rc<Shard>| std::future::ready(there.metadata.directory_id());
+    shard.mesh.call(CONTROLLER_SHARD, directory_id).await.as_bytes().to_vec()
+}
+
+/// The users of the metadata, as an exchange asks for them, and the token that the client has named.
+struct Users<'a> {
+    image: &'a SecurityImage,
+    token: Option<&'a TokenInUse>,
+    decoy_key: Vec<u8>,
+}
+
+impl Surroundings for Users<'_> {
+    fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
+        self.image.credentials.get(user, mechanism).cloned()
+    }
+
+    fn token(&self, id: &str) -> Option<ScramCredential> {
+        self.token.filter(|token| token.id == id).map(|token| token.credential.clone())
+    }
+
+    fn nonce(&self) -> String {
+        format!("{:016x}{:016x}", random_bits(), random_bits())
+    }
+
+    fn decoy(&self, user: &str, mechanism: ScramMechanism) -> Decoy {
+        Decoy::of_user(&self.image.credentials, &self.decoy_key, user, mechanism)
+    }
+}

@@ -1,0 +1,95 @@
+//! Reloads certificates, CRLs and the JWKS file when they change.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_config::Listener;
+use broker_engine::node::BrokerInfo;
+use broker_runtime as runtime;
+use broker_transport::net::listener::ListenerId;
+
+use crate::security::jwks::{KeysInUse, Source};
+use crate::security::tls::{Fingerprint, ListenerTls, fingerprint, listener_fingerprint, load};
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::security::tls";
+
+/// How often the files are looked at.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The files as they were last read, whether or not they were valid.
+struct Watched {
+    listeners: Vec<(ListenerId, Listener, Fingerprint)>,
+    /// None before the first check.
+    key_set: Option<Fingerprint>,
+}
+
+impl Watched {
+    /// Reloads what has changed. Each listener is independent, so that one's invalid file does not delay another's CRL.
+    fn reload(
+        &mut self,
+        info: &BrokerInfo,
+        keys: &KeysInUse,
+    ) -> (Vec<(ListenerId, ListenerTls)>, Vec<String>) {
+        let (mut reloaded, mut errors) = (Vec::new(), Vec::new());
+        for (id, listener, known) in &mut self.listeners {
+            let Ok(own) = info.config.for_listener(&listener.name) else { continue };
+            let current = listener_fingerprint(&own);
+            if std::mem::replace(known, current) != current {
+                match load(&info.config, listener) {
+                    Ok(tls) => reloaded.extend(tls.map(|tls| (*id, tls))),
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
+        let current = Some(fingerprint(&Source::file(&info.config)));
+        if std::mem::replace(&mut self.key_set, current) != current {
+            errors.extend(keys.read_again(&info.config).err());
+        }
+        (reloaded, errors)
+    }
+}
+
+/// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` is what [`load`] gave
+/// each listener at startup. Runs on shard 0.
+pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>) {
+    let listeners = shard.config().client_listeners().unwrap_or_default().into_iter().zip(loaded).zip(0..);
+    let listeners =
+        listeners.filter_map(|((listener, tls), id)| Some((ListenerId(id), listener, tls?.fingerprint)));
+    let mut watched = Watched { listeners: listeners.collect(), key_set: None };
+    if watched.listeners.is_empty() && Source::file(shard.config()).is_none() {
+        return;
+    }
+    while !shard.is_closing.get() {
+        runtime::sleep(CHECK_INTERVAL).await;
+        let (info, keys) = (Arc::clone(&shard.broker), Arc::clone(&shard.token_keys));
+        let (reloaded, errors);
+        // Disks block.
+        ((reloaded, errors), watched) =
+            shard.background.run(move || (watched.reload(&info, &keys), watched)).await;
+        for error in errors {
+            broker_log::error!(
+                error,
+                "changed certificates or keys cannot be used: new connections get the former ones"
+            );
+            shard.metrics.failed_certificates.increment();
+        }
+        if !reloaded.is_empty() {
+            install(&shard, reloaded.into()).await;
+            broker_log::info!("new connections get the changed certificates and keys");
+        }
+    }
+}
+
+/// Gives all shards the listeners' new configurations.
+async fn install(shard: &Rc<Shard>, reloaded: Arc<[(ListenerId, ListenerTls)]>) {
+    let install = move |shard: &Rc<Shard>| {
+        let net = shard.net.get().expect("opened before clients are let in");
+        for (listener, tls) in reloaded.iter() {
+            net.set_tls(*listener, tls.clone());
+        }
+        std::future::ready(())
+    };
+    shard.mesh.call_all(install).await;
+}

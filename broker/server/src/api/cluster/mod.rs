@@ -1,0 +1,10 @@
+//! Requests about the cluster, its nodes, its features and the metadata quorum.
+
+pub(crate) mod add_raft_voter;
+pub(crate) mod api_versions;
+pub(crate) mod describe_cluster;
+pub(crate) mod describe_log_dirs;
+pub(crate) mod describe_quorum;
+pub(crate) mod remove_raft_voter;
+pub(crate) mod unregister_broker;
+pub(crate) mod update_features;

@@ -1,0 +1,40 @@
+//! UnregisterBroker (key 64): a broker that is gone for good is forgotten.
+//!
+//! Source: `ControllerApis.unregisterBroker`. Unlike Kafka's this broker does not forget one that is running: it would register again at once.
+
+use broker_engine::controller;
+use coord::security::Operation;
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+use protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+
+use crate::api::{Answer, Call};
+
+/// Forgets the broker.
+pub async fn handle(call: Call) -> Answer {
+    let request: UnregisterBrokerRequest<'_> = call.decode()?;
+    if let Err(refused) = call.check_cluster(Operation::Alter) {
+        return call.respond(&UnregisterBrokerResponse {
+            error_code: refused.code(),
+            error_message: Some(refused.message().into()),
+            ..Default::default()
+        });
+    }
+    let broker = BrokerId(request.broker_id);
+    let outcome = if call.shard.image().is_active(broker) {
+        let text = format!("Broker {broker} is running and cannot be unregistered.");
+        Err((ErrorCode::INVALID_REQUEST, text))
+    } else {
+        let outcome = controller::unregister_broker(&call.shard, broker).await;
+        outcome.map_err(|error| (error.code(), error.to_string()))
+    };
+    let response = match outcome {
+        Ok(()) => UnregisterBrokerResponse { error_message: None, ..Default::default() },
+        Err((error, message)) => UnregisterBrokerResponse {
+            error_code: error.code(),
+            error_message: Some(message.into()),
+            ..Default::default()
+        },
+    };
+    call.respond(&response)
+}

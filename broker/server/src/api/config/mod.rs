@@ -1,0 +1,8 @@
+//! Requests that describe and alter configs. `configs` has what they share; `loggers` handles BROKER_LOGGER resources.
+
+pub(crate) mod alter_configs;
+pub(crate) mod configs;
+pub(crate) mod describe_configs;
+pub(crate) mod incremental_alter_configs;
+pub(crate) mod list_config_resources;
+pub(crate) mod loggers;

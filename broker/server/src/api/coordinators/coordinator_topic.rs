@@ -1,0 +1,135 @@
+//! Topics of coordinators, which FindCoordinator creates for the first who asks.
+
+use std::rc::Rc;
+
+use broker_config::Config;
+use broker_engine::controller;
+use coord::metadata::decide::NewTopic;
+use coord::metadata::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
+use protocol::ErrorCode;
+
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::api::coordinator_topic";
+
+/// Creates `__consumer_offsets` if it does not exist.
+pub async fn ensure_offsets_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    match shard.groups.coordinators.topic() {
+        Some(_) => Ok(()),
+        None => create(shard, offsets_topic(shard.config(), active_brokers(shard))).await,
+    }
+}
+
+/// Creates `__transaction_state` if it does not exist.
+pub async fn ensure_transactions_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    if shard.transactions.coordinators.topic().is_some() {
+        return Ok(());
+    }
+    create(shard, transactions_topic(shard.config(), active_brokers(shard))).await
+}
+
+/// Creates `__znodes` if it does not exist.
+pub async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    if shard.znodes.coordinators.topic().is_some() {
+        return Ok(());
+    }
+    create(shard, znodes_topic(shard.config(), active_brokers(shard))).await
+}
+
+fn active_brokers(shard: &Shard) -> usize {
+    let image = shard.image();
+    image.brokers().filter(|broker| image.is_active(broker.id)).count()
+}
+
+/// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
+fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
+    let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
+    let replication_factor = config.zookeeper_replication_factor.min(brokers);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("segment.bytes", "67108864"),
+        ("max.message.bytes", "8388608"),
+        ("min.insync.replicas", if replication_factor >= 3 { "2" } else { "1" }),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    NewTopic {
+        name: ZNODES_TOPIC.to_owned(),
+        num_partitions: 1,
+        replication_factor,
+        configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
+        ..NewTopic::default()
+    }
+}
+
+/// As Kafka creates it (`TransactionStateManager.transactionTopicConfigs`), but with no more replicas than there are brokers to have them.
+fn transactions_topic(config: &Config, brokers: usize) -> NewTopic {
+    let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
+    let replication_factor = config.transaction_state_log_replication_factor.min(brokers);
+    let configs = [
+        ("cleanup.policy", "compact".to_owned()),
+        ("compression.type", "uncompressed".to_owned()),
+        ("segment.bytes", config.transaction_state_log_segment_bytes.to_string()),
+        (
+            "min.insync.replicas",
+            config.transaction_state_log_min_isr.min(replication_factor.into()).to_string(),
+        ),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    NewTopic {
+        name: TRANSACTION_STATE_TOPIC.to_owned(),
+        num_partitions: config.transaction_state_log_num_partitions,
+        replication_factor,
+        configs: configs.map(|(name, value)| (name.to_owned(), Some(value))).into(),
+        ..NewTopic::default()
+    }
+}
+
+/// As Kafka creates it (`GroupCoordinatorService.groupMetadataTopicConfigs`).
+fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
+    let configs = [
+        ("cleanup.policy", "compact".to_owned()),
+        ("compression.type", "producer".to_owned()),
+        ("segment.bytes", config.offsets_topic_segment_bytes.to_string()),
+    ];
+    NewTopic {
+        name: GROUP_METADATA_TOPIC.to_owned(),
+        num_partitions: config.offsets_topic_num_partitions,
+        replication_factor: config.offsets_replicas(brokers),
+        configs: configs.map(|(name, value)| (name.to_owned(), Some(value))).into(),
+        ..NewTopic::default()
+    }
+}
+
+async fn create(shard: &Rc<Shard>, topic: NewTopic) -> Result<(), ErrorCode> {
+    let created = controller::commands::create_topics_anywhere(shard, vec![topic]).await;
+    match created.map_err(|error| error.code())?.into_iter().next() {
+        Some((topic, Ok(partitions))) => {
+            broker_log::info!(topic, partitions, "topic created for coordinators");
+            Ok(())
+        }
+        None | Some((_, Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)))) => Ok(()),
+        Some((topic, Err((code, error)))) => {
+            broker_log::warn!(topic, error, "coordinators have nowhere to keep their state");
+            Err(code)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_is_smaller_than_the_setting_asks_for_has_fewer_replicas() {
+        let topic = |brokers| {
+            let topic = transactions_topic(&Config::default(), brokers);
+            let min_isr = topic.configs.into_iter().find(|(name, _)| name == "min.insync.replicas");
+            (topic.replication_factor, min_isr.unwrap().1.unwrap())
+        };
+        assert_eq!(topic(0), (1, "1".to_owned()));
+        assert_eq!(topic(1), (1, "1".to_owned()));
+        assert_eq!(topic(2), (2, "2".to_owned()));
+        assert_eq!(topic(7), (3, "2".to_owned()));
+    }
+}

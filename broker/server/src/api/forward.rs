@@ -1,0 +1,148 @@
+//! Requests that change the cluster, or ask what only the active controller knows: whichever broker a client sends them to, the active controller answers, and
+//! the broker passes the answer on when all its shards know what it is about.
+//!
+//! A request is authorized twice: here, before it is forwarded, and on the controller, whose ACLs are never stale. What this node denies is not forwarded,
+//! because a controller of an older release may have no authorizer.
+
+use broker_engine::controller::control::{PATIENCE, ask};
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::config::ConfigResourceType;
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::{self, IncrementalAlterConfigsRequest};
+use protocol::{ApiKey, Message, Request};
+
+use super::config::{alter_configs, incremental_alter_configs};
+use super::security::tokens;
+use super::table::{AnsweredBy, Served};
+use super::topics::{create_partitions, create_topics, delete_topics};
+use super::{Call, Refusal};
+use crate::net::DispatchOutcome;
+
+const LOGGER: &str = "broker::api::forward";
+
+/// Whether the active controller answers this request.
+pub fn is_for_controller(served: &Served, call: &Call) -> bool {
+    // Each broker answers for the levels of its own loggers.
+    served.answered_by == AnsweredBy::ActiveController
+        && !(served.key == ApiKey::IncrementalAlterConfigs && is_about_loggers(call))
+}
+
+fn is_about_loggers(call: &Call) -> bool {
+    call.decode::<IncrementalAlterConfigsRequest<'_>>().is_ok_and(|request| {
+        let loggers = ConfigResourceType::BrokerLogger.wire();
+        !request.resources.is_empty()
+            && request.resources.iter().all(|resource| resource.resource_type == loggers)
+    })
+}
+
+/// Has the active controller answer. If the request is denied as a whole, or no controller is found, its handler builds the error response here.
+pub async fn handle(call: Call) -> DispatchOutcome {
+    match authorize_and_forward(&call).await {
+        Ok(Some(outcome)) => outcome,
+        Ok(None) => (call.served.handler)(call).await,
+        Err(refusal) => DispatchOutcome::Close(refusal.to_string()),
+    }
+}
+
+/// The controller's response; none if the request did not get there.
+type Forwarded = Result<Option<DispatchOutcome>, Refusal>;
+
+async fn authorize_and_forward(call: &Call) -> Forwarded {
+    /// For a request that is allowed or denied as a whole.
+    macro_rules! whole {
+        ($request:ident) => {{
+            if !has_cluster_permissions(call) {
+                return Ok(None);
+            }
+            forward::<messages::$request<'_>>(call, None, |_| {}).await
+        }};
+    }
+    /// For a request with a result per resource: the denied resources are taken out, and their errors added to the response.
+    macro_rules! per_resource {
+        ($request:ident, $handler:ident) => {{
+            let mut request: messages::$request<'_> = call.decode()?;
+            let denied = $handler::take_denied(call, &mut request);
+            let changed = (!denied.is_empty()).then_some(&request);
+            forward(call, changed, |response| $handler::complete(call, response, denied)).await
+        }};
+    }
+    match call.key {
+        ApiKey::CreateTopics => per_resource!(CreateTopicsRequest, create_topics),
+        ApiKey::DeleteTopics => per_resource!(DeleteTopicsRequest, delete_topics),
+        ApiKey::CreatePartitions => per_resource!(CreatePartitionsRequest, create_partitions),
+        ApiKey::AlterConfigs => per_resource!(AlterConfigsRequest, alter_configs),
+        ApiKey::IncrementalAlterConfigs => {
+            per_resource!(IncrementalAlterConfigsRequest, incremental_alter_configs)
+        }
+        ApiKey::CreateDelegationToken if !may_create_token(call)? => Ok(None),
+        ApiKey::CreateDelegationToken => whole!(CreateDelegationTokenRequest),
+        ApiKey::RenewDelegationToken => whole!(RenewDelegationTokenRequest),
+        ApiKey::ExpireDelegationToken => whole!(ExpireDelegationTokenRequest),
+        ApiKey::CreateAcls => whole!(CreateAclsRequest),
+        ApiKey::DeleteAcls => whole!(DeleteAclsRequest),
+        ApiKey::ElectLeaders => whole!(ElectLeadersRequest),
+        ApiKey::AlterPartitionReassignments => whole!(AlterPartitionReassignmentsRequest),
+        ApiKey::ListPartitionReassignments => whole!(ListPartitionReassignmentsRequest),
+        ApiKey::AlterClientQuotas => whole!(AlterClientQuotasRequest),
+        ApiKey::AlterUserScramCredentials => whole!(AlterUserScramCredentialsRequest),
+        ApiKey::DescribeQuorum => whole!(DescribeQuorumRequest),
+        ApiKey::UpdateFeatures => whole!(UpdateFeaturesRequest),
+        ApiKey::UnregisterBroker => whole!(UnregisterBrokerRequest),
+        ApiKey::AddRaftVoter => whole!(AddRaftVoterRequest),
+        ApiKey::RemoveRaftVoter => whole!(RemoveRaftVoterRequest),
+        key => Err(Refusal::new(format!("{} has no authorization rule for forwarding", key.name()))),
+    }
+}
+
+/// Whether the client has every permission on the cluster that the request's row names.
+fn has_cluster_permissions(call: &Call) -> bool {
+    let mut needed = call.served.needs.iter().filter(|right| right.resource_type == ResourceType::Cluster);
+    needed.all(|right| call.shows(right.operation, ResourceType::Cluster, CLUSTER_NAME))
+}
+
+/// Clients need no permission for tokens of their own (KIP-373).
+fn may_create_token(call: &Call) -> Result<bool, Refusal> {
+    let request: messages::CreateDelegationTokenRequest<'_> = call.decode()?;
+    let Some(name) = request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) else {
+        return Ok(true);
+    };
+    let owner = tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name);
+    Ok(owner.is_ok_and(|owner| {
+        owner == call.session.principal
+            || call.shows(Operation::CreateTokens, ResourceType::User, owner.as_str())
+    }))
+}
+
+/// Sends the request, or `changed` in its place, and has `complete` amend the response. The controller's throttle time applies to the client's connection.
+async fn forward<'q, Q: Request<'q>>(
+    call: &Call,
+    changed: Option<&Q>,
+    complete: impl for<'r> FnOnce(&mut Q::Response<'r>),
+) -> Forwarded {
+    let name = call.key.name();
+    let frame = match changed {
+        None => call.frame(),
+        Some(request) => {
+            let encoded = encode_request(call.correlation_id, Some(&call.client_id()), request, call.version);
+            let segments = encoded.map_err(|error| Refusal::malformed(name, error))?;
+            Bytes::from(segments.concat()).slice(LENGTH_BYTES..)
+        }
+    };
+    let answered = match ask(&call.shard, call.session.added_to(&frame), PATIENCE).await {
+        Ok(answered) => answered,
+        Err(error) => {
+            broker_log::debug!(request = name, %error, "a request for the active controller found none");
+            return Ok(None);
+        }
+    };
+    let body = answered.response.get(LENGTH_BYTES..).unwrap_or_default();
+    let (_, mut response) = decode_response::<Q::Response<'_>>(body, call.version).map_err(|error| {
+        Refusal::new(format!("invalid {name} response from the active controller: {error}"))
+    })?;
+    complete(&mut response);
+    call.pause(response.throttle_time_ms());
+    call.respond(&response).map(Some)
+}

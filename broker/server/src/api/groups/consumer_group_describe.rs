@@ -1,0 +1,67 @@
+//! ConsumerGroupDescribe (key 69): consumer groups with their members, what these own and what they are to own.
+//!
+//! Source: KIP-848, `GroupCoordinatorService.consumerGroupDescribe`, `KafkaApis.handleConsumerGroupDescribe`.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use coord::group::GroupCoordinator;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::consumer_group_describe::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
+};
+
+use super::consumer_group_heartbeat::is_enabled;
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::{Answer, Call};
+
+/// Asks the coordinators of the groups, each once.
+pub async fn handle(call: Call) -> Answer {
+    let request: ConsumerGroupDescribeRequest<'_> = call.decode()?;
+    let found = if is_enabled(&call.shard) {
+        let submitted = CoordinatorRequest::of(&call);
+        let look = move |coordinator: &GroupCoordinator, places: &[usize]| {
+            let request: ConsumerGroupDescribeRequest<'_> = submitted.decode();
+            let names: Vec<Cow<'_, str>> =
+                places.iter().map(|place| request.group_ids[*place].clone()).collect();
+            coordinator.consumer_group_describe(&names)
+        };
+        coordinate::read_keys::<GroupCoordinator, _, _>(&call, &request.group_ids, look).await
+    } else {
+        request.group_ids.iter().map(|_| Err(ErrorCode::UNSUPPORTED_VERSION)).collect()
+    };
+    let allowed = |name: &str| {
+        call.check(Operation::Describe, ResourceType::Group, name)?;
+        if name.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
+    };
+    let described = request.group_ids.iter().zip(found).map(|(name, found)| match allowed(name).and(found) {
+        Ok(group) if !shows_topics(&call, &group) => DescribedGroup {
+            group_id: name.to_string().into(),
+            error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
+            error_message: Some("The group has topics that the client may not describe.".into()),
+            ..Default::default()
+        },
+        Ok(group) if request.include_authorized_operations && group.error_code == 0 => {
+            DescribedGroup { authorized_operations: call.operations(ResourceType::Group, name), ..group }
+        }
+        Ok(group) => group,
+        Err(error) => DescribedGroup {
+            group_id: name.to_string().into(),
+            error_code: error.code(),
+            ..Default::default()
+        },
+    });
+    call.respond(&ConsumerGroupDescribeResponse { groups: described.collect(), ..Default::default() })
+}
+
+/// Whether the client may hear of all topics that members of the group have.
+fn shows_topics(call: &Call, group: &DescribedGroup<'_>) -> bool {
+    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let assigned =
+        assignments.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &*topic.topic_name);
+    let subscribed =
+        group.members.iter().flat_map(|member| &member.subscribed_topic_names).map(|name| &**name);
+    let topics: BTreeSet<&str> = assigned.chain(subscribed).collect();
+    topics.into_iter().all(|topic| call.shows(Operation::Describe, ResourceType::Topic, topic))
+}

@@ -1,0 +1,55 @@
+//! ConsumerGroupHeartbeat (key 68): a member of a consumer group joins, reports what it owns, hears its assignment, leaves.
+//!
+//! Source: KIP-848, `GroupCoordinatorService.consumerGroupHeartbeat`, `KafkaApis.handleConsumerGroupHeartbeat`.
+
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::{Answer, Call};
+use crate::shard::Shard;
+
+/// The feature that stands for this protocol.
+const GROUP_VERSION: &str = "group.version";
+
+/// Asks the group's coordinator.
+pub async fn handle(call: Call) -> Answer {
+    let request: ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
+    if !is_enabled(&call.shard) {
+        return call.respond(&failed(ErrorCode::UNSUPPORTED_VERSION));
+    }
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    let allowed = call.check(Operation::Read, ResourceType::Group, &request.group_id).and_then(|()| {
+        topics.try_for_each(|topic| call.check(Operation::Describe, ResourceType::Topic, topic))
+    });
+    if let Err(refused) = allowed {
+        return call.respond(&failed(refused));
+    }
+    let heartbeat = coordinate::submit::<GroupCoordinator, _>(
+        &call,
+        &request.group_id,
+        Patience::None,
+        CoordinatorRequest::of(&call),
+        |coordinator, context, request| coordinator.consumer_group_heartbeat(context, &request.decode()),
+    );
+    match heartbeat.await {
+        Ok(GroupReply::ConsumerGroupHeartbeat(response)) => call.respond(&response),
+        Ok(other) => Err(coordinate::mismatch(&call, &other)),
+        Err(error) => call.respond(&failed(error)),
+    }
+}
+
+/// Whether groups may use this protocol: by `group.coordinator.rebalance.protocols`, and by the level of the cluster's feature.
+pub(crate) fn is_enabled(shard: &Shard) -> bool {
+    let protocols = &shard.config().group_coordinator_rebalance_protocols.0;
+    let level = shard.image().features().get(GROUP_VERSION).copied().unwrap_or(0);
+    level > 0 && protocols.iter().any(|protocol| protocol == "consumer")
+}
+
+fn failed(error: ErrorCode) -> ConsumerGroupHeartbeatResponse<'static> {
+    ConsumerGroupHeartbeatResponse { error_code: error.code(), ..Default::default() }
+}

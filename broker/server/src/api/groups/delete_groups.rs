@@ -1,0 +1,52 @@
+//! DeleteGroups (key 42): groups without members go, with their offsets.
+//!
+//! Source: KIP-229, `GroupCoordinatorService.deleteGroups`.
+
+use std::collections::BTreeSet;
+
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::security::{Operation, ResourceType};
+use futures::future::join_all;
+use protocol::ErrorCode;
+use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::{Answer, Call};
+
+/// Asks the coordinator of each group, once even if it is named twice.
+pub async fn handle(call: Call) -> Answer {
+    let request: DeleteGroupsRequest<'_> = call.decode()?;
+    let mut seen = BTreeSet::new();
+    let names = request.groups_names.iter().filter(|name| seen.insert(*name));
+    let deletions = names.map(|name| {
+        let call = &call;
+        async move {
+            let failed = |error: ErrorCode| DeletableGroupResult {
+                group_id: name.to_string().into(),
+                error_code: error.code(),
+                ..Default::default()
+            };
+            if let Err(refused) = call.check(Operation::Delete, ResourceType::Group, name) {
+                return Ok(vec![failed(refused)]);
+            }
+            let group_id = name.to_string();
+            let delete = coordinate::submit::<GroupCoordinator, _>(
+                call,
+                name,
+                Patience::None,
+                CoordinatorRequest::of(call),
+                move |coordinator, context, _| coordinator.delete_groups(context, &[group_id.into()]),
+            );
+            match delete.await {
+                Ok(GroupReply::DeleteGroups(response)) => Ok(response.results),
+                Ok(other) => Err(coordinate::mismatch(call, &other)),
+                Err(error) => Ok(vec![failed(error)]),
+            }
+        }
+    });
+    let mut results = Vec::with_capacity(request.groups_names.len());
+    for rows in join_all(deletions.collect::<Vec<_>>()).await {
+        results.extend(rows?);
+    }
+    call.respond(&DeleteGroupsResponse { results, ..Default::default() })
+}

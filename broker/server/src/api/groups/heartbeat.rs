@@ -1,0 +1,34 @@
+//! Heartbeat (key 12): a member of a classic group is alive, and hears whether the group rebalances.
+//!
+//! Source: `GroupCoordinatorService.heartbeat`.
+
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::{Answer, Call};
+
+/// Asks the group's coordinator.
+pub async fn handle(call: Call) -> Answer {
+    let request: HeartbeatRequest<'_> = call.decode()?;
+    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&HeartbeatResponse { error_code: refused.code(), ..Default::default() });
+    }
+    let heartbeat = coordinate::submit::<GroupCoordinator, _>(
+        &call,
+        &request.group_id,
+        Patience::None,
+        CoordinatorRequest::of(&call),
+        |coordinator, context, request| coordinator.heartbeat(context, &request.decode()),
+    );
+    let error = match heartbeat.await {
+        Ok(GroupReply::Heartbeat(response)) => return call.respond(&response),
+        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
+        // As Kafka: the member is not to be troubled, its session begins when the group is there.
+        Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::NONE,
+        Err(error) => error,
+    };
+    call.respond(&HeartbeatResponse { error_code: error.code(), ..Default::default() })
+}

@@ -1,0 +1,41 @@
+//! JoinGroup (key 11): a member enters a classic group, or takes part in its rebalance.
+//!
+//! The answer comes when all members of the group are there; until then it keeps back the later answers of its connection, as in Kafka.
+//! Source: KIP-394 (member ids), KIP-345 (static members), KIP-800 (reasons), `GroupCoordinatorService.joinGroup`.
+
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::{Answer, Call};
+
+/// Before this version the name of the protocol was not nullable.
+const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;
+
+/// Asks the group's coordinator.
+pub async fn handle(call: Call) -> Answer {
+    let request: JoinGroupRequest<'_> = call.decode()?;
+    let failed = |error: ErrorCode| JoinGroupResponse {
+        error_code: error.code(),
+        protocol_name: (call.version < FIRST_VERSION_WITH_NULL_PROTOCOL).then(|| "".into()),
+        ..Default::default()
+    };
+    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&failed(refused));
+    }
+    let join = coordinate::submit::<GroupCoordinator, _>(
+        &call,
+        &request.group_id,
+        Patience::UntilAnswered,
+        CoordinatorRequest::of(&call),
+        |coordinator, context, request| coordinator.join_group(context, &request.decode()),
+    );
+    let response = match join.await {
+        Ok(GroupReply::JoinGroup(response)) => response,
+        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
+        Err(error) => failed(error),
+    };
+    call.respond(&response)
+}

@@ -1,0 +1,32 @@
+//! ListGroups (key 16): all groups, or those in some states (4+) or of some types (5+).
+//!
+//! Source: KIP-518, KIP-848, `GroupCoordinatorService.listGroups`.
+
+use coord::group::GroupCoordinator;
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::{Answer, Call};
+
+/// Asks all coordinators; one that is loading is the error of the whole answer, as in Kafka.
+pub async fn handle(call: Call) -> Answer {
+    let _: ListGroupsRequest<'_> = call.decode()?;
+    let request = CoordinatorRequest::of(&call);
+    let look = move |coordinator: &GroupCoordinator| {
+        let request: ListGroupsRequest<'_> = request.decode();
+        let states: Vec<_> = request.states_filter.iter().map(|state| state.trim().into()).collect();
+        coordinator.list_groups(&states, &request.types_filter)
+    };
+    let response = match coordinate::read_everywhere::<GroupCoordinator, _, _>(&call.shard, look).await {
+        Ok(found) => {
+            let sees_all = call.shows(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
+            let shows = |name: &str| sees_all || call.shows(Operation::Describe, ResourceType::Group, name);
+            let groups = found.into_iter().flatten().filter(|group| shows(&group.group_id));
+            ListGroupsResponse { groups: groups.collect(), ..Default::default() }
+        }
+        Err(error) => ListGroupsResponse { error_code: error.code(), ..Default::default() },
+    };
+    call.respond(&response)
+}

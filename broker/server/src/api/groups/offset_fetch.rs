@@ -1,0 +1,220 @@
+//! OffsetFetch (key 9): how far groups have read; several groups from version 8 on.
+//!
+//! Partitions without a committed offset get -1 and no error, whether they exist or not.
+//! Source: KIP-709 (several groups), KIP-447 (stable offsets), `KafkaApis.handleOffsetFetchRequest`, `OffsetFetchResponse`.
+
+use coord::group::GroupCoordinator;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::{Answer, Call};
+
+/// From this version on there may be several groups.
+const FIRST_VERSION_WITH_GROUPS: i16 = 8;
+/// Before this version there was no error for the whole request.
+const FIRST_VERSION_WITH_ERROR: i16 = 2;
+/// From this version on clients know that an offset may be `UNSTABLE_OFFSET_COMMIT`: to be asked for again.
+const FIRST_VERSION_WITH_UNSTABLE: i16 = 7;
+const INVALID_OFFSET: i64 = -1;
+/// librdkafka's own word for "begin where the group has stood", `RD_KAFKA_OFFSET_STORED`.
+const LIBRDKAFKA_OFFSET_STORED: i64 = -1000;
+
+/// Asks the coordinator of each group.
+pub async fn handle(call: Call) -> Answer {
+    let request = in_groups(call.decode()?, call.version);
+    let version = call.version;
+    let submitted = CoordinatorRequest::of(&call);
+    let look = move |coordinator: &GroupCoordinator, places: &[usize]| {
+        let request = in_groups(submitted.decode(), version);
+        let fetch = |place: &usize| coordinator.offset_fetch(&request.groups[*place], request.require_stable);
+        places.iter().map(fetch).collect()
+    };
+    let names: Vec<_> = request.groups.iter().map(|group| group.group_id.clone()).collect();
+    let rows = coordinate::read_keys::<GroupCoordinator, _, _>(&call, &names, look).await;
+    let found = request.groups.iter().zip(rows).map(|(group, row)| {
+        let allowed = call.check(Operation::Describe, ResourceType::Group, &group.group_id);
+        let found = allowed.and(row).unwrap_or_else(|error| failed_group(group, error, version));
+        only_described(&call, group, found)
+    });
+    let mut found: Vec<_> = found.collect();
+    if version >= FIRST_VERSION_WITH_GROUPS {
+        return call.respond(&OffsetFetchResponse { groups: found, ..Default::default() });
+    }
+    let found = found.pop().expect("a request of an old version has one group");
+    call.respond(&of_one_group(found, &request.groups[0], version))
+}
+
+/// What is found, without the offsets of topics of which the client may not know. Who asks for all topics does not hear of them.
+fn only_described<'a>(
+    call: &Call,
+    asked: &OffsetFetchRequestGroup<'a>,
+    mut found: OffsetFetchResponseGroup<'a>,
+) -> OffsetFetchResponseGroup<'a> {
+    let is_refused = |topic: &OffsetFetchResponseTopics<'_>| {
+        !call.shows(Operation::Describe, ResourceType::Topic, &topic.name)
+    };
+    if asked.topics.is_none() {
+        found.topics.retain(|topic| !is_refused(topic));
+        return found;
+    }
+    for topic in found.topics.iter_mut().filter(|topic| is_refused(topic)) {
+        for row in &mut topic.partitions {
+            *row = OffsetFetchResponsePartitions {
+                partition_index: row.partition_index,
+                committed_offset: INVALID_OFFSET,
+                metadata: Some("".into()),
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
+                ..Default::default()
+            };
+        }
+    }
+    found
+}
+
+/// The request in the form that it has since version 8.
+fn in_groups(request: OffsetFetchRequest<'_>, version: i16) -> OffsetFetchRequest<'_> {
+    if version >= FIRST_VERSION_WITH_GROUPS {
+        return request;
+    }
+    let topics = request.topics.map(|topics| {
+        let of_topic = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
+            name: topic.name,
+            partition_indexes: topic.partition_indexes,
+            ..Default::default()
+        });
+        of_topic.collect()
+    });
+    let group = OffsetFetchRequestGroup { group_id: request.group_id.clone(), topics, ..Default::default() };
+    OffsetFetchRequest { groups: vec![group], topics: None, ..request }
+}
+
+/// The answer in the form that it had before version 8.
+fn of_one_group<'a>(
+    found: OffsetFetchResponseGroup<'a>,
+    asked: &OffsetFetchRequestGroup<'a>,
+    version: i16,
+) -> OffsetFetchResponse<'a> {
+    let mut topics = found.topics;
+    if found.error_code != 0 && version < FIRST_VERSION_WITH_ERROR {
+        // There is no other place for the error.
+        let failed = |topic| failed_topic(topic, INVALID_OFFSET, found.error_code);
+        topics = asked.topics.iter().flatten().map(failed).collect();
+    }
+    let of_partition = |row: OffsetFetchResponsePartitions<'a>| OffsetFetchResponsePartition {
+        partition_index: row.partition_index,
+        committed_offset: row.committed_offset,
+        committed_leader_epoch: row.committed_leader_epoch,
+        metadata: row.metadata,
+        error_code: row.error_code,
+        ..Default::default()
+    };
+    let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopic {
+        name: topic.name,
+        partitions: topic.partitions.into_iter().map(of_partition).collect(),
+        ..Default::default()
+    });
+    OffsetFetchResponse { topics: topics.collect(), error_code: found.error_code, ..Default::default() }
+}
+
+/// The answer for a group whose coordinator has none.
+///
+/// A client looks at the error of the group, and at its partitions only without one. librdkafka looks at both: after an error that makes it look
+/// for the coordinator it asks again for those partitions only that are named as unstable, and never reads the others
+/// (<https://github.com/confluentinc/librdkafka/issues/5586>). If its assignment has changed meanwhile it takes the offset of the row, which
+/// must not be the one that stands for "none": it would begin at an end of the partition.
+fn failed_group<'a>(
+    group: &OffsetFetchRequestGroup<'a>,
+    error: ErrorCode,
+    version: i16,
+) -> OffsetFetchResponseGroup<'a> {
+    let is_elsewhere = matches!(error, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    let unstable = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
+    let again = |topic| failed_topic(topic, LIBRDKAFKA_OFFSET_STORED, unstable);
+    let topics = match is_elsewhere && version >= FIRST_VERSION_WITH_UNSTABLE {
+        true => group.topics.iter().flatten().map(again).collect(),
+        false => Vec::new(),
+    };
+    OffsetFetchResponseGroup {
+        group_id: group.group_id.clone(),
+        topics,
+        error_code: error.code(),
+        ..Default::default()
+    }
+}
+
+fn failed_topic<'a>(
+    topic: &OffsetFetchRequestTopics<'a>,
+    committed_offset: i64,
+    error_code: i16,
+) -> OffsetFetchResponseTopics<'a> {
+    let row = |&partition_index: &i32| OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset,
+        metadata: Some("".into()),
+        error_code,
+        ..Default::default()
+    };
+    OffsetFetchResponseTopics {
+        name: topic.name.clone(),
+        partitions: topic.partition_indexes.iter().map(row).collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::offset_fetch::OffsetFetchRequestTopic;
+
+    use super::*;
+
+    #[test]
+    fn an_old_request_is_one_of_a_single_group_and_gets_its_answer_back_in_the_old_form() {
+        let topic =
+            OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![3, 1], ..Default::default() };
+        let old =
+            OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
+        let asked = in_groups(old, 7);
+        assert_eq!(asked.groups.len(), 1);
+        assert_eq!(asked.groups[0].group_id, "g");
+        let error_code = ErrorCode::NOT_COORDINATOR.code();
+        let failed = OffsetFetchResponseGroup { group_id: "g".into(), error_code, ..Default::default() };
+        let first = of_one_group(failed.clone(), &asked.groups[0], 1);
+        let rows = first.topics[0]
+            .partitions
+            .iter()
+            .map(|row| (row.partition_index, row.committed_offset, row.error_code));
+        assert_eq!(rows.collect::<Vec<_>>(), [(3, -1, error_code), (1, -1, error_code)]);
+        let second = of_one_group(failed, &asked.groups[0], 2);
+        assert_eq!((second.error_code, second.topics.len()), (error_code, 0));
+    }
+
+    #[test]
+    fn whoever_asks_the_wrong_broker_is_told_to_ask_for_each_partition_again() {
+        let topic = OffsetFetchRequestTopics {
+            name: "t".into(),
+            partition_indexes: vec![3, 1],
+            ..Default::default()
+        };
+        let asked =
+            OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
+        let rows = |error, version| {
+            let failed = failed_group(&asked, error, version);
+            assert_eq!(failed.error_code, error.code());
+            let rows = failed.topics.into_iter().flat_map(|topic| topic.partitions);
+            rows.map(|row| (row.partition_index, row.committed_offset, row.error_code)).collect::<Vec<_>>()
+        };
+        let again = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
+        for error in [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE] {
+            assert_eq!(rows(error, 9), [(3, -1000, again), (1, -1000, again)]);
+            assert_eq!(rows(error, 7), [(3, -1000, again), (1, -1000, again)]);
+            assert_eq!(rows(error, 6), [], "clients of version 6 do not know the error");
+        }
+        assert_eq!(rows(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 9), [], "who waits asks again by itself");
+    }
+}

@@ -1,0 +1,60 @@
+//! Serves the requests that other nodes send over console links. [`crate::shard::peers`] has the format.
+
+use std::rc::Rc;
+
+use broker_engine::links::asking::answer_all;
+use broker_runtime as runtime;
+use broker_transport::cluster::Purpose;
+use bytes::{Buf, Bytes};
+
+use crate::access::discovery::NodeSecurity;
+use crate::api::operator;
+use crate::security::Session;
+use crate::shard::Shard;
+use crate::shard::peers::{ANSWER_BYTES_MAX, ANSWERED, HISTORY, KAFKA_REQUEST, SECURITY};
+
+const REFUSED: u8 = 1;
+
+/// Answers the requests that come over links of this shard.
+pub fn serve(shard: &Rc<Shard>) {
+    let shard_of_links = Rc::downgrade(shard);
+    shard.cluster.serve(Purpose::Console, move |link| {
+        if let Some(shard) = shard_of_links.upgrade() {
+            runtime::spawn(answer_all(link, refusal("the answer is too large"), move |frame| {
+                answer(Rc::clone(&shard), frame)
+            }));
+        }
+    });
+}
+
+async fn answer(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
+    let answered = match frame.try_get_u8() {
+        Ok(KAFKA_REQUEST) => answer_here(&shard, Session::of_node(), frame).await,
+        Ok(HISTORY) => to_json(&shard.broker.history.all()),
+        Ok(SECURITY) => to_json(&NodeSecurity::of(&shard.broker, &shard.image())),
+        _ => Err("this node does not know what is asked; it may be of an earlier version".to_owned()),
+    };
+    match answered {
+        Ok(segments) => std::iter::once(Bytes::from_static(&[ANSWERED])).chain(segments).collect(),
+        Err(reason) => vec![refusal(&reason)],
+    }
+}
+
+fn to_json(value: &impl serde::Serialize) -> Result<Vec<Bytes>, String> {
+    serde_json::to_vec(value).map(|json| vec![json.into()]).map_err(|error| error.to_string())
+}
+
+fn refusal(reason: &str) -> Bytes {
+    [&[REFUSED], reason.as_bytes()].concat().into()
+}
+
+/// Has this node answer Kafka's request; the error says why it does not.
+pub async fn answer_here(shard: &Rc<Shard>, session: Session, frame: Bytes) -> Result<Vec<Bytes>, String> {
+    let answered = operator::answer(shard, session, frame).await.map_err(|refusal| refusal.to_string())?;
+    let segments: Vec<Bytes> = answered.into_iter().collect();
+    let bytes: usize = segments.iter().map(Bytes::len).sum();
+    if bytes > ANSWER_BYTES_MAX {
+        return Err(format!("the answer has {bytes} bytes, and {ANSWER_BYTES_MAX} are allowed here"));
+    }
+    Ok(segments)
+}

@@ -1,0 +1,100 @@
+//! Fetch in versions 0 to 3: consumers before Kafka 0.11 read message sets, made of the batches that were read for them.
+//!
+//! Source: KIP-283 (`message.downconversion.enable`), `KafkaApis.handleFetchRequest` and `RecordsUtil` of Kafka 3.9.
+
+use broker_engine::data::conversion::{self, Fetched};
+use broker_engine::data::partitions;
+use broker_engine::data::read::{ReadLimits, ReadResult};
+use broker_engine::data::sessions::{FetchPartition, FetchPlan, TopicRef};
+use broker_runtime::budget::Permit;
+use coord::config::conversion_config;
+use protocol::ErrorCode;
+use protocol::message_set::{DownConversion, Magic};
+use protocol::wire::Few;
+
+use super::fetch::{FetchWait, read_or_wait};
+use crate::api::Call;
+
+/// The first version whose consumers know timestamps.
+const FIRST_VERSION_WITH_MAGIC_1: i16 = 2;
+
+/// Reads, waits if there is too little, and converts what was read.
+///
+/// Where nothing is left, because there were transaction markers alone, the wait goes on behind them: the consumer would come again with the same offset at once.
+pub async fn read_message_sets(
+    call: &Call,
+    plan: &mut FetchPlan,
+    limits: &ReadLimits,
+    wait: FetchWait,
+) -> (Few<ReadResult>, Few<Permit>) {
+    loop {
+        let (mut results, memory) = read_or_wait(call, plan, limits, wait).await;
+        let passed_over = convert(call, &plan.partitions, &mut results, limits.max_bytes).await;
+        let has_news = results.iter().any(|result| result.bytes > 0 || result.is_urgent());
+        if has_news || passed_over.is_empty() {
+            return (results, memory);
+        }
+        for (place, next_offset) in passed_over {
+            plan.partitions[place].fetch_offset = next_offset;
+        }
+    }
+}
+
+/// Converts all results in place. What comes back are places where nothing was left of some batches, with the offset behind them.
+async fn convert(
+    call: &Call,
+    partitions: &[FetchPartition],
+    results: &mut [ReadResult],
+    max_bytes: usize,
+) -> Vec<(usize, i64)> {
+    let magic = if call.version >= FIRST_VERSION_WITH_MAGIC_1 { Magic::V1 } else { Magic::V0 };
+    let mut places = Vec::new();
+    let mut fetched = Vec::new();
+    for (place, (partition, result)) in partitions.iter().zip(results.iter_mut()).enumerate() {
+        if result.bytes == 0 {
+            continue;
+        }
+        if !is_allowed(call, &partition.topic) {
+            *result = ReadResult::failed(ErrorCode::UNSUPPORTED_VERSION);
+            continue;
+        }
+        let wanted = DownConversion {
+            magic,
+            first_offset: partition.fetch_offset,
+            max_bytes: partition.max_bytes.max(0) as usize,
+            max_plain_bytes: conversion::PLAIN_BYTES_MAX,
+        };
+        places.push(place);
+        fetched.push(Fetched { slices: std::mem::take(&mut result.slices), wanted });
+    }
+    if places.is_empty() {
+        return Vec::new();
+    }
+    let converted = conversion::to_message_sets(&call.shard.background, fetched, max_bytes).await;
+    let mut passed_over = Vec::new();
+    for (place, converted) in places.into_iter().zip(converted) {
+        let result = &mut results[place];
+        match converted {
+            Ok(converted) => {
+                result.bytes = converted.message_set.len();
+                call.shard.metrics.fetch_conversions.add(converted.record_count as u64);
+                if result.bytes > 0 {
+                    result.slices = Few::one(conversion::charged(&call.shard.budget, converted.message_set));
+                } else if converted.next_offset > partitions[place].fetch_offset {
+                    passed_over.push((place, converted.next_offset));
+                }
+            }
+            Err(error) => *result = ReadResult::failed(error.code()),
+        }
+    }
+    passed_over
+}
+
+/// Whether the topic's records may be converted.
+fn is_allowed(call: &Call, topic: &TopicRef) -> bool {
+    let (image, live) = (call.shard.image(), call.shard.live());
+    let topic = partitions::find_topic(&image, super::fetch::topic_name(topic));
+    topic.is_ok_and(|topic| {
+        conversion_config(&topic.configs, &live.topic_defaults).message_downconversion_enable
+    })
+}

@@ -1,0 +1,61 @@
+//! What the requests about access control lists have in common.
+
+use std::borrow::Cow;
+
+use coord::CoordError;
+use coord::security::acl::PatternFilter;
+use coord::security::{AclFilter, Operation, Permission, ResourceType};
+use protocol::ErrorCode;
+
+use crate::api::Call;
+
+/// Kafka's number for "whatever it is" in filters.
+const ANY: i8 = 1;
+
+/// Why lists cannot be looked at or changed by this client.
+pub(crate) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode, &'static str)> {
+    if call.ask(|authority| authority.rules.is_none()) {
+        return Err((
+            ErrorCode::SECURITY_DISABLED,
+            "No Authorizer is configured: see authorizer.class.name.",
+        ));
+    }
+    call.check_cluster(operation).map_err(|refused| (refused, refused.message()))
+}
+
+/// A filter as requests have it.
+pub(crate) struct WireFilter<'a> {
+    pub resource_type: i8,
+    pub resource_name: &'a Option<Cow<'a, str>>,
+    pub pattern_type: i8,
+    pub principal: &'a Option<Cow<'a, str>>,
+    pub host: &'a Option<Cow<'a, str>>,
+    pub operation: i8,
+    pub permission: i8,
+}
+
+impl WireFilter<'_> {
+    pub fn read(&self) -> Result<AclFilter, CoordError> {
+        fn known<T>(number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, CoordError> {
+            let unknown = || {
+                CoordError::InvalidRequest(
+                    "The AclBindingFilter must not contain UNKNOWN elements.".to_owned(),
+                )
+            };
+            if number == ANY { Ok(None) } else { of(number).map(Some).ok_or_else(unknown) }
+        }
+        let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
+        let pattern = PatternFilter::from_wire(self.pattern_type).ok_or_else(|| {
+            CoordError::InvalidRequest(format!("Invalid patternType {}", self.pattern_type))
+        })?;
+        Ok(AclFilter {
+            resource_type: known(self.resource_type, ResourceType::from_wire)?,
+            resource_name: text(self.resource_name),
+            pattern,
+            principal: text(self.principal),
+            host: text(self.host),
+            operation: known(self.operation, Operation::from_wire)?,
+            permission: known(self.permission, Permission::from_wire)?,
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! DescribeDelegationToken (key 41): the tokens that somebody may see: his own, and those that he has rights for (KIP-48, KIP-373).
+//!
+//! Source: `KafkaApis.handleDescribeTokensRequest`, `DelegationTokenManager.filterToken`.
+
+use coord::security::{DelegationToken, Operation, Principal, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::describe_delegation_token::{
+    DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribedDelegationToken,
+    DescribedDelegationTokenRenewer,
+};
+
+use super::tokens;
+use crate::api::{Answer, Call};
+use crate::security::tokens::secret_of;
+
+/// Answers from this shard's image.
+pub async fn handle(call: Call) -> Answer {
+    let request: DescribeDelegationTokenRequest<'_> = call.decode()?;
+    let refused =
+        |error: ErrorCode| DescribeDelegationTokenResponse { error_code: error.code(), ..Default::default() };
+    let key = match tokens::key(&call) {
+        Ok(key) => key,
+        Err(error) => return call.respond(&refused(error)),
+    };
+    let owners = request.owners.as_ref().map(|owners| {
+        let named =
+            owners.iter().map(|owner| tokens::principal(&owner.principal_type, &owner.principal_name));
+        named.collect::<Result<Vec<_>, _>>()
+    });
+    let owners = match owners.transpose() {
+        Ok(owners) => owners,
+        Err(error) => return call.respond(&refused(error)),
+    };
+    let may_describe = |owner: &Principal| match owner.aliases() {
+        [] => call.shows(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
+        _ => call.ask(|authority| {
+            authority.rights().is_none_or(|rights| rights.include_user(Operation::DescribeTokens, owner))
+        }),
+    };
+    let is_shown = |token: &&DelegationToken| {
+        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| token.is_of(owner)))
+            && (token.is_of(&call.session.principal)
+                || call.shows(Operation::Describe, ResourceType::DelegationToken, &token.id)
+                || may_describe(&token.owner))
+    };
+    let image = call.shard.image();
+    let shown: Vec<(&DelegationToken, Vec<u8>)> = image
+        .security()
+        .tokens
+        .iter()
+        .filter(is_shown)
+        .map(|token| (token, secret_of(key, &token.id)))
+        .collect();
+    let rows = shown.iter().map(|(token, secret)| DescribedDelegationToken {
+        principal_type: token.owner.kind().into(),
+        principal_name: token.owner.name().into(),
+        token_requester_principal_type: token.requester.kind().into(),
+        token_requester_principal_name: token.requester.name().into(),
+        issue_timestamp: token.issued_ms,
+        expiry_timestamp: token.expires_ms,
+        max_timestamp: token.ends_ms,
+        token_id: token.id.as_str().into(),
+        hmac: secret.as_slice().into(),
+        renewers: token
+            .renewers
+            .iter()
+            .map(|renewer| DescribedDelegationTokenRenewer {
+                principal_type: renewer.kind().into(),
+                principal_name: renewer.name().into(),
+                ..Default::default()
+            })
+            .collect(),
+        ..Default::default()
+    });
+    call.respond(&DescribeDelegationTokenResponse { tokens: rows.collect(), ..Default::default() })
+}

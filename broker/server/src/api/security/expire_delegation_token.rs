@@ -1,0 +1,20 @@
+//! ExpireDelegationToken (key 40): a token ends earlier, or at once (KIP-48).
+//!
+//! Source: `DelegationTokenControlManager.expireDelegationToken`.
+
+use coord::metadata::decide::TokenChange;
+use protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
+
+use super::tokens;
+use crate::api::{Answer, Call};
+
+/// Changes the token's end.
+pub async fn handle(call: Call) -> Answer {
+    let request: ExpireDelegationTokenRequest<'_> = call.decode()?;
+    let changed = tokens::alter(&call, &request.hmac, |now_ms| match request.expiry_time_period_ms {
+        ..0 => TokenChange::Remove,
+        period_ms => TokenChange::ExpireAt { ms: now_ms.saturating_add(period_ms) },
+    });
+    let (error_code, expiry_timestamp_ms) = changed.await;
+    call.respond(&ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() })
+}

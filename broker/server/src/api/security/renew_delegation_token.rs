@@ -1,0 +1,22 @@
+//! RenewDelegationToken (key 39): a token is good for longer, as far as it can be (KIP-48).
+//!
+//! Source: `DelegationTokenControlManager.renewDelegationToken`.
+
+use coord::metadata::decide::TokenChange;
+use protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+
+use super::tokens;
+use crate::api::{Answer, Call};
+
+/// Renews the token.
+pub async fn handle(call: Call) -> Answer {
+    let request: RenewDelegationTokenRequest<'_> = call.decode()?;
+    let longest_ms = call.shard.config().delegation_token_expiry_time_ms;
+    let period_ms =
+        if request.renew_period_ms < 0 { longest_ms } else { request.renew_period_ms.min(longest_ms) };
+    let renewed = tokens::alter(&call, &request.hmac, |now_ms| TokenChange::ExpireAt {
+        ms: now_ms.saturating_add(period_ms),
+    });
+    let (error_code, expiry_timestamp_ms) = renewed.await;
+    call.respond(&RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() })
+}

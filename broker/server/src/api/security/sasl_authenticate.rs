@@ -1,0 +1,56 @@
+//! SaslAuthenticate (key 36): the messages by which a client says who it is.
+//!
+//! Source: KIP-152, KIP-368, `SaslServerAuthenticator.handleSaslToken`.
+
+use std::rc::Rc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use protocol::wire::Few;
+
+use crate::access::login::{self, REFUSAL};
+use crate::api::{Answer, Call, Refusal};
+use crate::net::{Connection, DispatchOutcome};
+use crate::shard::Shard;
+
+/// Goes on with the login.
+pub async fn handle(call: Call) -> Answer {
+    let request: SaslAuthenticateRequest<'_> = call.decode()?;
+    let Some(connection) = &call.connection else {
+        return Err(Refusal::new("a login that comes from another node"));
+    };
+    match login::step(&call.shard, connection, &request.auth_bytes).await {
+        Ok(answer) => call.respond(&SaslAuthenticateResponse {
+            error_message: None,
+            auth_bytes: answer.message.as_slice().into(),
+            session_lifetime_ms: answer.lifetime_ms,
+            ..Default::default()
+        }),
+        Err(error) => {
+            let refusal = SaslAuthenticateResponse {
+                error_code: error.code(),
+                error_message: Some(REFUSAL.into()),
+                ..Default::default()
+            };
+            Ok(match call.respond(&refusal)? {
+                DispatchOutcome::Respond(segments) => {
+                    DispatchOutcome::RespondAndClose(segments, "the client is not let in".to_owned())
+                }
+                answer => answer,
+            })
+        }
+    }
+}
+
+/// The same for messages without headers, as after version 0 of SaslHandshake: there is no place for an error but the end of the connection.
+pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
+    match login::step(&shard, &connection, &message).await {
+        Ok(answer) => {
+            let mut frame = BytesMut::with_capacity(4 + answer.message.len());
+            frame.put_u32(answer.message.len() as u32);
+            frame.put_slice(&answer.message);
+            DispatchOutcome::Respond(Few::one(frame.freeze()))
+        }
+        Err(_) => DispatchOutcome::Close("the client is not let in".to_owned()),
+    }
+}

@@ -1,0 +1,49 @@
+//! What the requests about delegation tokens have in common (KIP-48).
+
+use broker_engine::controller;
+use broker_runtime::clock::wall_clock_ms;
+use broker_transport::cluster::Secret;
+use coord::metadata::decide::TokenChange;
+use coord::security::Principal;
+use coord::security::principal::USER;
+use protocol::ErrorCode;
+
+use crate::api::Call;
+use crate::security::tokens;
+
+/// The key by which tokens are made, if the client may have to do with them: it has said who it is, and not by a token.
+pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
+    if !call.session.may_have_tokens {
+        return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
+    }
+    call.shard.broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+}
+
+/// A principal as requests about tokens name it.
+pub fn principal(kind: &str, name: &str) -> Result<Principal, ErrorCode> {
+    let known = Principal::parse(&format!("{kind}:{name}")).filter(|principal| principal.kind() == USER);
+    known.ok_or(ErrorCode::INVALID_PRINCIPAL_TYPE)
+}
+
+/// Changes the token that has this secret, `change` knowing the time. Returns what both requests answer: the error's code, and until when the token is
+/// good then (-1 after an error).
+pub async fn alter(call: &Call, secret: &[u8], change: impl FnOnce(i64) -> TokenChange) -> (i16, i64) {
+    try_alter(call, secret, change)
+        .await
+        .map_or_else(|error| (error.code(), -1), |expires_ms| (ErrorCode::NONE.code(), expires_ms))
+}
+
+async fn try_alter(
+    call: &Call,
+    secret: &[u8],
+    change: impl FnOnce(i64) -> TokenChange,
+) -> Result<i64, ErrorCode> {
+    let key = key(call)?;
+    let image = call.shard.image();
+    let id = tokens::find(image.security(), key, secret).map(|token| token.id.clone());
+    let id = id.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
+    let now_ms = wall_clock_ms().0;
+    let by = call.session.principal.clone();
+    let altered = controller::commands::alter_token(&call.shard, id, by, change(now_ms), now_ms);
+    altered.await.map_err(|error| error.code())
+}

@@ -1,0 +1,244 @@
+//! The requests that are served: the one place that says which, in which versions, by which handler, and on which node.
+//!
+//! `docs/protocol.md` lists the same for people. The highest versions are those of Kafka 4.1, from which clients infer the broker's version, so a row is complete
+//! or absent. The lowest are those of Kafka 3.9: what Kafka 4 removed (KIP-896) is what clients before Kafka 2.1 ask for.
+
+use broker_config::Config;
+use coord::security::{Operation, ResourceType};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::ApiKey;
+
+use super::{Answer, Call};
+use crate::net::DispatchOutcome;
+
+/// The node that answers a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnsweredBy {
+    /// The broker that the client sends it to. A node that is a controller only does not serve it, because it holds no partitions and coordinates no
+    /// groups.
+    Broker,
+    /// The node that the client sends it to, whatever its roles are. With the requests for the active controller these are what Kafka serves on its
+    /// controllers' listener (KIP-919).
+    AnyNode,
+    /// The active controller. Every other node passes the request on.
+    ActiveController,
+}
+
+/// Something that a client may be allowed to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Right {
+    /// The operation.
+    pub operation: Operation,
+    /// The type of what it is done to.
+    pub resource_type: ResourceType,
+}
+
+/// One row.
+pub struct Served {
+    /// Which request.
+    pub key: ApiKey,
+    /// The lowest version that clients are told.
+    pub min_version: i16,
+    /// The highest version that clients are told.
+    pub max_version: i16,
+    /// The node that answers.
+    pub answered_by: AnsweredBy,
+    /// The rights that its handler asks for; `docs/protocol.md` lists them for people.
+    pub needs: &'static [Right],
+    /// Whether all of it works. If not, clients hear of it only with `unstable_api_versions_enable`.
+    pub is_stable: bool,
+    /// The function that answers.
+    pub handler: fn(Call) -> LocalBoxFuture<'static, DispatchOutcome>,
+}
+
+macro_rules! served {
+    ($($(#[doc = $doc:literal])+ $key:ident $min:literal..=$max:literal by $subject:ident::$module:ident on $node:ident needs [$($resource:ident $operation:ident),*] $(, $unstable:ident)?;)*) => {
+        /// All rows, sorted by key.
+        pub static SERVED: &[Served] = &[$(Served {
+            key: ApiKey::$key,
+            min_version: $min,
+            max_version: $max,
+            answered_by: AnsweredBy::$node,
+            needs: &[$(Right { operation: Operation::$operation, resource_type: ResourceType::$resource }),*],
+            is_stable: {
+                let marks: &[&str] = &[$(stringify!($unstable))?];
+                marks.is_empty()
+            },
+            handler: |call| super::$subject::$module::handle(call).map(outcome).boxed_local(),
+        }),*];
+    };
+}
+
+served! {
+    /// Message sets of old clients up to 2, record batches from 3. With a minimum of 3 librdkafka before 2.11 sends compressed topics uncompressed.
+    Produce 0..=13 by records::produce on Broker needs [Topic Write, TransactionalId Write];
+    /// Message sets up to 3, sessions from 7, topic ids from 13.
+    Fetch 0..=18 by records::fetch on Broker needs [Topic Read];
+    /// Several offsets in 0, maximum timestamp from 7, local log from 8.
+    ListOffsets 0..=10 by records::list_offsets on Broker needs [Topic Describe];
+    /// Auto-creation, topic ids and names; 13 brings the top-level error.
+    Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
+    /// 10 (topic ids) is of Kafka 4.2.
+    OffsetCommit 0..=9 by groups::offset_commit on Broker needs [Group Read, Topic Read];
+    /// Several groups from 8.
+    OffsetFetch 0..=9 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
+    /// Several keys from 4. librdkafka takes version 0 as the sign that a broker knows LZ4.
+    FindCoordinator 0..=6 by coordinators::find_coordinator on Broker needs [Group Describe, TransactionalId Describe, Cluster ClusterAction];
+    /// Static members from 5.
+    JoinGroup 0..=9 by groups::join_group on Broker needs [Group Read];
+    /// Of classic groups.
+    Heartbeat 0..=4 by groups::heartbeat on Broker needs [Group Read];
+    /// Several members from 3.
+    LeaveGroup 0..=5 by groups::leave_group on Broker needs [Group Read];
+    /// Of classic groups.
+    SyncGroup 0..=5 by groups::sync_group on Broker needs [Group Read];
+    /// Classic groups.
+    DescribeGroups 0..=6 by groups::describe_groups on Broker needs [Group Describe];
+    /// Groups of all types.
+    ListGroups 0..=5 by groups::list_groups on Broker needs [Cluster Describe, Group Describe];
+    /// With version 0 the messages of the login follow without headers.
+    SaslHandshake 0..=1 by security::sasl_handshake on AnyNode needs [];
+    /// Any version is answered, see the handler.
+    ApiVersions 0..=4 by cluster::api_versions on AnyNode needs [];
+    /// Error messages from 1, topic ids from 7.
+    CreateTopics 0..=7 by topics::create_topics on ActiveController needs [Cluster Create, Topic Create, Topic DescribeConfigs];
+    /// By topic id from 6.
+    DeleteTopics 0..=6 by topics::delete_topics on ActiveController needs [Topic Delete, Topic Describe];
+    /// -1 deletes everything below the high watermark.
+    DeleteRecords 0..=2 by records::delete_records on Broker needs [Topic Delete];
+    /// Idempotent producers. 6 (two-phase commit) is not stable in 4.1.
+    InitProducerId 0..=5 by transactions::init_producer_id on Broker needs [TransactionalId Write, Cluster IdempotentWrite, Topic Write];
+    /// Consumers find out whether their leader has lost records.
+    OffsetForLeaderEpoch 0..=4 by records::offset_for_leader_epoch on Broker needs [Topic Describe];
+    /// Clients say which partitions a transaction has; with 4 and later brokers do, for clients whose first batch they get (KIP-890).
+    AddPartitionsToTxn 0..=5 by transactions::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
+    /// Of clients before KIP-890.
+    AddOffsetsToTxn 0..=4 by transactions::add_offsets_to_txn on Broker needs [TransactionalId Write, Group Read];
+    /// Each transaction has its own epoch from 5 on (KIP-890).
+    EndTxn 0..=5 by transactions::end_txn on Broker needs [TransactionalId Write];
+    /// Ends a transaction that hangs.
+    WriteTxnMarkers 0..=1 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
+    /// Members of the group are fenced from 3 on (KIP-447).
+    TxnOffsetCommit 0..=5 by transactions::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
+    /// Literal names alone in 0, as of the next two.
+    DescribeAcls 0..=3 by security::describe_acls on Broker needs [Cluster Describe];
+    /// One that is there already is a success.
+    CreateAcls 0..=3 by security::create_acls on ActiveController needs [Cluster Alter];
+    /// By filters.
+    DeleteAcls 0..=3 by security::delete_acls on ActiveController needs [Cluster Alter];
+    /// Of topics, brokers and groups.
+    DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Group DescribeConfigs, Cluster DescribeConfigs];
+    /// Replaces all configs of a resource; newer clients have IncrementalAlterConfigs.
+    AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
+    /// Errors of the whole request from 3, the file system from 4.
+    DescribeLogDirs 0..=4 by cluster::describe_log_dirs on Broker needs [Cluster Describe];
+    /// Says how long the session lasts from 1 on (KIP-368).
+    SaslAuthenticate 0..=2 by security::sasl_authenticate on AnyNode needs [];
+    /// A topic grows.
+    CreatePartitions 0..=3 by topics::create_partitions on ActiveController needs [Topic Alter];
+    /// For oneself, or from 3 on for others (KIP-373).
+    CreateDelegationToken 0..=3 by security::create_delegation_token on ActiveController needs [User CreateTokens];
+    /// By the owner and those that he has named.
+    RenewDelegationToken 0..=2 by security::renew_delegation_token on ActiveController needs [];
+    /// By the same.
+    ExpireDelegationToken 0..=2 by security::expire_delegation_token on ActiveController needs [];
+    /// Own ones, and those of others.
+    DescribeDelegationToken 0..=3 by security::describe_delegation_token on Broker needs [DelegationToken Describe, User DescribeTokens];
+    /// Groups without members.
+    DeleteGroups 0..=2 by groups::delete_groups on Broker needs [Group Delete];
+    /// Preferred or unclean.
+    ElectLeaders 0..=2 by topics::elect_leaders on ActiveController needs [Cluster Alter];
+    /// Changes some configs of a resource.
+    IncrementalAlterConfigs 0..=1 by config::incremental_alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
+    /// The replication factor may change from 1.
+    AlterPartitionReassignments 0..=1 by topics::alter_partition_reassignments on ActiveController needs [Cluster Alter];
+    /// Those under way.
+    ListPartitionReassignments 0..=0 by topics::list_partition_reassignments on ActiveController needs [Cluster Describe];
+    /// KIP-496.
+    OffsetDelete 0..=0 by groups::offset_delete on Broker needs [Group Delete, Topic Read];
+    /// What users, client ids and addresses may have.
+    DescribeClientQuotas 0..=1 by security::describe_client_quotas on Broker needs [Cluster DescribeConfigs];
+    /// Sets and removes quotas.
+    AlterClientQuotas 0..=1 by security::alter_client_quotas on ActiveController needs [Cluster AlterConfigs];
+    /// Which users there are for SCRAM; never their passwords.
+    DescribeUserScramCredentials 0..=0 by security::describe_user_scram_credentials on Broker needs [Cluster Describe];
+    /// Passwords come salted.
+    AlterUserScramCredentials 0..=0 by security::alter_user_scram_credentials on ActiveController needs [Cluster Alter];
+    /// Voters and learners that keep the metadata log.
+    DescribeQuorum 0..=2 by cluster::describe_quorum on ActiveController needs [Cluster Describe];
+    /// `group.version`.
+    UpdateFeatures 0..=2 by cluster::update_features on ActiveController needs [Cluster Alter];
+    /// Admin clients fall back to Metadata without it.
+    DescribeCluster 0..=2 by cluster::describe_cluster on AnyNode needs [Cluster Describe];
+    /// Idempotent ones, with their open transactions.
+    DescribeProducers 0..=0 by records::describe_producers on Broker needs [Topic Read];
+    /// Forgets a broker that is gone.
+    UnregisterBroker 0..=0 by cluster::unregister_broker on ActiveController needs [Cluster Alter];
+    /// What coordinators know of transactional ids.
+    DescribeTransactions 0..=0 by transactions::describe_transactions on Broker needs [TransactionalId Describe, Topic Describe];
+    /// Filters by duration from 1, by pattern from 2.
+    ListTransactions 0..=2 by transactions::list_transactions on Broker needs [TransactionalId Describe];
+    /// KIP-848. librdkafka wants version 1.
+    ConsumerGroupHeartbeat 0..=1 by groups::consumer_group_heartbeat on Broker needs [Group Read, Topic Describe];
+    /// Consumer groups; classic ones have DescribeGroups.
+    ConsumerGroupDescribe 0..=1 by groups::consumer_group_describe on Broker needs [Group Describe, Topic Describe];
+    /// Client metrics alone in 0.
+    ListConfigResources 0..=1 by config::list_config_resources on Broker needs [Cluster DescribeConfigs];
+    /// Admin clients fall back to Metadata without it.
+    DescribeTopicPartitions 0..=0 by topics::describe_topic_partitions on Broker needs [Topic Describe];
+    /// A node that follows the metadata log votes from now on.
+    AddRaftVoter 0..=0 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
+    /// And votes no more.
+    RemoveRaftVoter 0..=0 by cluster::remove_raft_voter on ActiveController needs [Cluster Alter];
+    /// Of `brokerctl migrate`; no Kafka broker has it.
+    CopyRecords 0..=0 by records::copy_records on Broker needs [Cluster ClusterAction];
+}
+
+/// A refused request costs the client its connection.
+fn outcome(answer: Answer) -> DispatchOutcome {
+    answer.unwrap_or_else(|refusal| DispatchOutcome::Close(refusal.to_string()))
+}
+
+impl Served {
+    /// Whether a node with these settings lets clients know of it.
+    pub fn is_offered(&self, config: &Config) -> bool {
+        self.is_stable || config.unstable_api_versions_enable
+    }
+}
+
+/// Whether clients may have transactions.
+pub fn offers_transactions(config: &Config) -> bool {
+    find(ApiKey::EndTxn as i16).is_some_and(|served| served.is_offered(config))
+}
+
+/// The row of an API key.
+pub fn find(api_key: i16) -> Option<&'static Served> {
+    let index = SERVED.binary_search_by(|served| (served.key as i16).cmp(&api_key)).ok()?;
+    Some(&SERVED[index])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_sorted_and_has_no_key_that_belongs_between_brokers() {
+        assert!(SERVED.windows(2).all(|pair| (pair[0].key as i16) < (pair[1].key as i16)));
+        let internal = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 71, 72, 73, 82];
+        for served in SERVED {
+            assert!(served.min_version <= served.max_version);
+            assert!(!internal.contains(&(served.key as i16)), "{}", served.key.name());
+        }
+    }
+
+    #[test]
+    fn versions_that_old_clients_test_for_are_in_range() {
+        for (key, version) in
+            [(ApiKey::FindCoordinator, 0), (ApiKey::InitProducerId, 0), (ApiKey::Metadata, 0)]
+        {
+            let served = find(key as i16).unwrap();
+            assert!((served.min_version..=served.max_version).contains(&version), "{}", key.name());
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! CreateTopics (key 19).
+//!
+//! The answer is given when the topics are in the metadata log and every shard has their partitions. Rules and messages are those of
+//! `coord::metadata::decide`; this file translates. Source: `ControllerApis.createTopics`.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+
+use broker_engine::controller;
+use coord::config::{TOPIC_CONFIGS, TopicDefaults, effective_config};
+use coord::metadata::decide::{CreatedTopic, NewTopic};
+use coord::metadata::names::ZNODES_TOPIC;
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+use protocol::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+
+use crate::api::{Answer, Call};
+
+/// Since this version who changes too much is refused (KIP-599); clients before it would take that for the end.
+const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
+
+/// Creates the topics, or only checks them.
+pub async fn handle(call: Call) -> Answer {
+    let mut request: CreateTopicsRequest<'_> = call.decode()?;
+    let denied = take_denied(&call, &mut request);
+    let mut topics: Vec<NewTopic> = request.topics.iter().map(new_topic).collect();
+    let mut response = CreateTopicsResponse::default();
+    if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
+        // Only valid topics are charged, and only charged ones are created.
+        let validated = create(&call, topics.clone(), true).await;
+        let (valid, invalid): (Vec<_>, Vec<_>) =
+            validated.into_iter().partition(|result| result.error_code == 0);
+        let partitions = valid.iter().map(|result| result.num_partitions.unsigned_abs() as usize).collect();
+        let admission = call.charge_mutations(quota, partitions).await;
+        let (admitted, rejected) = valid.split_at(admission.admitted);
+        let admitted: HashSet<&str> = admitted.iter().map(|result| &*result.name).collect();
+        topics.retain(|topic| admitted.contains(topic.name.as_str()));
+        let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+        response.topics = invalid;
+        response.topics.extend(
+            rejected
+                .iter()
+                .map(|result| failed_result(result.name.to_string(), error, error.message().to_owned())),
+        );
+    }
+    response.topics.splice(..0, create(&call, topics, request.validate_only).await);
+    complete(&call, &mut response, denied);
+    call.respond(&response)
+}
+
+/// Removes the topics that the client may not create, and returns their names.
+pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
+    let creates_all = call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+    let may_create = |name: &str| {
+        // The ZooKeeper tree's topic gets its configs from the broker, never from a client.
+        let is_reserved = name == ZNODES_TOPIC && !call.session.is_node;
+        !is_reserved && (creates_all || call.check(Operation::Create, ResourceType::Topic, name).is_ok())
+    };
+    let denied = request.topics.extract_if(.., |topic| !may_create(&topic.name));
+    denied.map(|topic| topic.name.into_owned()).collect()
+}
+
+/// Hides the configs that the client may not describe, and adds the errors of denied topics.
+pub(crate) fn complete(call: &Call, response: &mut CreateTopicsResponse<'_>, denied: Vec<String>) {
+    let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    for result in &mut response.topics {
+        if result.error_code == 0
+            && !call.shows(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
+        {
+            *result = CreatableTopicResult {
+                name: std::mem::take(&mut result.name),
+                topic_id: result.topic_id,
+                error_message: None,
+                topic_config_error_code: error.code(),
+                ..Default::default()
+            };
+        }
+    }
+    for name in denied {
+        response.topics.push(failed_result(name, error, "Authorization failed.".to_owned()));
+    }
+}
+
+async fn create(
+    call: &Call,
+    topics: Vec<NewTopic>,
+    validate_only: bool,
+) -> Vec<CreatableTopicResult<'static>> {
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let outcome = controller::create_topics(&call.shard, topics, validate_only).await;
+    let live = call.shard.live();
+    match outcome {
+        Ok(reply) => reply
+            .into_iter()
+            .map(|(name, outcome)| match outcome {
+                Ok(created) => created_result(name, &created, &live.topic_defaults),
+                Err(error) => failed_result(name, error.code(), error.to_string()),
+            })
+            .collect(),
+        // The whole request failed: each topic says so.
+        Err(error) => {
+            names.into_iter().map(|name| failed_result(name, error.code(), error.to_string())).collect()
+        }
+    }
+}
+
+fn new_topic(topic: &CreatableTopic<'_>) -> NewTopic {
+    NewTopic {
+        name: topic.name.to_string(),
+        num_partitions: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        assignments: topic
+            .assignments
+            .iter()
+            .map(|a| (a.partition_index, a.broker_ids.iter().copied().map(BrokerId).collect()))
+            .collect(),
+        configs: topic
+            .configs
+            .iter()
+            .map(|config| (config.name.to_string(), config.value.as_deref().map(str::to_owned)))
+            .collect(),
+    }
+}
+
+fn created_result(
+    name: String,
+    created: &CreatedTopic,
+    defaults: &TopicDefaults,
+) -> CreatableTopicResult<'static> {
+    let configs = TOPIC_CONFIGS
+        .iter()
+        .map(|definition| {
+            let config = effective_config(definition, &created.configs, defaults);
+            CreatableTopicConfigs {
+                name: Cow::Borrowed(definition.name),
+                value: Some(Cow::Owned(config.value)),
+                config_source: config.source.wire(),
+                ..Default::default()
+            }
+        })
+        .collect();
+    CreatableTopicResult {
+        name: Cow::Owned(name),
+        topic_id: created.id,
+        num_partitions: created.num_partitions,
+        replication_factor: created.replication_factor,
+        configs: Some(configs),
+        error_message: None,
+        ..Default::default()
+    }
+}
+
+fn failed_result(name: String, error: ErrorCode, message: String) -> CreatableTopicResult<'static> {
+    CreatableTopicResult {
+        name: Cow::Owned(name),
+        error_code: error.code(),
+        error_message: Some(Cow::Owned(message)),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,240 @@
+//! DeleteTopics (key 20): by name, from version 6 on also by id.
+//!
+//! Source: `ControllerApis.deleteTopics`.
+
+use std::borrow::Cow;
+
+use broker_engine::controller;
+use coord::CoordError;
+use coord::metadata::decide::{self, TopicSelector};
+use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::{MetadataImage, TopicImage};
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
+use uuid::Uuid;
+
+use crate::api::{Answer, Call};
+
+/// Since this version who changes too much is refused (KIP-599).
+const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
+
+/// Deletes the topics.
+pub async fn handle(call: Call) -> Answer {
+    let mut request: DeleteTopicsRequest<'_> = call.decode()?;
+    let denied = take_denied(&call, &mut request);
+    let (mut selectors, mut responses) = selectors(&request);
+    responses.extend(denied);
+    if call.shard.config().delete_topic_enable {
+        if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
+            let (valid, partitions) = validate(&call.shard.image(), &selectors, &mut responses);
+            let admission = call.charge_mutations(quota, partitions).await;
+            selectors = valid;
+            let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+            let image = call.shard.image();
+            for selector in selectors.drain(admission.admitted..) {
+                let mut rejected = failed(&selector, error, error.message().to_owned());
+                if let Some(topic) = find(&image, &selector) {
+                    (rejected.name, rejected.topic_id) = (Some(topic.name.to_string().into()), topic.id);
+                }
+                responses.push(rejected);
+            }
+        }
+        match controller::delete_topics(&call.shard, selectors.clone()).await {
+            Ok(reply) => responses.extend(reply.into_iter().map(|(selector, outcome)| match outcome {
+                Ok(deleted) => DeletableTopicResult {
+                    name: Some(Cow::Owned(deleted.name.to_string())),
+                    topic_id: deleted.id,
+                    ..Default::default()
+                },
+                Err(error) => failed(&selector, error.code(), error.to_string()),
+            })),
+            Err(error) => {
+                responses.extend(selectors.iter().map(|s| failed(s, error.code(), error.to_string())));
+            }
+        }
+    } else {
+        let error = CoordError::TopicDeletionDisabled;
+        // Clients before version 3 do not know the right code.
+        let code = if call.version < 3 { ErrorCode::INVALID_REQUEST } else { error.code() };
+        responses.extend(selectors.iter().map(|selector| failed(selector, code, error.to_string())));
+    }
+    call.respond(&DeleteTopicsResponse { responses, ..Default::default() })
+}
+
+/// The selectors whose deletion would succeed, and the number of partitions of each. The errors of the others go to `responses`.
+fn validate(
+    image: &MetadataImage,
+    selectors: &[TopicSelector],
+    responses: &mut Vec<DeletableTopicResult<'static>>,
+) -> (Vec<TopicSelector>, Vec<usize>) {
+    let (mut valid, mut partitions) = (Vec::new(), Vec::new());
+    for (selector, outcome) in decide::delete_topics(image, selectors).reply {
+        match outcome {
+            Ok(deleted) => {
+                partitions.push(image.topic_by_id(deleted.id).map_or(0, |topic| topic.partitions.len()));
+                valid.push(selector);
+            }
+            Err(error) => responses.push(failed(&selector, error.code(), error.to_string())),
+        }
+    }
+    (valid, partitions)
+}
+
+/// Removes the topics that the client may not delete, and returns their errors.
+pub(crate) fn take_denied(
+    call: &Call,
+    request: &mut DeleteTopicsRequest<'_>,
+) -> Vec<DeletableTopicResult<'static>> {
+    let image = call.shard.image();
+    let mut denied = Vec::new();
+    let mut is_allowed = |selector: TopicSelector| {
+        authorized(call, &image, &selector).map_err(|result| denied.push(result)).is_ok()
+    };
+    request.topic_names.retain(|name| is_allowed(TopicSelector::Name(name.to_string())));
+    request.topics.retain(|topic| match (&topic.name, topic.topic_id.is_nil()) {
+        (Some(name), true) => is_allowed(TopicSelector::Name(name.to_string())),
+        (None, false) => is_allowed(TopicSelector::Id(topic.topic_id)),
+        // Invalid: it selects nothing.
+        _ => true,
+    });
+    denied
+}
+
+/// Adds the errors of denied topics to the controller's response.
+pub(crate) fn complete(
+    _: &Call,
+    response: &mut DeleteTopicsResponse<'_>,
+    denied: Vec<DeletableTopicResult<'static>>,
+) {
+    for result in denied {
+        response.responses.push(result);
+    }
+}
+
+/// Refuses what the client may not delete. By id it hears the topic's name only if it may know of it.
+fn authorized(
+    call: &Call,
+    image: &MetadataImage,
+    selector: &TopicSelector,
+) -> Result<(), DeletableTopicResult<'static>> {
+    let name = match selector {
+        TopicSelector::Name(name) => name.as_str(),
+        TopicSelector::Id(id) => match image.topic_by_id(*id) {
+            Some(topic) => &topic.name,
+            None if call
+                .ask(|authority| authority.shows(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)) =>
+            {
+                return Ok(());
+            }
+            // The controller may already know the topic, and without its name the ACLs cannot be checked.
+            None => {
+                let error = CoordError::UnknownTopicId;
+                return Err(failed(selector, error.code(), error.to_string()));
+            }
+        },
+    };
+    // Its deletion would remove every znode, whatever the znodes' own ACLs say.
+    if name == ZNODES_TOPIC && !is_super_user(call) {
+        let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");
+        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+    }
+    call.check(Operation::Delete, ResourceType::Topic, name).map_err(|error| {
+        if image.topic(name).is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
+            let unknown = CoordError::UnknownTopicOrPartition;
+            return failed(selector, unknown.code(), unknown.to_string());
+        }
+        let mut refused = failed(selector, error, "Authorization failed.".to_owned());
+        if refused.name.is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
+            refused.name = Some(Cow::Owned(name.to_owned()));
+        }
+        refused
+    })
+}
+
+fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i TopicImage> {
+    let topic = match selector {
+        TopicSelector::Name(name) => image.topic(name),
+        TopicSelector::Id(id) => image.topic_by_id(*id),
+    };
+    topic.map(|topic| &**topic)
+}
+
+fn is_super_user(call: &Call) -> bool {
+    call.ask(|authority| authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal)))
+}
+
+/// What is to be deleted, and the answers about topics that are not named as they have to be.
+fn selectors(request: &DeleteTopicsRequest<'_>) -> (Vec<TopicSelector>, Vec<DeletableTopicResult<'static>>) {
+    let mut selectors: Vec<_> =
+        request.topic_names.iter().map(|name| TopicSelector::Name(name.to_string())).collect();
+    let mut refused = Vec::new();
+    for topic in &request.topics {
+        let problem = match (&topic.name, topic.topic_id) {
+            (Some(name), id) if id.is_nil() => {
+                selectors.push(TopicSelector::Name(name.to_string()));
+                continue;
+            }
+            (None, id) if !id.is_nil() => {
+                selectors.push(TopicSelector::Id(id));
+                continue;
+            }
+            (None, _) => "Neither topic name nor id were specified.",
+            (Some(_), _) => "You may not specify both topic name and topic id.",
+        };
+        refused.push(DeletableTopicResult {
+            name: topic.name.as_ref().map(|name| Cow::Owned(name.to_string())),
+            topic_id: topic.topic_id,
+            error_code: ErrorCode::INVALID_REQUEST.code(),
+            error_message: Some(Cow::Borrowed(problem)),
+            ..Default::default()
+        });
+    }
+    (selectors, refused)
+}
+
+fn failed(selector: &TopicSelector, error: ErrorCode, message: String) -> DeletableTopicResult<'static> {
+    let (name, topic_id) = match selector {
+        TopicSelector::Name(name) => (Some(Cow::Owned(name.clone())), Uuid::nil()),
+        TopicSelector::Id(id) => (None, *id),
+    };
+    DeletableTopicResult {
+        name,
+        topic_id,
+        error_code: error.code(),
+        error_message: Some(Cow::Owned(message)),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::messages::delete_topics::DeleteTopicState;
+
+    #[test]
+    fn a_topic_with_both_names_or_none_is_refused_and_the_others_are_deleted() {
+        let id = Uuid::from_u128(7);
+        let topic = |name: Option<&'static str>, topic_id| DeleteTopicState {
+            name: name.map(Cow::Borrowed),
+            topic_id,
+            ..Default::default()
+        };
+        let request = DeleteTopicsRequest {
+            topics: vec![
+                topic(Some("both"), id),
+                topic(Some("name"), Uuid::nil()),
+                topic(None, Uuid::nil()),
+                topic(None, id),
+            ],
+            ..Default::default()
+        };
+        let (selectors, refused) = selectors(&request);
+        assert_eq!(selectors, [TopicSelector::Name("name".into()), TopicSelector::Id(id)]);
+        let refused: Vec<_> =
+            refused.iter().map(|row| (row.name.as_deref(), row.topic_id, row.error_code)).collect();
+        let code = ErrorCode::INVALID_REQUEST.code();
+        assert_eq!(refused, [(Some("both"), id, code), (None, Uuid::nil(), code)]);
+    }
+}

@@ -1,0 +1,301 @@
+//! Metadata (key 3): brokers, topics, partitions and their leaders; creates missing topics on the way.
+//!
+//! A missing topic that may be created is created before the answer, which then has it. (Kafka answers UNKNOWN_TOPIC_OR_PARTITION and
+//! creates it behind the scenes; clients come again either way.) Source: `KafkaApis.handleTopicMetadataRequest`.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+
+use broker_engine::controller::{self, contact};
+use coord::metadata::decide::NewTopic;
+use coord::metadata::{MetadataImage, PartitionImage, TopicImage, names};
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use uuid::Uuid;
+
+use crate::api::{Answer, Call};
+use crate::net::DispatchOutcome;
+use crate::shard::Shard;
+
+/// What stands in the place of allowed operations when nobody asked.
+pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+
+/// What the client may do with the cluster, if it asks and may know.
+pub(crate) fn cluster_operations(call: &Call, is_asked: bool) -> i32 {
+    match is_asked {
+        false => OPERATIONS_NOT_ASKED,
+        true if call.shows(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) => {
+            call.operations(ResourceType::Cluster, CLUSTER_NAME)
+        }
+        true => 0,
+    }
+}
+
+/// Answers from this shard's image, after creating what is missing and may be created.
+pub async fn handle(call: Call) -> Answer {
+    let request: MetadataRequest<'_> = call.decode()?;
+    if asks_by_id_too_early(&request, call.version) {
+        return call.respond(&invalid(&request));
+    }
+    let mut failures = HashMap::new();
+    let mut missing = missing_topics(&call.shard.image(), &request);
+    if call.shard.config().auto_create_topics_enable && !missing.is_empty() {
+        missing.retain(|topic| match may_create(&call, &topic.name) {
+            Ok(()) => true,
+            Err(refused) => {
+                failures.insert(topic.name.clone(), refused);
+                false
+            }
+        });
+        // Topics over the quota stay unknown, so the client asks again. Its connection carries records too, and is not paused.
+        if let Some(quota) = call.mutation_quota(0) {
+            let partitions = call.shard.config().num_partitions.unsigned_abs() as usize;
+            let admission = quota.charge(&call.shard, vec![partitions; missing.len()]).await;
+            missing.truncate(admission.admitted);
+        }
+        if !missing.is_empty() {
+            failures.extend(controller::auto_create(&call.shard, missing).await);
+        }
+    }
+    let image = call.shard.image();
+    let controller_id = call.shard.metadata.controller_id(&image);
+    let asked = Asked { call: &call, image: &image, request: &request, failures: &failures };
+    let answer = call.respond(&asked.response(controller_id))?;
+    Ok(match answer {
+        // It may be old news. Clients prefer to ask whoever has least to do, which is nobody as much as a broker that is cut off: without the connection they ask another next.
+        DispatchOutcome::Respond(segments) if is_cut_off(&call.shard, &image) => {
+            let why = "this broker is cut off from all others and hears no active controller".to_owned();
+            DispatchOutcome::RespondAndClose(segments, why)
+        }
+        answer => answer,
+    })
+}
+
+/// Who asks for a topic that is not there needs the right to know of it, and to create it there or anywhere.
+fn may_create(call: &Call, topic: &str) -> Result<(), ErrorCode> {
+    call.check(Operation::Describe, ResourceType::Topic, topic)?;
+    match call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+        true => Ok(()),
+        false => call.check(Operation::Create, ResourceType::Topic, topic),
+    }
+}
+
+/// Whether this broker reaches nobody who would know better.
+fn is_cut_off(shard: &Rc<Shard>, image: &MetadataImage) -> bool {
+    shard.replication.replicas.is_cut_off_from(contact::others(shard, image))
+}
+
+/// Topic ids came with version 10, but Kafka's brokers took them from version 12 on.
+fn asks_by_id_too_early(request: &MetadataRequest<'_>, version: i16) -> bool {
+    let by_id = |topic: &MetadataRequestTopic<'_>| topic.name.is_none() || !topic.topic_id.is_nil();
+    (10..12).contains(&version) && request.topics.iter().flatten().any(by_id)
+}
+
+/// As `MetadataRequest.getErrorResponse`: the topics alone, all refused.
+fn invalid<'a>(request: &'a MetadataRequest<'_>) -> MetadataResponse<'a> {
+    let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
+        error_code: ErrorCode::INVALID_REQUEST.code(),
+        // These versions have no null here.
+        name: Some(Cow::Borrowed(topic.name.as_deref().unwrap_or_default())),
+        topic_id: topic.topic_id,
+        topic_authorized_operations: OPERATIONS_NOT_ASKED,
+        ..Default::default()
+    });
+    MetadataResponse {
+        topics: topics.collect(),
+        controller_id: -1,
+        cluster_authorized_operations: OPERATIONS_NOT_ASKED,
+        ..Default::default()
+    }
+}
+
+/// Topics that do not exist and may be created: asked for by name, allowed by the client, with a valid name that no part of the broker
+/// has reserved.
+fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<NewTopic> {
+    if !request.allow_auto_topic_creation {
+        return Vec::new();
+    }
+    let mut seen = HashSet::new();
+    let asked = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
+    asked
+        .filter_map(|topic| topic.name.as_deref())
+        .filter(|name| image.topic(name).is_none() && names::validate(name).is_ok())
+        .filter(|name| !names::is_internal(name) && *name != names::CLUSTER_METADATA_TOPIC)
+        .filter(|name| seen.insert(*name))
+        .map(|name| NewTopic {
+            name: name.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            ..NewTopic::default()
+        })
+        .collect()
+}
+
+/// A request, and what its answer is made from.
+struct Asked<'a> {
+    call: &'a Call,
+    image: &'a MetadataImage,
+    request: &'a MetadataRequest<'a>,
+    /// Topics that could not be created.
+    failures: &'a HashMap<String, ErrorCode>,
+}
+
+impl<'a> Asked<'a> {
+    fn response(&self, controller_id: i32) -> MetadataResponse<'a> {
+        let Asked { call, image, request, .. } = self;
+        let all = match &request.topics {
+            None => true,
+            Some(topics) => call.version == 0 && topics.is_empty(),
+        };
+        let topics = if all {
+            let topics = image.topics().filter(|topic| self.shows(&topic.name));
+            topics.map(|topic| self.topic(topic)).collect()
+        } else {
+            let mut seen = HashSet::new();
+            let asked = request.topics.iter().flatten();
+            asked
+                .filter(|topic| seen.insert((topic.topic_id, topic.name.as_deref())))
+                .map(|topic| self.asked_topic(topic))
+                .collect()
+        };
+        let brokers = image.brokers().filter(|broker| !broker.fenced).filter_map(|broker| {
+            let endpoint = broker.endpoint(call.listener())?;
+            Some(MetadataResponseBroker {
+                node_id: broker.id.0,
+                host: Cow::Borrowed(&endpoint.host),
+                port: i32::from(endpoint.port),
+                rack: broker.rack.as_deref().map(Cow::Borrowed),
+                ..Default::default()
+            })
+        });
+        MetadataResponse {
+            controller_id,
+            brokers: brokers.collect(),
+            cluster_id: Some(Cow::Owned(protocol::uuid_text(image.cluster_id()))),
+            topics,
+            cluster_authorized_operations: cluster_operations(
+                call,
+                request.include_cluster_authorized_operations,
+            ),
+            ..Default::default()
+        }
+    }
+
+    fn shows(&self, topic: &str) -> bool {
+        self.call.shows(Operation::Describe, ResourceType::Topic, topic)
+    }
+
+    fn operations(&self, topic: &str) -> i32 {
+        match self.request.include_topic_authorized_operations {
+            true => self.call.operations(ResourceType::Topic, topic),
+            false => OPERATIONS_NOT_ASKED,
+        }
+    }
+
+    fn asked_topic(&self, asked: &'a MetadataRequestTopic<'_>) -> MetadataResponseTopic<'a> {
+        let name = asked.name.as_deref();
+        let by_name = asked.topic_id.is_nil();
+        let found = match name {
+            Some(name) if by_name => self.image.topic(name),
+            _ => self.image.topic_by_id(asked.topic_id),
+        };
+        let named = found.map(|topic| &*topic.name).or(name.filter(|_| by_name));
+        if named.is_some_and(|name| !self.shows(name)) {
+            // By name: without a word on whether it exists. By id: without its name.
+            return MetadataResponseTopic {
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
+                name: if by_name { name.map(Cow::Borrowed) } else { None },
+                topic_id: asked.topic_id,
+                is_internal: by_name && name.is_some_and(names::is_internal),
+                topic_authorized_operations: OPERATIONS_NOT_ASKED,
+                ..Default::default()
+            };
+        }
+        if let Some(topic) = found {
+            return self.topic(topic);
+        }
+        let error = match name {
+            Some(name) if by_name => match self.failures.get(name) {
+                Some(error) => *error,
+                None if names::validate(name).is_err() => ErrorCode::INVALID_TOPIC_EXCEPTION,
+                None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            },
+            _ => ErrorCode::UNKNOWN_TOPIC_ID,
+        };
+        MetadataResponseTopic {
+            error_code: error.code(),
+            name: if by_name { name.map(Cow::Borrowed) } else { None },
+            topic_id: if by_name { Uuid::nil() } else { asked.topic_id },
+            is_internal: name.is_some_and(names::is_internal),
+            // By name a client may ask what it may do with a topic that is not there yet.
+            topic_authorized_operations: match name {
+                Some(name) if by_name => self.operations(name),
+                _ => OPERATIONS_NOT_ASKED,
+            },
+            ..Default::default()
+        }
+    }
+
+    fn topic(&self, topic: &'a TopicImage) -> MetadataResponseTopic<'a> {
+        let partitions = topic
+            .indexed_partitions()
+            .map(|(index, partition)| MetadataResponsePartition {
+                error_code: self.partition_error(partition).code(),
+                partition_index: index.0,
+                leader_id: partition.leader.0,
+                leader_epoch: partition.leader_epoch.0,
+                replica_nodes: partition.replicas.iter().map(|id| id.0).collect(),
+                isr_nodes: partition.in_sync_replicas.iter().map(|id| id.0).collect(),
+                offline_replicas: offline_replicas(self.image, partition),
+                ..Default::default()
+            })
+            .collect();
+        MetadataResponseTopic {
+            name: Some(Cow::Borrowed(&topic.name)),
+            topic_id: topic.id,
+            is_internal: topic.is_internal(),
+            partitions,
+            topic_authorized_operations: self.operations(&topic.name),
+            ..Default::default()
+        }
+    }
+
+    fn partition_error(&self, partition: &PartitionImage) -> ErrorCode {
+        match self.image.broker(partition.leader).filter(|broker| !broker.fenced) {
+            None => ErrorCode::LEADER_NOT_AVAILABLE,
+            Some(broker) if broker.endpoint(self.call.listener()).is_some() => ErrorCode::NONE,
+            Some(_) if self.call.version <= 5 => ErrorCode::LEADER_NOT_AVAILABLE,
+            Some(_) => ErrorCode::LISTENER_NOT_FOUND,
+        }
+    }
+}
+
+/// Replicas on brokers that are fenced or gone.
+pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage) -> Vec<i32> {
+    partition.replicas.iter().filter(|id| !image.is_active(**id)).map(|id| id.0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::frame::encode_response;
+
+    #[test]
+    fn topics_asked_for_by_id_in_versions_that_cannot_are_refused_in_an_answer() {
+        let by_id = MetadataRequestTopic { topic_id: Uuid::from_u128(7), ..Default::default() };
+        let request = MetadataRequest { topics: Some(vec![by_id]), ..Default::default() };
+        for version in 10..12 {
+            assert!(asks_by_id_too_early(&request, version));
+            let response = invalid(&request);
+            assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_REQUEST.code());
+            assert!(encode_response(1, &response, version).is_ok(), "version {version}");
+        }
+        assert!(!asks_by_id_too_early(&request, 12));
+    }
+}

@@ -1,0 +1,41 @@
+//! AddOffsetsToTxn (key 25): the offsets of a group become part of a transaction, that is, the group's partition of `__consumer_offsets` does.
+//!
+//! Source: `KafkaApis.handleAddOffsetsToTxnRequest`.
+
+use broker_engine::coordinators::home::home_of;
+use broker_engine::transactions::request::request;
+use coord::coordinator::Coordinator;
+use coord::group::GroupCoordinator;
+use coord::security::{Operation, ResourceType};
+use coord::transaction::api::Partitions;
+use coord::transaction::{Producer, Request};
+use protocol::ErrorCode;
+use protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+
+use crate::api::coordinators::coordinator_topic;
+use crate::api::old_versions::producer_fenced;
+use crate::api::{Answer, Call};
+
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
+
+/// Asks the coordinator of the transactional id.
+pub async fn handle(call: Call) -> Answer {
+    let asked: AddOffsetsToTxnRequest<'_> = call.decode()?;
+    let error = add(&call, &asked).await.err().unwrap_or(ErrorCode::NONE);
+    let error = producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED);
+    call.respond(&AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() })
+}
+
+async fn add(call: &Call, asked: &AddOffsetsToTxnRequest<'_>) -> Result<(), ErrorCode> {
+    call.check(Operation::Write, ResourceType::TransactionalId, &asked.transactional_id)?;
+    call.check(Operation::Read, ResourceType::Group, &asked.group_id)?;
+    // The group may have had nothing to keep so far.
+    coordinator_topic::ensure_offsets_topic(&call.shard)
+        .await
+        .map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    let home = home_of::<_, GroupCoordinator>(&*call.shard, &asked.group_id)?;
+    let partitions = Partitions::from([(GroupCoordinator::TOPIC.to_owned(), [home.partition].into())]);
+    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let add = Request::Add { producer, partitions, version: 0 };
+    request(&call.shard, &asked.transactional_id, add).await.map(drop)
+}

@@ -1,0 +1,40 @@
+//! EndTxn (key 26): a transaction is committed or aborted. The answer leaves when that is decided for good; the partitions are told afterwards.
+//!
+//! Source: `KafkaApis.handleEndTxnRequest`, KIP-890 (version 5 answers with the epoch of the next transaction).
+
+use broker_engine::transactions::request::request;
+use coord::security::{Operation, ResourceType};
+use coord::transaction::{Producer, Request};
+use protocol::messages::{EndTxnRequest, EndTxnResponse};
+
+use crate::api::old_versions::producer_fenced;
+use crate::api::{Answer, Call};
+
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
+const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;
+
+/// Asks the coordinator of the transactional id.
+pub async fn handle(call: Call) -> Answer {
+    let asked: EndTxnRequest<'_> = call.decode()?;
+    let end = Request::End {
+        producer: Producer { id: asked.producer_id, epoch: asked.producer_epoch },
+        is_commit: asked.committed,
+        version: if call.version >= FIRST_VERSION_WITH_NEXT_EPOCH { 2 } else { 0 },
+        spare_producer_id: None,
+    };
+    let allowed = call.check(Operation::Write, ResourceType::TransactionalId, &asked.transactional_id);
+    let ended = match allowed {
+        Ok(()) => request(&call.shard, &asked.transactional_id, end).await,
+        Err(refused) => Err(refused),
+    };
+    let response = match ended {
+        Ok(producer) => {
+            EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..Default::default() }
+        }
+        Err(error) => {
+            let error = producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED);
+            EndTxnResponse { error_code: error.code(), ..Default::default() }
+        }
+    };
+    call.respond(&response)
+}

@@ -1,0 +1,96 @@
+//! InitProducerId (key 22): an id for an idempotent or transactional producer.
+//!
+//! Without a transactional id Kafka hands out a fresh id with epoch 0, whatever id the producer had before: an idempotent producer bumps
+//! its own epoch (KIP-360). With one the transaction coordinator decides, and whoever had the id before is fenced.
+//! Source: `KafkaApis.handleInitProducerIdRequest`, `TransactionCoordinator.handleInitProducerId`.
+
+use broker_engine::transactions;
+use coord::security::{Operation, ResourceType};
+use coord::transaction::{Producer, Request};
+use protocol::ErrorCode;
+use protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+
+use crate::api::old_versions::producer_fenced;
+use crate::api::table::offers_transactions;
+use crate::api::{Answer, Call};
+
+const NO_PRODUCER_ID: i64 = -1;
+const NO_PRODUCER_EPOCH: i16 = -1;
+
+/// Since this version a fenced producer is told so.
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
+
+/// Answers with an id of this shard's block, or with what the coordinator says.
+pub async fn handle(call: Call) -> Answer {
+    let request: InitProducerIdRequest<'_> = call.decode()?;
+    let begun = match request.transactional_id.as_deref() {
+        _ if !is_valid(&request) => Err(ErrorCode::INVALID_REQUEST),
+        _ if let Err(refused) = authorized(&call, &request) => Err(refused),
+        Some(_) if !offers_transactions(call.shard.config()) => Err(ErrorCode::UNSUPPORTED_VERSION),
+        None => {
+            let next = call.shard.metadata.producer_ids.next(&call.shard).await;
+            next.map(|id| Producer { id: id.0, epoch: 0 }).map_err(|error| error.code())
+        }
+        Some(transactional_id) => {
+            let expected = Producer { id: request.producer_id, epoch: request.producer_epoch };
+            let init = Request::Init {
+                timeout_ms: request.transaction_timeout_ms,
+                expected: (expected.id != NO_PRODUCER_ID).then_some(expected),
+                spare_producer_id: None,
+            };
+            transactions::request::request(&call.shard, transactional_id, init).await
+        }
+    };
+    let response = match begun {
+        Ok(Producer { id, epoch }) => {
+            InitProducerIdResponse { producer_id: id, producer_epoch: epoch, ..Default::default() }
+        }
+        Err(error) => failed(producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED)),
+    };
+    call.respond(&response)
+}
+
+/// Who produces without transactions needs either right (KIP-679).
+fn authorized(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
+    match request.transactional_id.as_deref() {
+        Some(id) => call.check(Operation::Write, ResourceType::TransactionalId, id),
+        None if call.ask(|authority| authority.allows_any(Operation::Write, ResourceType::Topic)) => Ok(()),
+        None => call.check_cluster(Operation::IdempotentWrite),
+    }
+}
+
+fn is_valid(request: &InitProducerIdRequest<'_>) -> bool {
+    let is_half = (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH);
+    !is_half && request.transactional_id.as_deref() != Some("")
+}
+
+fn failed(error: ErrorCode) -> InitProducerIdResponse<'static> {
+    InitProducerIdResponse {
+        error_code: error.code(),
+        producer_id: NO_PRODUCER_ID,
+        producer_epoch: NO_PRODUCER_EPOCH,
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_producer_names_itself_in_full_or_not_at_all() {
+        let idempotent = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        assert!(is_valid(&idempotent));
+        assert!(is_valid(&InitProducerIdRequest { producer_id: 5, producer_epoch: 3, ..idempotent.clone() }));
+        assert!(!is_valid(&InitProducerIdRequest {
+            producer_id: 5,
+            producer_epoch: -1,
+            ..idempotent.clone()
+        }));
+        assert!(is_valid(&InitProducerIdRequest {
+            transactional_id: Some("t".into()),
+            ..idempotent.clone()
+        }));
+        assert!(!is_valid(&InitProducerIdRequest { transactional_id: Some("".into()), ..idempotent }));
+    }
+}

@@ -1,0 +1,44 @@
+//! ListTransactions (key 66): the transactional ids of this broker's coordinators, or some of them (KIP-664, KIP-994, KIP-1152).
+//!
+//! Source: `TransactionStateManager.listTransactionStates`.
+
+use broker_engine::coordinators::CoordinatorHost;
+use coord::security::{Operation, ResourceType};
+use coord::transaction::{TransactionCoordinator, TransactionState};
+use protocol::ErrorCode;
+use protocol::messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::{Answer, Call};
+
+/// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
+const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+/// Asks all coordinators; one that is loading is the error of the whole answer.
+pub async fn handle(call: Call) -> Answer {
+    let request: ListTransactionsRequest<'_> = call.decode()?;
+    let is_known = |name: &str| {
+        TransactionState::ALL.iter().any(|state| state.name() == name) || KAFKA_ONLY_STATES.contains(&name)
+    };
+    let unknown = request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
+    let submitted = CoordinatorRequest::of(&call);
+    let now = CoordinatorHost::<TransactionCoordinator>::now(&*call.shard);
+    let look = move |coordinator: &TransactionCoordinator| coordinator.list(&submitted.decode(), now);
+    let found = coordinate::read_everywhere::<TransactionCoordinator, _, _>(&call.shard, look).await;
+    let found = found.and_then(|found| found.into_iter().collect::<Result<Vec<_>, ErrorCode>>());
+    let response = match found {
+        Ok(found) => ListTransactionsResponse {
+            transaction_states: found
+                .into_iter()
+                .flatten()
+                .filter(|state| {
+                    call.shows(Operation::Describe, ResourceType::TransactionalId, &state.transactional_id)
+                })
+                .collect(),
+            unknown_state_filters: unknown,
+            ..Default::default()
+        },
+        Err(error) => ListTransactionsResponse { error_code: error.code(), ..Default::default() },
+    };
+    call.respond(&response)
+}

@@ -1,0 +1,162 @@
+//! TxnOffsetCommit (key 28): how far a group has read, as a part of a transaction.
+//!
+//! The coordinator of the transactional id has to know of the group's partition first, as for any batch of a transaction. Partitions that do not exist are refused one
+//! by one, as by OffsetCommit.
+//!
+//! Source: `KafkaApis.handleTxnOffsetCommitRequest`, `GroupCoordinatorService.commitTransactionalOffsets`.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::home::home_of;
+use broker_engine::data::partitions;
+use broker_engine::transactions::admission::NotAdmitted;
+use broker_engine::transactions::offsets::{self, OffsetsClient};
+use coord::coordinator::RequestContext;
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::metadata::MetadataImage;
+use coord::security::{Operation, ResourceType};
+use coord::transaction::Producer;
+use protocol::ErrorCode;
+use protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+
+use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::merge::merge_by_name;
+use crate::api::{Answer, Call, Refusal};
+use crate::shard::Shard;
+
+const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
+/// Since this version the group's coordinator adds the group's partition to the transaction.
+const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 5;
+/// Before this version producers take COORDINATOR_LOAD_IN_PROGRESS for an unknown error (KAFKA-7296).
+const FIRST_VERSION_WITH_LOADING: i16 = 2;
+
+/// Asks the group's coordinator.
+pub async fn handle(call: Call) -> Answer {
+    let request: TxnOffsetCommitRequest<'_> = call.decode()?;
+    let allowed = call
+        .check(Operation::Write, ResourceType::TransactionalId, &request.transactional_id)
+        .and_then(|()| call.check(Operation::Read, ResourceType::Group, &request.group_id));
+    if let Err(refused) = allowed {
+        let topics = failed(&request, refused);
+        return call.respond(&TxnOffsetCommitResponse { topics, ..Default::default() });
+    }
+    let may_read = |topic: &str| call.check(Operation::Read, ResourceType::Topic, topic);
+    let (known, topics) = split(&call.shard.image(), &request, may_read);
+    let mut response = TxnOffsetCommitResponse { topics, ..Default::default() };
+    if !known.topics.is_empty() || request.topics.is_empty() {
+        let answer = match commit(&call, &known).await? {
+            Ok(answer) => answer.topics,
+            Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) if call.version < FIRST_VERSION_WITH_LOADING => {
+                failed(&known, ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            }
+            Err(error) => failed(&known, error),
+        };
+        merge_by_name(
+            &mut response.topics,
+            answer,
+            |row| &row.name,
+            |known, row| known.partitions.extend(row.partitions),
+        );
+    }
+    call.respond(&response)
+}
+
+/// Has the group's coordinator decide. The inner error is that of all partitions.
+async fn commit(
+    call: &Call,
+    known: &TxnOffsetCommitRequest<'_>,
+) -> Result<Result<TxnOffsetCommitResponse<'static>, ErrorCode>, Refusal> {
+    let home = match home_of::<_, GroupCoordinator>(&*call.shard, &known.group_id) {
+        Ok(home) => home,
+        Err(error) => return Ok(Err(error)),
+    };
+    let submitted = CoordinatorRequest::changed(call, known)?;
+    let version = call.version;
+    let client = OffsetsClient {
+        transactional_id: known.transactional_id.to_string(),
+        producer: Producer { id: known.producer_id, epoch: known.producer_epoch },
+        version: if version >= FIRST_VERSION_THAT_ADDS_PARTITIONS { 2 } else { 0 },
+    };
+    let reply = call.shard.mesh.call(home.owner, move |shard: &Rc<Shard>| {
+        let here = Rc::clone(shard);
+        let decision = move |coordinator: &mut GroupCoordinator, now, token| {
+            let commit =
+                |context: &RequestContext<'_>| coordinator.txn_offset_commit(context, &submitted.decode());
+            submitted.decided_by(&here, now, token, commit)
+        };
+        offsets::commit(Rc::clone(shard), home.partition, client, move |why| refusal(why, version), decision)
+    });
+    match reply.await {
+        Ok(GroupReply::TxnOffsetCommit(response)) => Ok(Ok(response)),
+        Ok(other) => Err(coordinate::mismatch(call, &other)),
+        Err(error) => Ok(Err(error)),
+    }
+}
+
+/// What a producer is told whose offsets are not admitted.
+fn refusal(why: NotAdmitted, version: i16) -> ErrorCode {
+    match why {
+        // It sends them again, and does not look for another coordinator.
+        NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        NotAdmitted::NotInTransaction if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE => {
+            ErrorCode::TRANSACTION_ABORTABLE
+        }
+        NotAdmitted::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
+        NotAdmitted::Fenced(code) => code,
+    }
+}
+
+/// The request without partitions that do not exist or may not be read, and the refusal of those.
+fn split<'a>(
+    image: &MetadataImage,
+    request: &TxnOffsetCommitRequest<'a>,
+    may_read: impl Fn(&str) -> Result<(), ErrorCode>,
+) -> (TxnOffsetCommitRequest<'a>, Vec<TxnOffsetCommitResponseTopic<'static>>) {
+    let mut known = TxnOffsetCommitRequest { topics: Vec::new(), ..request.clone() };
+    let mut refused = Vec::new();
+    for topic in &request.topics {
+        if let Err(error) = may_read(&topic.name) {
+            refused.push(topic_error(&topic.name, &topic.partitions, error));
+            continue;
+        }
+        let exists = |row: &TxnOffsetCommitRequestPartition<'_>| {
+            partitions::exists(image, &topic.name, row.partition_index)
+        };
+        let (have, have_not): (Vec<_>, Vec<_>) = topic.partitions.iter().cloned().partition(exists);
+        if !have.is_empty() {
+            known.topics.push(TxnOffsetCommitRequestTopic { partitions: have, ..topic.clone() });
+        }
+        if !have_not.is_empty() {
+            refused.push(topic_error(&topic.name, &have_not, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        }
+    }
+    (known, refused)
+}
+
+/// The whole request has failed: each partition says so.
+fn failed(
+    request: &TxnOffsetCommitRequest<'_>,
+    error: ErrorCode,
+) -> Vec<TxnOffsetCommitResponseTopic<'static>> {
+    request.topics.iter().map(|topic| topic_error(&topic.name, &topic.partitions, error)).collect()
+}
+
+fn topic_error(
+    name: &str,
+    partitions: &[TxnOffsetCommitRequestPartition<'_>],
+    error: ErrorCode,
+) -> TxnOffsetCommitResponseTopic<'static> {
+    let row = |row: &TxnOffsetCommitRequestPartition<'_>| TxnOffsetCommitResponsePartition {
+        partition_index: row.partition_index,
+        error_code: error.code(),
+        ..Default::default()
+    };
+    TxnOffsetCommitResponseTopic {
+        name: name.to_owned().into(),
+        partitions: partitions.iter().map(row).collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,100 @@
+//! A shard as the host of records' way.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use broker_config::live::LiveConfig;
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::host::{AppendHost, DataHost};
+use broker_engine::logs::LogsHost;
+use broker_engine::metrics::ShardMetrics;
+use broker_engine::node::BrokerInfo;
+use broker_runtime::budget::Budget;
+use broker_runtime::placement::ShardId;
+use broker_runtime::{Background, Pulse};
+use coord::metadata::MetadataImage;
+use coord::types::BrokerId;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use storage::TopicIdPartition;
+
+use crate::shard::Shard;
+
+impl AppendHost for Shard {
+    fn append_queue(&self) -> &AppendQueue<Self> {
+        &self.append_queue
+    }
+
+    fn image(&self) -> Rc<MetadataImage> {
+        Shard::image(self)
+    }
+
+    fn broker_id(&self) -> BrokerId {
+        Shard::broker_id(self)
+    }
+
+    fn shard_id(&self) -> ShardId {
+        self.id
+    }
+
+    fn owner_of(&self, id: &TopicIdPartition) -> ShardId {
+        Shard::owner_of(self, id.topic_id, id.partition.0)
+    }
+
+    fn is_closing(&self) -> bool {
+        self.is_closing.get()
+    }
+
+    fn count_received(&self, id: &TopicIdPartition, records: u64, bytes: u64) {
+        self.metrics.messages_in.add(records);
+        self.metrics.bytes_in.add(bytes);
+        if self.broker.config.topic_metrics_max > 0 {
+            self.metrics.topics.count(id.topic_id, |topic| {
+                topic.messages_in += records;
+                topic.bytes_in += bytes;
+            });
+        }
+    }
+}
+
+impl DataHost for Shard {
+    fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    fn info(&self) -> &BrokerInfo {
+        &self.broker
+    }
+
+    fn live(&self) -> Rc<LiveConfig> {
+        Shard::live(self)
+    }
+
+    fn metrics(&self) -> &ShardMetrics {
+        &self.metrics
+    }
+
+    fn count(&self) -> usize {
+        Shard::count(self)
+    }
+}
+
+impl LogsHost for Shard {
+    fn pulse(&self) -> &Arc<Pulse> {
+        &self.pulse
+    }
+
+    fn background(&self) -> &Background {
+        &self.background
+    }
+
+    fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {
+        let id = self.id;
+        let told = self.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
+            controller.metadata.membership.note_disk(id, is_full);
+            std::future::ready(())
+        });
+        told.boxed_local()
+    }
+}

@@ -1,0 +1,41 @@
+//! A shard as the host of group coordinators.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::hosted::{Coordinators, Partition};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport, groups};
+use broker_runtime as runtime;
+use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
+use coord::group::{GroupCoordinator, GroupRecord, Now, Output};
+
+use crate::shard::Shard;
+
+impl CoordinatorHost<GroupCoordinator> for Shard {
+    fn coordinators(&self) -> &Coordinators<Shard, GroupCoordinator> {
+        &self.groups.coordinators
+    }
+
+    fn new_coordinator(&self) -> GroupCoordinator {
+        self.groups.new_coordinator(runtime::random_bits())
+    }
+
+    fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
+        self.groups.knowledge.tell(&Shard::image(self), coordinator, now)
+    }
+
+    fn count_appended(&self, records: &[GroupRecord<'static>]) {
+        self.groups.metrics.count_records(records);
+    }
+
+    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], report: &LoadReport) {
+        groups::log_loaded(self.id.0, partitions, report);
+    }
+
+    fn now(&self) -> Now {
+        Now { monotonic: monotonic_ms(), wall: wall_clock_ms(), proven: self.broker.clock.latest_ms() }
+    }
+
+    async fn yield_now(&self) {
+        runtime::yield_now().await;
+    }
+}

@@ -1,0 +1,130 @@
+//! A shard as the host of the metadata that it follows, and of its node's part in the quorum.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use broker_engine::controller::{ControllerError, ControllerHost, ShardMetadata};
+use broker_engine::coordinators::groups::Groups;
+use broker_engine::coordinators::kinds::{self, Change};
+use broker_engine::links::ClusterHost;
+use broker_engine::metadata::shard_image::ShardImage;
+use broker_engine::metadata::{MetadataHost, follow, table};
+use broker_engine::znodes::home;
+use broker_transport::cluster::Cluster;
+use bytes::Bytes;
+use coord::config::{ReplicationConfig, log_config, replication_config};
+use coord::group::GroupCoordinator;
+use coord::metadata::{MetadataImage, MetadataRecord};
+use coord::replica::ReplicaConfig;
+use coord::transaction::TransactionCoordinator;
+use coord::types::BrokerId;
+use coord::znode::ZnodeCoordinator;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::wire::Few;
+use storage::LogConfig;
+use storage::disk::DirectDisk;
+use storage::store::CommitEvent;
+
+use super::replication;
+use crate::api;
+use crate::shard::{Shard, live};
+
+impl MetadataHost for Shard {
+    fn shard_image(&self) -> &ShardImage {
+        &self.metadata.image
+    }
+
+    fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
+        log_config(topic_configs, &self.live().topic_defaults)
+    }
+
+    fn replication_config(&self, topic_configs: &BTreeMap<String, String>) -> ReplicationConfig {
+        replication_config(topic_configs, &self.live().topic_defaults)
+    }
+
+    fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig {
+        replication::replica_config(self, broker_epoch)
+    }
+
+    fn groups(&self) -> &Groups<Shard> {
+        &self.groups
+    }
+
+    /// Whoever adds a kind of coordinators adds it here.
+    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
+        kinds::tell::<_, GroupCoordinator>(self, change);
+        kinds::tell::<_, TransactionCoordinator>(self, change);
+        kinds::tell::<_, ZnodeCoordinator>(self, change);
+        home::leadership_changed(self);
+    }
+
+    fn configs_changed(self: &Rc<Self>) {
+        live::refresh(self);
+    }
+
+    fn note_commit(&self, event: CommitEvent<'_>) {
+        self.metrics.commits.note(event);
+    }
+}
+
+impl ClusterHost for Shard {
+    fn cluster(&self) -> &Rc<Cluster> {
+        &self.cluster
+    }
+}
+
+impl ControllerHost for Shard {
+    fn metadata(&self) -> &ShardMetadata<Self> {
+        &self.metadata
+    }
+
+    fn take_records(
+        self: &Rc<Self>,
+        records: Arc<[MetadataRecord]>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move {
+            follow::take_records(&shard, &records).await?;
+            home::metadata_changed(&shard);
+            Ok(())
+        }
+        .boxed_local()
+    }
+
+    fn take_image(
+        self: &Rc<Self>,
+        image: MetadataImage,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move {
+            follow::take_image(&shard, image).await?;
+            home::metadata_changed(&shard);
+            Ok(())
+        }
+        .boxed_local()
+    }
+
+    fn remove_deleted(
+        self: &Rc<Self>,
+        disk: DirectDisk,
+    ) -> LocalBoxFuture<'static, Result<(), broker_engine::node::Error>> {
+        let shard = Rc::clone(self);
+        async move {
+            let image = shard.image();
+            let removed = table::remove_deleted(&disk, shard.broker.data_dir(), &image).await;
+            removed.map_err(|error| {
+                broker_engine::node::Error::Unsuitable(format!(
+                    "deleted partitions cannot be removed: {error}"
+                ))
+            })
+        }
+        .boxed_local()
+    }
+
+    fn answer(self: &Rc<Self>, asker: BrokerId, frame: Bytes) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
+        let shard = Rc::clone(self);
+        async move { api::answer_for(&shard, asker, frame).await }.boxed_local()
+    }
+}

@@ -1,0 +1,14 @@
+//! Connects a shard to the engine.
+//!
+//! - `data`, `replication`, `groups`, `transactions`, `znodes`, `metadata`: the host traits, implemented for the shard;
+//! - `lifecycle`: startup and shutdown;
+//! - `metrics`: collects the metrics of all its parts.
+
+mod data;
+mod groups;
+mod lifecycle;
+mod metadata;
+mod metrics;
+pub mod replication;
+mod transactions;
+mod znodes;

@@ -1,0 +1,249 @@
+//! A shard of the broker as the host of its replicas.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use broker_engine::controller;
+use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::partitions::by_owner;
+use broker_engine::links::connect;
+use broker_engine::logs::Store;
+use broker_engine::metadata::{self, MetadataHost};
+use broker_engine::replication::links::{self, Inbound, InboundLinks, TICK};
+use broker_engine::replication::metrics::IsrChange;
+use broker_engine::replication::throttle::{self, Ends};
+use broker_engine::replication::{
+    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, replicas, storing,
+};
+use broker_runtime::placement::ShardId;
+use broker_runtime::{self as runtime, clock};
+use broker_transport::cluster::{Backoff, Link, Purpose};
+use coord::config::throttle::{is_follower_throttled, is_leader_throttled};
+use coord::planted::Planted;
+use coord::replica::{AlterPartition, AlterRefusal, ReplicaConfig, Role};
+use coord::types::BrokerId;
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, join_all};
+use protocol::ErrorCode;
+use storage::disk::DirectDisk;
+use storage::{MonotonicMs, TopicIdPartition, WallClockMs};
+
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::shard::replication";
+
+/// Proposals that go to the controller in one request.
+const PROPOSALS_MAX: usize = 1000;
+
+/// Of all shards: links of one leader may come to this and that one.
+static NEXT_LINK: AtomicU64 = AtomicU64::new(0);
+
+impl Host for Shard {
+    type Disk = DirectDisk;
+
+    fn store(&self) -> &Store {
+        Shard::store(self)
+    }
+
+    fn replicas(&self) -> &Replicas<DirectDisk> {
+        &self.replication.replicas
+    }
+
+    fn now_ms(&self) -> MonotonicMs {
+        clock::monotonic_ms()
+    }
+
+    fn wall_clock_ms(&self) -> WallClockMs {
+        clock::wall_clock_ms()
+    }
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+        runtime::spawn(task);
+    }
+
+    fn throttled(&self, id: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {
+        let image = self.image();
+        let Some(topic) = image.topic_by_id(id.topic_id) else { return Ends::default() };
+        Ends {
+            leader: is_leader_throttled(&topic.configs, id.partition, self.broker_id()),
+            follower: is_follower_throttled(&topic.configs, id.partition, follower),
+        }
+    }
+
+    fn throttled_rates(&self, follower: BrokerId) -> Ends<u64> {
+        throttle::rates(&self.image(), self.broker_id(), follower, self.count())
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        runtime::sleep(duration).boxed_local()
+    }
+
+    fn timeout<F: Future>(&self, limit: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+        runtime::timeout(limit, future)
+    }
+
+    fn reply(&self, route: Route, replies: Vec<PartitionReply>) {
+        at_home(self, route, move |inbound| inbound.reply(replies));
+    }
+
+    fn break_link(&self, route: Route) {
+        at_home(self, route, |inbound| inbound.close());
+    }
+
+    fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
+        self.replication.proposals.borrow_mut().push((id, proposal));
+        if !self.replication.is_proposing.replace(true) {
+            runtime::spawn(propose_all(Rc::clone(self)));
+        }
+    }
+
+    fn follower_appeared(self: &Rc<Self>, follower: BrokerId) {
+        runtime::spawn(links::serve_follower(Rc::clone(self), follower));
+    }
+
+    fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
+        let image = self.image();
+        let Some(topic) = image.topic_by_id(id.topic_id) else { return };
+        broker_log::debug!(shard = self.id.0, topic = %topic.name, partition = id.partition.0, ?role, "a replica's role");
+        self.tell_coordinators(Change::Role { topic, id, leads: matches!(role, Role::Leader { .. }) });
+    }
+
+    fn fail(&self, reason: String) {
+        Shard::fail(self, reason);
+    }
+}
+
+impl LinkedHost for Shard {
+    type Link = Link;
+
+    fn shard(&self) -> usize {
+        self.id.0
+    }
+
+    fn is_closing(&self) -> bool {
+        self.is_closing.get()
+    }
+
+    fn link_pause(&self, backoff: &mut Backoff) -> Duration {
+        backoff.failed()
+    }
+
+    fn inbound(&self) -> &InboundLinks<Link> {
+        &self.replication.inbound
+    }
+
+    fn connect(self: &Rc<Self>, follower: BrokerId) -> impl Future<Output = Rc<Link>> {
+        connect(self, follower, Purpose::Replication)
+    }
+
+    fn hand_out(
+        self: &Rc<Self>,
+        route: Route,
+        appends: Vec<PartitionAppends>,
+    ) -> impl Future<Output = ()> + 'static {
+        let with_owners = appends
+            .into_iter()
+            .map(|append| (self.owner_of(append.id.topic_id, append.id.partition.0), append));
+        let calls = by_owner(with_owners).into_iter().map(|(owner, appends)| {
+            self.mesh.call(owner, move |shard: &Rc<Shard>| storing::receive(shard, route, appends))
+        });
+        let calls = join_all(calls);
+        async move { drop(calls.await) }
+    }
+}
+
+/// From now on the shard takes part in replication: its logs are open, and its image has this process's registration.
+pub fn open(shard: &Rc<Shard>) {
+    if !metadata::replicas::open(shard) {
+        return;
+    }
+    let shard_of_moves = Rc::downgrade(shard);
+    shard.cluster.share(shard.count(), move |target, moved| {
+        if let Some(shard) = shard_of_moves.upgrade() {
+            shard.mesh.tell(target, move |there| there.cluster.adopt(moved));
+        }
+    });
+    let shard_of_links = Rc::downgrade(shard);
+    shard.cluster.serve(Purpose::Replication, move |link| {
+        if let Some(shard) = shard_of_links.upgrade() {
+            take_in(shard, link);
+        }
+    });
+}
+
+/// What a shard's replicas are like by the settings.
+pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig {
+    let config = shard.config();
+    let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    ReplicaConfig {
+        me: shard.broker_id(),
+        broker_epoch,
+        replica_lag_time_max_ms: ms(config.replica_lag_time_max_ms),
+        slow_replica_time_max_ms: ms(config.replica_slow_time_max_ms.min(config.replica_lag_time_max_ms)),
+        rejoin_after_ms: ms(config.replica_slow_time_max_ms.saturating_mul(2)),
+        alter_partition_retry_ms: 1_000,
+        planted: Planted::default(),
+    }
+}
+
+/// Takes a link that a leader's shard has opened.
+fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
+    let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
+    runtime::spawn(links::take_in(shard, link, number));
+}
+
+/// Does something with a link on the shard that has taken it, if it is still there.
+fn at_home(shard: &Shard, route: Route, act: impl FnOnce(&Inbound<Link>) + Send + 'static) {
+    shard.mesh.tell(ShardId(route.home), move |home: &Rc<Shard>| links::with_inbound(&**home, route, act));
+}
+
+/// Brings proposals to the controller, as many as there are in each request, until there are none. One whose outcome nobody knows is made again by its
+/// replica.
+async fn propose_all(shard: Rc<Shard>) {
+    loop {
+        let mut proposals = shard.replication.proposals.take();
+        if proposals.is_empty() {
+            shard.replication.is_proposing.set(false);
+            return;
+        }
+        let rest = proposals.split_off(proposals.len().min(PROPOSALS_MAX));
+        shard.replication.proposals.borrow_mut().extend(rest);
+        let effects: Vec<IsrChange> =
+            proposals.iter().map(|(id, proposal)| isr_change(&shard, id, proposal)).collect();
+        let counters = &shard.replication.replicas.counters;
+        let outcomes = match controller::alter_partition(&shard, &proposals).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => {
+                counters.failed_isr_updates.add(proposals.len() as u64);
+                broker_log::debug!(shard = shard.id.0, %error, "in-sync replicas could not be proposed");
+                runtime::sleep(TICK).await;
+                continue;
+            }
+        };
+        for (((id, proposal), outcome), change) in proposals.iter().zip(outcomes).zip(effects) {
+            counters.note_proposal(outcome.is_ok(), change);
+            let refusal = match outcome {
+                Err(ErrorCode::INELIGIBLE_REPLICA) => AlterRefusal::Ineligible,
+                // What was accepted, or has been overtaken, the metadata says; what fails otherwise is asked again.
+                _ => AlterRefusal::Outdated,
+            };
+            if outcome.is_err() {
+                let epochs = (proposal.leader_epoch, proposal.partition_epoch);
+                replicas::refused(&shard, id, epochs, refusal);
+            }
+        }
+    }
+}
+
+/// What a proposal would change in the metadata as it is now.
+fn isr_change(shard: &Shard, id: &TopicIdPartition, proposal: &AlterPartition) -> IsrChange {
+    let image = shard.image();
+    let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+    let now = state.map_or(&[][..], |state| &state.in_sync_replicas);
+    let proposed = |id: &BrokerId| proposal.in_sync_replicas.iter().any(|(member, _)| member == id);
+    IsrChange {
+        shrinks: now.iter().any(|id| !proposed(id)),
+        expands: proposal.in_sync_replicas.iter().any(|(id, _)| !now.contains(id)),
+    }
+}

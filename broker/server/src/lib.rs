@@ -1,0 +1,17 @@
+//! Serves Kafka and ZooKeeper clients. A module uses only those listed before it:
+//!
+//! - `security`: sessions, the authorizer, certificates and keys;
+//! - `net`: Kafka client connections;
+//! - `shard`: the state of one shard, which all handlers use;
+//! - `access`: authentication, quota enforcement and reloading of credentials;
+//! - `api`: the request handlers;
+//! - `zookeeper`: ZooKeeper client connections;
+//! - `hosts`: the shard's implementations of the engine's host traits, its startup and its shutdown.
+
+pub mod access;
+pub mod api;
+pub mod hosts;
+pub mod net;
+pub mod security;
+pub mod shard;
+pub mod zookeeper;

@@ -1,0 +1,35 @@
+//! Accepts Kafka client connections on a shard's listening socket.
+
+use std::io;
+use std::net::TcpListener as StdListener;
+use std::rc::Rc;
+
+use broker_runtime::{TcpListener, descriptors};
+use broker_transport::net::listener::{Accepting, ListenerId, accept};
+use broker_transport::net::socket;
+use socket2::Socket;
+
+use super::connection::serve;
+use super::table::{Net, Refusal};
+
+/// Listens on the socket and serves every connection until `stop` is called on the result. Call it on the shard's executor.
+pub fn listen(net: Rc<Net>, socket: StdListener, backlog: u32, id: ListenerId) -> io::Result<Accepting> {
+    let socket = Socket::from(socket);
+    let listener = TcpListener::listen(socket.try_clone()?, backlog)?;
+    broker_runtime::spawn(accept_all(net, listener, id));
+    Ok(Accepting::new(socket))
+}
+
+async fn accept_all(net: Rc<Net>, mut listener: TcpListener, id: ListenerId) {
+    while let Some((stream, peer)) = accept(&mut listener).await {
+        net.pulse.turn();
+        if descriptors::is_reserved(&stream) {
+            net.note_refusal(peer, Refusal::NoDescriptor);
+            continue;
+        }
+        if socket::set_up(&stream).is_err() {
+            continue;
+        }
+        broker_runtime::spawn(serve(net.clone(), stream, peer, id));
+    }
+}

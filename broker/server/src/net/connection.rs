@@ -1,0 +1,573 @@
+//! The task of one connection: requests are begun in the order of receipt and answered in the same order.
+//!
+//! Each request is polled once as soon as it is there, so whatever must happen in order (an append) happens in its first poll; then it queues
+//! up. Only the front of the queue is awaited; ready answers leave together. When too much is in progress, too much waits for the
+//! client, or the memory budget is short, the socket is not read. A request whose client goes away is dropped where it waits: what must be
+//! finished regardless belongs into a task of its own.
+//!
+//! - `requests`: what comes in;
+//! - `answers`: what goes out;
+//! - `close_reason`: how it ends.
+
+mod answers;
+mod close_reason;
+mod requests;
+
+pub use close_reason::CloseReason;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
+
+use broker_runtime::budget::{Charge, Permit};
+use broker_runtime::placement::ShardId;
+use broker_runtime::{InFlight, TcpStream, Timer, descriptors};
+use broker_transport::net::listener::ListenerId;
+use broker_transport::net::send::Outgoing;
+use broker_transport::net::socket;
+use broker_transport::net::tls::{Tls, server_session};
+use broker_transport::net::zero_copy::ZeroCopySends;
+use bytes::Bytes;
+use coord::security::Allowed;
+use futures::FutureExt;
+use futures::future::{BoxFuture, LocalBoxFuture};
+use protocol::ApiKey;
+use protocol::wire::Few;
+use tokio::sync::Mutex;
+
+use super::affinity::{Affinity, Judgement};
+use super::frames::FrameReader;
+use super::lingering::linger;
+use super::moving::MovedConnection;
+use super::table::Net;
+use crate::security::Login;
+
+const LOGGER: &str = "broker::net::connection";
+
+/// What a request in progress costs beyond its bytes: its handler's future, with the answer that it prepares.
+pub(super) const REQUEST_BYTES: usize = 2048;
+/// After so many rounds of receiving and sending, other tasks get their turn.
+const ROUNDS_MAX: usize = 16;
+/// After so many bytes received or sent, too, if the shard owes others anything. A socket may have room for megabytes; to copy so much takes 0.1 ms.
+/// A connection that has the shard to itself takes no such turns: they would make reading from the cache a quarter slower.
+const TURN_BYTES: usize = 256 * 1024;
+
+/// What became of a request.
+#[derive(Debug)]
+pub enum DispatchOutcome {
+    /// The answer with its length in front, to be sent in the order of requests.
+    Respond(Few<Bytes>),
+    /// As [`DispatchOutcome::Respond`], and the connection is closed when it is sent; the text goes to the log.
+    RespondAndClose(Few<Bytes>, String),
+    /// No answer is sent (produce with acks=0).
+    NoResponse,
+    /// The connection is closed once earlier answers are sent; the text goes to the log.
+    Close(String),
+}
+
+/// What a client says about itself in ApiVersions (KIP-511).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientSoftware {
+    /// Such as `apache-kafka-java`.
+    pub name: String,
+    /// Such as `4.1.0`.
+    pub version: String,
+}
+
+/// What the rest of the broker may know of a connection.
+#[derive(Debug)]
+pub struct Connection {
+    /// Unique on this shard.
+    pub id: u64,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The address that the client connected to.
+    pub local: SocketAddr,
+    /// The listener that the client has come to.
+    pub listener: ListenerId,
+    /// How far the client has come with saying who it is.
+    pub login: RefCell<Login>,
+    /// What the client was allowed to do.
+    pub allowed: RefCell<Allowed>,
+    /// Set by ApiVersions.
+    pub software: OnceCell<ClientSoftware>,
+    /// The fetch session that was last told to the client; 0: none.
+    pub fetch_session: Cell<i32>,
+    conversions: OnceCell<Arc<Mutex<()>>>,
+    pub(super) affinity: RefCell<Affinity>,
+    pub(super) progress_ms: Cell<u64>,
+    pub(super) is_waiting_for_client: Cell<bool>,
+    pub(super) in_flight: Cell<usize>,
+    /// The client has used more than its quota: it is not read before this time.
+    paused_until_ms: Cell<u64>,
+    /// How long its requests have kept this shard busy, since somebody asks for that.
+    busy: Cell<Option<Duration>>,
+    /// Whether the client may send more than what it needs to say who it is.
+    is_let_in: Cell<bool>,
+    began: Instant,
+    close: RefCell<Option<CloseReason>>,
+    /// Wakes the task that serves it.
+    task: Waker,
+}
+
+impl Connection {
+    /// A connection that has just come to this shard, to be served by the calling task.
+    async fn new(net: &Net, local: SocketAddr, peer: SocketAddr, listener: ListenerId) -> Rc<Connection> {
+        let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let connection = Connection {
+            id: net.next_connection_id(),
+            peer,
+            local,
+            listener,
+            login: RefCell::default(),
+            allowed: RefCell::default(),
+            software: OnceCell::new(),
+            fetch_session: Cell::new(0),
+            conversions: OnceCell::new(),
+            affinity: RefCell::default(),
+            progress_ms: Cell::new(net.now_ms()),
+            is_waiting_for_client: Cell::new(false),
+            in_flight: Cell::new(0),
+            paused_until_ms: Cell::new(0),
+            busy: Cell::new(None),
+            is_let_in: Cell::new(!net.limits.has_login(listener)),
+            began: Instant::now(),
+            close: RefCell::new(None),
+            task,
+        };
+        Rc::new(connection)
+    }
+
+    /// Held by the request whose records are being converted, which takes a while. Others that need the same wait in the order in which they came.
+    pub fn conversions(&self) -> &Arc<Mutex<()>> {
+        self.conversions.get_or_init(Arc::default)
+    }
+
+    /// Notes that a request needs `shard`, of `shards`: a connection that mostly needs another shard than its own is moved there.
+    pub fn note_call(&self, shard: ShardId, shards: usize) {
+        if shards > 1 {
+            self.affinity.borrow_mut().note(shard, shards);
+        }
+    }
+
+    /// The client has said who it is: from now on it may send large requests, and several at a time.
+    pub fn let_in(&self) {
+        self.is_let_in.set(true);
+    }
+
+    /// Does not read the client for so long; what it has sent is answered.
+    pub fn pause(self: &Rc<Self>, ms: i64) {
+        let Ok(ms @ 1..) = u64::try_from(ms) else { return };
+        let until_ms = self.now_ms().saturating_add(ms);
+        if until_ms <= self.paused_until_ms.get() {
+            return;
+        }
+        self.paused_until_ms.set(until_ms);
+        // If it is gone by then, nobody is woken.
+        let connection = Rc::downgrade(self);
+        broker_runtime::spawn(async move {
+            broker_runtime::sleep(Duration::from_millis(ms)).await;
+            if let Some(connection) = connection.upgrade() {
+                connection.task.wake_by_ref();
+            }
+        });
+    }
+
+    /// How long requests have kept this shard busy since this was asked last; it is measured from the first question on.
+    pub fn take_busy(&self) -> Duration {
+        self.busy.replace(Some(Duration::ZERO)).unwrap_or_default()
+    }
+
+    fn is_paused(&self) -> bool {
+        self.paused_until_ms.get() > 0 && self.now_ms() < self.paused_until_ms.get()
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Asks the connection's task to close.
+    pub(super) fn request_close(&self, reason: CloseReason) {
+        self.close.replace(Some(reason));
+        self.task.wake_by_ref();
+    }
+}
+
+/// One request in progress.
+struct Request {
+    state: RequestState,
+    received: Instant,
+    api_key: i16,
+    _in_flight: InFlight,
+}
+
+enum RequestState {
+    Running(LocalBoxFuture<'static, DispatchOutcome>),
+    Done(DispatchOutcome),
+}
+
+/// The state of a connection's task.
+struct Driver {
+    net: Rc<Net>,
+    connection: Rc<Connection>,
+    stream: TcpStream,
+    reader: FrameReader,
+    awaited_budget: Option<BoxFuture<'static, Permit>>,
+    /// Whether a client in the middle of a request was left alone when this was last polled.
+    was_held_back: bool,
+    requests: VecDeque<Request>,
+    requests_charge: Charge,
+    /// Bytes of the answers in `requests` that are done.
+    done_bytes: usize,
+    /// What the socket is to take, sealed if there is TLS.
+    outgoing: Outgoing,
+    zero_copy: ZeroCopySends,
+    tls: Option<Box<Tls>>,
+    /// Answers that are not sealed yet.
+    unsealed: Outgoing,
+    /// For the beginning of a record that has not come whole.
+    tls_charge: Charge,
+    /// For what is outgoing, and what the kernel still reads from.
+    outgoing_charge: Charge,
+    last_frame_was_large: bool,
+    /// Lets the shard look at its ring while this connection always has more.
+    turn: Option<Timer>,
+    /// Bytes received and sent since then.
+    bytes_since_turn: usize,
+    /// Where the connection is to go as soon as nothing is in progress.
+    moving_to: Option<ShardId>,
+    /// Set when no further request is to be read; the connection closes once all answers are sent.
+    ending: Option<CloseReason>,
+}
+
+/// How a connection's task ends.
+enum End {
+    Closed(CloseReason),
+    /// Nothing is in progress and all answers are with the kernel: another shard goes on.
+    Moves(ShardId),
+}
+
+/// Serves a new client until one side has had enough. The stream must be bound to this thread's executor.
+pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: ListenerId) {
+    let Ok(local) = socket::local_address(&stream) else { return };
+    let connection = Connection::new(&net, local, peer, listener).await;
+    if let Err(why) = net.admit(&connection) {
+        return net.note_refusal(peer, why);
+    }
+    connection.pause((net.services.connection_wait_ms)(peer.ip().to_canonical()));
+    let zero_copy = ZeroCopySends::new(net.limits.zero_copy, local, peer);
+    let tls = net.tls(listener).map(server_session).transpose();
+    let mut driver = Driver::new(net, connection, stream, zero_copy);
+    match tls {
+        Ok(tls) => driver.tls = tls,
+        Err(error) => driver.ending = Some(CloseReason::Refused(format!("TLS cannot begin: {error}"))),
+    }
+    drive(driver).await;
+}
+
+/// Goes on with a connection that was served by another shard. Call it on the executor that is to serve it.
+pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
+    let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
+    let state = Rc::get_mut(&mut connection).expect("nobody else knows it yet");
+    state.login = moved.login;
+    state.is_let_in = Cell::new(moved.is_let_in);
+    state.software = moved.software;
+    state.fetch_session = Cell::new(moved.fetch_session);
+    state.affinity = RefCell::new(moved.affinity);
+    state.affinity.get_mut().moved(net.now_ms());
+    if !net.take_over(&connection) {
+        return;
+    }
+    let mut driver = Driver::new(net, connection, TcpStream::adopt(moved.socket), moved.zero_copy);
+    driver.reader = moved.reader;
+    driver.last_frame_was_large = moved.last_frame_was_large;
+    driver.tls = moved.tls;
+    driver.note_tls_bytes();
+    drive(driver).await;
+}
+
+async fn drive(driver: Driver) {
+    let mut driver = Box::new(driver);
+    let net = driver.net.clone();
+    loop {
+        match std::future::poll_fn(|cx| driver.poll(cx)).await {
+            End::Closed(reason) => {
+                let connection = driver.connection.clone();
+                driver.close(&reason);
+                net.forget(&connection);
+                log_close(&net, &connection, &reason);
+                return;
+            }
+            End::Moves(target) => match socket::duplicate(&driver.stream) {
+                Ok(socket) if !descriptors::is_reserved(&socket) => {
+                    let connection = driver.connection.clone();
+                    let moved = driver.pack(socket);
+                    net.hand_over(&connection, target, moved);
+                    return;
+                }
+                // Out of descriptors: it goes on where it is.
+                _ => driver.moving_to = None,
+            },
+        }
+    }
+}
+
+fn log_close(net: &Net, connection: &Connection, reason: &CloseReason) {
+    let peer = connection.peer;
+    match reason {
+        CloseReason::Garbage(_) => net.counters.closed_for_garbage.increment(),
+        CloseReason::Idle => net.counters.closed_idle.increment(),
+        CloseReason::Stalled => net.counters.closed_stalled.increment(),
+        _ => {}
+    }
+    match reason {
+        CloseReason::Garbage(_) | CloseReason::Refused(_) | CloseReason::Stalled => {
+            broker_log::warn!(%peer, %reason, "connection closed");
+        }
+        _ => broker_log::debug!(%peer, %reason, "connection closed"),
+    }
+}
+
+impl Driver {
+    fn new(net: Rc<Net>, connection: Rc<Connection>, stream: TcpStream, zero_copy: ZeroCopySends) -> Self {
+        Driver {
+            requests_charge: net.budget.charge(),
+            outgoing_charge: net.budget.charge(),
+            tls_charge: net.budget.charge(),
+            net,
+            connection,
+            stream,
+            reader: FrameReader::default(),
+            awaited_budget: None,
+            was_held_back: false,
+            requests: VecDeque::new(),
+            done_bytes: 0,
+            outgoing: Outgoing::default(),
+            zero_copy,
+            tls: None,
+            unsealed: Outgoing::default(),
+            last_frame_was_large: false,
+            turn: None,
+            bytes_since_turn: 0,
+            moving_to: None,
+            ending: None,
+        }
+    }
+
+    /// Closes the socket, as soon as the kernel does not read from our memory any more.
+    fn close(self, reason: &CloseReason) {
+        if self.zero_copy.is_idle() {
+            return;
+        }
+        let gives_up =
+            matches!(reason, CloseReason::Stalled | CloseReason::Abandoned | CloseReason::Failed(_));
+        linger(self.net, self.stream, self.zero_copy, self.outgoing_charge, gives_up);
+    }
+
+    /// What goes to another shard. `socket` is another descriptor of the stream.
+    fn pack(self, socket: OwnedFd) -> MovedConnection {
+        assert!(self.requests.is_empty() && self.unsent_bytes() == 0 && self.zero_copy.is_idle());
+        let connection = &self.connection;
+        MovedConnection {
+            socket,
+            local: connection.local,
+            peer: connection.peer,
+            listener: connection.listener,
+            login: RefCell::new(connection.login.take()),
+            is_let_in: connection.is_let_in.get(),
+            software: connection.software.clone(),
+            fetch_session: connection.fetch_session.get(),
+            affinity: connection.affinity.take(),
+            reader: self.reader,
+            last_frame_was_large: self.last_frame_was_large,
+            zero_copy: self.zero_copy,
+            tls: self.tls,
+        }
+    }
+
+    /// Answers that the kernel has not taken.
+    fn unsent_bytes(&self) -> usize {
+        self.outgoing.bytes() + self.unsealed.bytes()
+    }
+
+    /// Notes what the session keeps.
+    fn note_tls_bytes(&mut self) {
+        if let Some(tls) = &self.tls {
+            self.tls_charge.set(tls.kept_bytes());
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+        let Some(busy) = self.connection.busy.get() else { return self.poll_now(cx) };
+        let began = Instant::now();
+        let outcome = self.poll_now(cx);
+        // Whoever has asked meanwhile begins anew.
+        let busy = self.connection.busy.get().map_or(busy, |now| now.min(busy));
+        self.connection.busy.set(Some(busy + began.elapsed()));
+        outcome
+    }
+
+    fn poll_now(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+        self.net.pulse.turn();
+        self.take_close_request();
+        self.reap_zero_copy();
+        if let Some(turn) = &mut self.turn {
+            ready!(turn.poll_unpin(cx));
+            self.turn = None;
+        }
+        for _ in 0..ROUNDS_MAX {
+            let sent = match self.poll_answers(cx) {
+                Ok(sent) => sent,
+                Err(reason) => return Poll::Ready(End::Closed(reason)),
+            };
+            if self.requests.is_empty()
+                && self.unsent_bytes() == 0
+                && let Some(reason) = self.ending.take()
+            {
+                if let Some(goodbye) = self.tls.as_mut().and_then(|tls| tls.goodbye()) {
+                    self.outgoing.push([Bytes::from(goodbye)]);
+                    self.ending = Some(reason);
+                    continue;
+                }
+                return Poll::Ready(End::Closed(reason));
+            }
+            if self.ending == Some(CloseReason::Abandoned) {
+                return Poll::Ready(End::Closed(CloseReason::Abandoned));
+            }
+            if let Some(target) = self.move_now() {
+                return Poll::Ready(End::Moves(target));
+            }
+            let received = match self.poll_requests(cx) {
+                Ok(received) => received,
+                Err(
+                    reason @ (CloseReason::Garbage(_) | CloseReason::Refused(_) | CloseReason::NotLetIn(_)),
+                ) => {
+                    // Earlier requests are still answered.
+                    self.ending = Some(reason);
+                    true
+                }
+                Err(reason) => return Poll::Ready(End::Closed(reason)),
+            };
+            if (sent || received) && self.turn_is_due() {
+                break;
+            }
+            if !received {
+                self.note_waiting();
+                return Poll::Pending;
+            }
+        }
+        self.bytes_since_turn = 0;
+        if self.turn.insert(Timer::after(Duration::ZERO)).poll_unpin(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// Notes whether it is the client that nothing goes on without.
+    fn note_waiting(&mut self) {
+        let is_inside = self.reader.is_inside_frame()
+            || self.tls.as_ref().is_some_and(|tls| tls.is_handshaking() || tls.kept_bytes() > 0);
+        let is_held_back = is_inside && (self.awaited_budget.is_some() || self.must_not_read());
+        if std::mem::replace(&mut self.was_held_back, is_held_back) && !is_held_back {
+            // The client's time begins when it is read again.
+            self.connection.progress_ms.set(self.net.now_ms());
+        }
+        let owed = self.unsent_bytes() > 0 || !self.zero_copy.is_idle();
+        self.connection.is_waiting_for_client.set(owed || (is_inside && !is_held_back));
+    }
+
+    /// Whether the shard has requests of others in progress, or disk operations.
+    fn others_wait(&self) -> bool {
+        self.net.pulse.in_flight() > self.requests.len() as u64
+    }
+
+    fn turn_is_due(&self) -> bool {
+        self.bytes_since_turn >= TURN_BYTES && self.others_wait()
+    }
+
+    /// Lets go of what the kernel has sent.
+    fn reap_zero_copy(&mut self) {
+        if !self.zero_copy.is_idle() && self.zero_copy.reap(&self.stream, &self.net.zero_copy_counters) {
+            self.note_sent();
+        }
+    }
+
+    fn note_sent(&mut self) {
+        self.outgoing_charge.shrink_to(self.unsent_bytes() + self.zero_copy.pending_bytes());
+        self.connection.progress_ms.set(self.net.now_ms());
+    }
+
+    /// The shard to go to, if there is a better one and nothing is in progress now.
+    fn move_now(&mut self) -> Option<ShardId> {
+        let judgement = self.connection.affinity.borrow_mut().judge(self.net.shard, || self.net.now_ms());
+        match judgement {
+            Judgement::Open => {}
+            Judgement::Stay => self.moving_to = None,
+            Judgement::Move(shard) => self.moving_to = Some(shard).filter(|_| self.net.limits.moves),
+        }
+        let is_quiet = self.requests.is_empty()
+            && self.unsent_bytes() == 0
+            && !self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
+            && self.zero_copy.is_idle()
+            && self.awaited_budget.is_none()
+            && self.ending.is_none();
+        self.moving_to.filter(|_| is_quiet)
+    }
+
+    /// A client that always has requests in flight has no quiet moment by itself: it is made by not reading on. Not behind requests that may wait for long.
+    fn makes_room_to_move(&self) -> bool {
+        self.moving_to.is_some()
+            && !self.requests.is_empty()
+            && self.requests.iter().all(|request| request.api_key == ApiKey::Produce as i16)
+    }
+
+    fn take_close_request(&mut self) {
+        let asked = self.connection.close.take();
+        match asked {
+            Some(CloseReason::Stopping) => self.ending = self.ending.take().or(Some(CloseReason::Stopping)),
+            Some(reason) => {
+                // Nothing more is worth waiting for.
+                self.requests.clear();
+                self.note_requests();
+                self.outgoing = Outgoing::default();
+                self.unsealed = Outgoing::default();
+                self.ending = Some(reason);
+            }
+            None => {}
+        }
+    }
+
+    /// Notes how many requests are in progress.
+    fn note_requests(&mut self) {
+        let requests = self.requests.len();
+        self.connection.in_flight.set(requests);
+        self.requests_charge.set(requests * REQUEST_BYTES);
+    }
+
+    /// Whether the socket is to be left alone for now. Whatever ends that wakes the task.
+    fn must_not_read(&self) -> bool {
+        let limits = &self.net.limits;
+        self.ending.is_some()
+            || self.connection.is_paused()
+            || self.makes_room_to_move()
+            || self.requests.len() >= if self.connection.is_let_in.get() { limits.in_flight_max } else { 1 }
+            || self.unsent_bytes() + self.done_bytes > limits.queued_response_bytes
+            || (self.net.services.congestion)(&mut Context::from_waker(&self.connection.task))
+    }
+}
+
+impl DispatchOutcome {
+    fn bytes(&self) -> usize {
+        match self {
+            DispatchOutcome::Respond(segments) | DispatchOutcome::RespondAndClose(segments, _) => {
+                segments.iter().map(Bytes::len).sum()
+            }
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! The public keys that tokens of OAUTHBEARER are checked by (a JSON Web Key Set), and where they come from: a file, or a server that is asked over HTTPS.
+//!
+//! The server is asked when the broker starts, and then again and again on a thread of its own. An answer is bounded in size and time. As long as there is no useful
+//! one, the keys that came last stay in use.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use broker_config::Config;
+use broker_engine::node::BrokerInfo;
+use broker_oauth::bearer::TokenKeys;
+use broker_oauth::jwk::{KeySet, SymmetricKeys};
+use broker_runtime::metrics::Samples;
+use percent_encoding::percent_decode_str;
+use rustls::crypto::aws_lc_rs;
+use ureq::Agent;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+use super::tls::certificates;
+
+const LOGGER: &str = "broker::security::jwks";
+
+/// The longest answer that is taken. Providers have some ten keys of less than 2 KiB each.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// How long one answer may take, from the look-up of the server's address to the last byte.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const REDIRECTS_MAX: u32 = 3;
+/// A token with a key that is not known makes the server be asked early, but not more often than this: anybody can write such tokens.
+const EARLY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Where the keys are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// In a file. It is looked at together with the certificates.
+    File(PathBuf),
+    /// At this URL, which begins with `https://`.
+    Server(String),
+}
+
+impl Source {
+    /// What `sasl.oauthbearer.jwks.endpoint.url` names; none if no tokens are taken.
+    ///
+    /// # Errors
+    /// The URL is of another kind.
+    pub fn of(config: &Config) -> Result<Option<Source>, String> {
+        let Some(url) = &config.sasl_oauthbearer_jwks_endpoint_url else { return Ok(None) };
+        if url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")) {
+            return Ok(Some(Source::File(file_path(&url[5..]))));
+        }
+        match url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase()).as_deref() {
+            None => Ok(Some(Source::File(url.into()))),
+            Some("https") => Ok(Some(Source::Server(url.clone()))),
+            Some("http") => Err(wrong(
+                url,
+                "keys that come without TLS could be anybody's: it has to begin with https:// or file://",
+            )),
+            Some(_) => Err(wrong(url, "it has to begin with https:// or file://")),
+        }
+    }
+
+    /// The file, if it is one.
+    pub fn file(config: &Config) -> Option<PathBuf> {
+        match Source::of(config) {
+            Ok(Some(Source::File(file))) => Some(file),
+            _ => None,
+        }
+    }
+}
+
+/// The path of a `file:` URL: `/path`, `///path` or `//localhost/path`. Percent escapes are decoded unless the file exists
+/// under its literal name.
+fn file_path(rest: &str) -> PathBuf {
+    let local = rest.strip_prefix("//localhost").filter(|path| path.starts_with('/'));
+    let path = local.or(rest.strip_prefix("//")).unwrap_or(rest);
+    match percent_decode_str(path).decode_utf8() {
+        Ok(decoded) if decoded != path && !Path::new(path).exists() => decoded.into_owned().into(),
+        _ => path.into(),
+    }
+}
+
+fn wrong(url: &str, problem: &str) -> String {
+    format!("sasl_oauthbearer_jwks_endpoint_url {url}: {problem}")
+}
+
+/// The present keys; none if no tokens are taken. All shards look here, at logins only.
+#[derive(Debug, Default)]
+pub struct KeysInUse {
+    keys: RwLock<Option<Arc<TokenKeys>>>,
+    /// Whether a token has come whose key is not there.
+    lacks_one: Mutex<bool>,
+    lacking: Condvar,
+    failed_fetches: AtomicU64,
+}
+
+impl KeysInUse {
+    /// Gets the keys. From a server they may come later: who logs in otherwise does not wait for it.
+    ///
+    /// # Errors
+    /// What is wrong with the setting or the file.
+    pub fn begin(config: &Config) -> Result<KeysInUse, String> {
+        let keys = KeysInUse::default();
+        match Source::of(config)? {
+            None => {}
+            Some(Source::File(_)) => keys.read_again(config)?,
+            Some(Source::Server(url)) => {
+                keys.set(TokenKeys::new(config.claim_rules(), KeySet::default()));
+                keys.fetch(config, &url);
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Reads the file, if they are in one.
+    ///
+    /// # Errors
+    /// What is wrong with the file; the keys stay as they are.
+    pub fn read_again(&self, config: &Config) -> Result<(), String> {
+        let Some(file) = Source::file(config) else { return Ok(()) };
+        let read = std::fs::read(&file).map_err(|error| error.to_string());
+        let found = read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use));
+        let found = found.map_err(|problem| wrong(&file.to_string_lossy(), &problem))?;
+        warn_if_unusable(&found);
+        self.set(TokenKeys::new(config.claim_rules(), found));
+        Ok(())
+    }
+
+    /// The keys.
+    pub fn get(&self) -> Option<Arc<TokenKeys>> {
+        self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, keys: TokenKeys) {
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
+    }
+
+    /// A token has come whose key is not there: it may be a new one.
+    pub fn note_unknown_key(&self) {
+        *self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.lacking.notify_all();
+    }
+
+    /// Waits for `pause`, or until a key is lacking, but for that not before `early_from`. Whether a key was.
+    fn rest(&self, pause: Duration, early_from: Instant) -> bool {
+        let end = Instant::now() + pause;
+        let mut lacks_one = self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            let until = if *lacks_one { end.min(early_from) } else { end };
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return std::mem::take(&mut *lacks_one);
+            }
+            lacks_one = self.lacking.wait_timeout(lacks_one, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    /// Asks the server; whether that was of use.
+    fn fetch(&self, config: &Config, url: &str) -> bool {
+        match ask(config, url) {
+            Ok(found) => {
+                broker_log::info!(url, keys = found.usable(), "the keys of tokens were fetched");
+                warn_if_unusable(&found);
+                self.set(TokenKeys::new(config.claim_rules(), found));
+                true
+            }
+            Err(error) => {
+                broker_log::error!(
+                    url,
+                    error,
+                    "the keys of tokens cannot be fetched: those that came last stay in use"
+                );
+                self.failed_fetches.fetch_add(1, Ordering::Relaxed);
+                false
+            }
+        }
+    }
+
+    fn keep_fetching(&self, config: &Config, url: &str) -> ! {
+        let ms = Duration::from_millis;
+        let refresh = ms(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
+        let backoff = ms(config.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms);
+        let backoff_max = ms(config.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms);
+        let mut retry = self.failed_fetches.load(Ordering::Relaxed).gt(&0).then_some(backoff);
+        let mut early_from = Instant::now();
+        loop {
+            let pause = retry.map_or(refresh, |retry| retry.min(backoff_max));
+            if self.rest(pause, early_from) {
+                early_from = Instant::now() + EARLY_INTERVAL;
+            }
+            retry = match self.fetch(config, url) {
+                true => None,
+                false => Some(retry.map_or(backoff, |retry| retry.saturating_mul(2).min(backoff_max))),
+            };
+        }
+    }
+
+    /// Adds how often the server was asked in vain.
+    pub fn collect(&self, samples: &mut Samples) {
+        samples.counter(
+            "broker_token_key_fetches_failed_total",
+            "Times that the keys of tokens could not be fetched.",
+            &[],
+            self.failed_fetches.load(Ordering::Relaxed),
+        );
+    }
+}
+
+/// Begins to ask the server for its keys regularly, if they come from one.
+///
+/// # Errors
+/// There can be no more threads.
+pub fn keep_fetching(info: &Arc<BrokerInfo>, keys: &Arc<KeysInUse>) -> io::Result<()> {
+    let Ok(Some(Source::Server(url))) = Source::of(&info.config) else { return Ok(()) };
+    let (info, keys) = (Arc::clone(info), Arc::clone(keys));
+    let fetching = thread::Builder::new().name("token-keys".into());
+    fetching.spawn(move || keys.keep_fetching(&info.config, &url)).map(drop)
+}
+
+fn warn_if_unusable(keys: &KeySet) {
+    if keys.usable() == 0 {
+        broker_log::warn!(
+            skipped = keys.skipped,
+            "the JWKS has no usable signing key: every token is rejected"
+        );
+    }
+}
+
+fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
+    let answer = client(config)?.get(url).call();
+    let mut answer = answer.map_err(|error| error.to_string())?;
+    let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+    let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)?;
+    match keys.usable() + keys.skipped {
+        0 => Err("there are no keys in it".to_owned()),
+        _ => Ok(keys),
+    }
+}
+
+/// What asks the server. The files of authorities are read each time: systems renew them.
+fn client(config: &Config) -> Result<Agent, String> {
+    let authorities = match &config.sasl_oauthbearer_jwks_endpoint_truststore_location {
+        Some(file) => certificates("sasl_oauthbearer_jwks_endpoint_truststore_location", file)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    if authorities.is_empty() {
+        return Err(
+            "this system has no certificates of authorities: install its package ca-certificates, or \
+                    set sasl_oauthbearer_jwks_endpoint_truststore_location"
+                .to_owned(),
+        );
+    }
+    let authorities = authorities.iter().map(|authority| Certificate::from_der(authority).to_owned());
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::from(authorities))
+        .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
+        .build();
+    let settings = Agent::config_builder()
+        .tls_config(tls)
+        .https_only(true)
+        .max_redirects(REDIRECTS_MAX)
+        .timeout_global(Some(ANSWER_TIME_MAX));
+    Ok(settings.build().new_agent())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_come_from_a_file_or_over_https() {
+        let source = |url: &str| {
+            Source::of(&Config {
+                sasl_oauthbearer_jwks_endpoint_url: Some(url.to_owned()),
+                ..Config::default()
+            })
+        };
+        assert_eq!(Source::of(&Config::default()), Ok(None));
+        assert_eq!(source("/etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
+        assert_eq!(source("file:///etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
+        assert_eq!(
+            source("HTTPS://localhost/keys"),
+            Ok(Some(Source::Server("HTTPS://localhost/keys".into())))
+        );
+        assert!(source("http://localhost/keys").unwrap_err().contains("without TLS"));
+        assert!(source("ftp://localhost/keys").unwrap_err().contains("https:// or file://"));
+    }
+
+    #[test]
+    fn an_unknown_key_ends_the_pause_once_in_a_while() {
+        let keys = KeysInUse::default();
+        let hour = Duration::from_secs(3600);
+        keys.note_unknown_key();
+        assert!(keys.rest(hour, Instant::now()), "it would last an hour");
+        assert!(!keys.rest(Duration::ZERO, Instant::now()), "that one has been told");
+        keys.note_unknown_key();
+        let early_from = Instant::now() + Duration::from_millis(20);
+        assert!(keys.rest(hour, early_from) && Instant::now() >= early_from);
+    }
+}

@@ -1,0 +1,42 @@
+//! Security state that does not depend on a shard. The rules themselves are in `coord::security`.
+//!
+//! - `session`: the authenticated principal, which accompanies each request, also to the active controller;
+//! - `login`: the authentication state of a connection;
+//! - `authorize`: checks a session against the ACLs;
+//! - `tls`: loads certificates and keys;
+//! - `jwks`: loads the keys that verify OAUTHBEARER tokens;
+//! - `tokens`: the secrets of delegation tokens.
+
+pub(crate) mod authorize;
+pub mod jwks;
+pub(crate) mod login;
+mod session;
+pub mod tls;
+pub(crate) mod tokens;
+
+pub use login::Login;
+pub use session::Session;
+
+use broker_config::SecurityProtocol;
+use broker_engine::node::BrokerInfo;
+
+/// What others than this machine's users could come in by, in words for the log.
+pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
+    let mut doors = Vec::new();
+    let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();
+    for listener in info.listeners.iter().filter(|listener| !is_local(listener.address)) {
+        if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_rules().is_none() {
+            doors.push(format!(
+                "everybody who reaches {} may read and write everything: see docs/security.md, or keep the port private",
+                listener.address
+            ));
+        }
+    }
+    if !is_local(info.admin_address) && info.admin_token.is_none() {
+        doors.push(format!(
+            "everybody who reaches {} sees metrics and settings: see admin_token_file",
+            info.admin_address
+        ));
+    }
+    doors
+}

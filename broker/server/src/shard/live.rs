@@ -1,0 +1,24 @@
+//! Applies dynamic configuration changes to a running shard.
+
+use std::rc::Rc;
+
+use broker_config::live::LiveConfig;
+use broker_engine::logs;
+use broker_engine::metadata::table;
+
+use crate::shard::Shard;
+
+/// Brings the settings into force that the shard's image says.
+pub fn refresh(shard: &Rc<Shard>) {
+    let live = Rc::new(LiveConfig::resolve(shard.config(), &shard.image()));
+    shard.live.replace(Rc::clone(&live));
+    shard.replication.replicas.rates_changed();
+    shard.background.set_threads(live.config.log_cleaner_threads as usize);
+    if let Some(store) = shard.store.get() {
+        store.set_producer_expiration(logs::producer_expiration_ms(&live.config));
+        table::update_configs(shard);
+    }
+    if let Some(net) = shard.net.get() {
+        net.set_connections_max(live.config.max_connections as usize);
+    }
+}

@@ -1,0 +1,18 @@
+//! The state of one shard. It is not shared with other shards.
+//!
+//! - `state`: [`Shard`] itself; `quotas`, `relays`, `replication`: parts of it;
+//! - `live`: applies dynamic configuration changes;
+//! - `peers`: requests to other nodes over console links;
+//! - `event`: what a shard reports to the main thread; `figures`: its contribution to a metrics scrape.
+
+pub mod event;
+pub mod figures;
+pub(crate) mod live;
+pub mod peers;
+pub mod quotas;
+pub(crate) mod relays;
+pub(crate) mod replication;
+mod state;
+
+pub use replication::Replication;
+pub use state::Shard;

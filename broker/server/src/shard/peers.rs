@@ -1,0 +1,73 @@
+//! What operators ask of other nodes through this one, over links between the nodes ([`broker_engine::links::asking`]).
+//!
+//! ```text
+//! request := kind u8 | content
+//! answer  := status u8 | content
+//! ```
+//!
+//! | kind | content | answered by |
+//! |---|---|---|
+//! | 0 | Kafka's request without its length | Kafka's response with its length |
+//! | 1 | nothing | JSON: the points of [`broker_engine::metrics::history`] |
+//! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
+//!
+//! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
+
+use std::io;
+use std::rc::Rc;
+
+use broker_engine::metrics::history::Point;
+use broker_transport::cluster::LinkError;
+use bytes::{Buf, Bytes};
+use coord::types::BrokerId;
+
+use crate::shard::Shard;
+
+pub(crate) const KAFKA_REQUEST: u8 = 0;
+pub(crate) const HISTORY: u8 = 1;
+pub(crate) const SECURITY: u8 = 2;
+
+pub(crate) const ANSWERED: u8 = 0;
+
+/// Larger answers are refused: a batch of records that is larger than this is not for looking at.
+pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Has another node answer it.
+pub async fn answer_there(shard: &Rc<Shard>, node: BrokerId, frame: Bytes) -> Result<Vec<Bytes>, String> {
+    let answer = ask(shard, node, KAFKA_REQUEST, &frame).await??;
+    Ok(vec![answer])
+}
+
+/// What another node has done in the last minutes.
+pub async fn history_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Vec<Point>, String> {
+    let answer = ask(shard, node, HISTORY, &[]).await??;
+    serde_json::from_slice(&answer).map_err(|error| error.to_string())
+}
+
+/// The outer error is a failure of the link, the inner one the node's refusal.
+pub(crate) async fn ask(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    kind: u8,
+    content: &[u8],
+) -> Result<Result<Bytes, String>, String> {
+    let request = Bytes::from([&[kind], content].concat());
+    let answered = shard.console_nodes.ask(shard, node, request).await;
+    let mut answer = answered.map_err(|error| match error {
+        LinkError::NotProved => {
+            "it is of an earlier version, or does not know the cluster's secret".to_owned()
+        }
+        // So a node ends what it does not understand.
+        LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "it has ended the connection; it may be of an earlier version".to_owned()
+        }
+        error => error.to_string(),
+    })?;
+    Ok(match answer.first() {
+        Some(&ANSWERED) => {
+            answer.advance(1);
+            Ok(answer)
+        }
+        _ => Err(String::from_utf8_lossy(answer.get(1..).unwrap_or_default()).into_owned()),
+    })
+}

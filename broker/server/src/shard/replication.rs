@@ -1,0 +1,33 @@
+//! A shard's replication state.
+
+use std::cell::{Cell, RefCell};
+
+use broker_engine::replication::links::InboundLinks;
+use broker_engine::replication::{FrameSizes, Replicas};
+use broker_transport::cluster::Link;
+use coord::replica::AlterPartition;
+use storage::TopicIdPartition;
+use storage::disk::DirectDisk;
+
+/// A shard's part in replication.
+pub struct Replication {
+    /// Its replicas.
+    pub replicas: Replicas<DirectDisk>,
+    /// Links of leaders that this shard has taken.
+    pub(crate) inbound: InboundLinks<Link>,
+    /// What waits for a request to the controller.
+    pub(crate) proposals: RefCell<Vec<(TopicIdPartition, AlterPartition)>>,
+    pub(crate) is_proposing: Cell<bool>,
+}
+
+impl Replication {
+    /// Without replicas. `catch_up_bytes_per_second` bounds what followers are sent out of segments; 0 does not.
+    pub fn new(catch_up_bytes_per_second: u64) -> Self {
+        Replication {
+            replicas: Replicas::new(catch_up_bytes_per_second, FrameSizes::default()),
+            inbound: RefCell::default(),
+            proposals: RefCell::default(),
+            is_proposing: Cell::new(false),
+        }
+    }
+}

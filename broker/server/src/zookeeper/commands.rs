@@ -1,0 +1,236 @@
+//! What Kafka's tools change through znodes, as the requests that other clients send for it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::types::BrokerId;
+use coord::znode::Asked;
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
+use protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
+use protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use protocol::messages::create_partitions::{
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use protocol::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use protocol::zookeeper::ErrorCode;
+use protocol::{ErrorCode as KafkaError, Request};
+
+use crate::api::operator;
+use crate::security::Session;
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::znodes::commands";
+
+const TIMEOUT_MS: i32 = 10_000;
+
+/// Has the cluster do it. Refusals have no text in ZooKeeper's protocol, so the reason is in the log.
+pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode> {
+    let (code, reason) = match outcome(shard, asked).await {
+        Ok(refused) => match refused.into_iter().find(|(code, _)| *code != 0) {
+            None => return Ok(()),
+            Some((code, reason)) => (KafkaError(code), reason.unwrap_or_default()),
+        },
+        Err(reason) => (KafkaError::UNKNOWN_SERVER_ERROR, reason),
+    };
+    broker_log::warn!(
+        ?asked,
+        code = code.name(),
+        reason,
+        "a change that was asked for through a znode is refused"
+    );
+    Err(match code {
+        KafkaError::TOPIC_ALREADY_EXISTS => ErrorCode::NODE_EXISTS,
+        KafkaError::UNKNOWN_TOPIC_OR_PARTITION => ErrorCode::NO_NODE,
+        _ => ErrorCode::BAD_ARGUMENTS,
+    })
+}
+
+/// Error codes, with what is said of them.
+pub type Outcomes = Vec<(i16, Option<String>)>;
+
+fn said(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>) {
+    (code, message.as_ref().map(ToString::to_string))
+}
+
+async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
+    let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect::<Vec<i32>>();
+    match asked {
+        Asked::CreateTopic { topic, assignment, configs } => {
+            let replicas =
+                (0..).zip(assignment).map(|(partition_index, replicas)| CreatableReplicaAssignment {
+                    partition_index,
+                    broker_ids: ids(replicas),
+                    ..Default::default()
+                });
+            let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
+                name: name.into(),
+                value: Some(value.into()),
+                ..Default::default()
+            });
+            let topic = CreatableTopic {
+                name: topic.into(),
+                num_partitions: -1,
+                replication_factor: -1,
+                assignments: replicas.collect(),
+                configs: configs.collect(),
+                ..Default::default()
+            };
+            let request =
+                CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+            ask(shard, &request, 7, |response| {
+                response.topics.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            })
+            .await
+        }
+        Asked::CreatePartitions { topic, count, assignment } => {
+            let replicas = assignment.iter().map(|replicas| CreatePartitionsAssignment {
+                broker_ids: ids(replicas),
+                ..Default::default()
+            });
+            let topic = CreatePartitionsTopic {
+                name: topic.into(),
+                count: *count,
+                assignments: Some(replicas.collect()),
+                ..Default::default()
+            };
+            let request =
+                CreatePartitionsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+            ask(shard, &request, 3, |response| {
+                response.results.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            })
+            .await
+        }
+        Asked::DeleteTopic { topic } => {
+            let topic = DeleteTopicState { name: Some(topic.into()), ..Default::default() };
+            let request =
+                DeleteTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+            ask(shard, &request, 6, |response| {
+                response.responses.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            })
+            .await
+        }
+        Asked::AlterConfigs { kind, name, configs } => {
+            let configs = configs.iter().map(|(name, value)| AlterableConfig {
+                name: name.into(),
+                value: Some(value.into()),
+                ..Default::default()
+            });
+            let resource = AlterConfigsResource {
+                resource_type: kind.wire(),
+                resource_name: name.into(),
+                configs: configs.collect(),
+                ..Default::default()
+            };
+            let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+            ask(shard, &request, 2, |response| {
+                response.responses.iter().map(|one| said(one.error_code, &one.error_message)).collect()
+            })
+            .await
+        }
+        Asked::AlterQuotas { entity, quotas } => {
+            let entity = entity.parts().map(|(kind, name)| EntityData {
+                entity_type: kind.into(),
+                entity_name: name.map(Into::into),
+                ..Default::default()
+            });
+            let ops = quotas.iter().map(|(key, value)| OpData {
+                key: key.into(),
+                value: value.unwrap_or_default(),
+                remove: value.is_none(),
+                ..Default::default()
+            });
+            let entry = EntryData { entity: entity.collect(), ops: ops.collect(), ..Default::default() };
+            let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+            ask(shard, &request, 1, |response| {
+                response.entries.iter().map(|one| said(one.error_code, &one.error_message)).collect()
+            })
+            .await
+        }
+        Asked::Reassign { partitions } => {
+            let mut topics: BTreeMap<&str, Vec<ReassignablePartition<'_>>> = BTreeMap::new();
+            for (topic, partition_index, replicas) in partitions {
+                let partition = ReassignablePartition {
+                    partition_index: *partition_index,
+                    replicas: Some(ids(replicas)),
+                    ..Default::default()
+                };
+                topics.entry(topic).or_default().push(partition);
+            }
+            let topics = topics.into_iter().map(|(name, partitions)| ReassignableTopic {
+                name: name.into(),
+                partitions,
+                ..Default::default()
+            });
+            let request = AlterPartitionReassignmentsRequest {
+                timeout_ms: TIMEOUT_MS,
+                topics: topics.collect(),
+                ..Default::default()
+            };
+            ask(shard, &request, 0, |response| {
+                let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                let partitions = partitions.map(|one| said(one.error_code, &one.error_message));
+                std::iter::once(said(response.error_code, &response.error_message))
+                    .chain(partitions)
+                    .collect()
+            })
+            .await
+        }
+        Asked::Elect { partitions } => {
+            let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+            for (topic, partition) in partitions {
+                topics.entry(topic).or_default().push(*partition);
+            }
+            let topics = topics.into_iter().map(|(topic, partitions)| TopicPartitions {
+                topic: topic.into(),
+                partitions,
+                ..Default::default()
+            });
+            let request = ElectLeadersRequest {
+                topic_partitions: Some(topics.collect()),
+                timeout_ms: TIMEOUT_MS,
+                ..Default::default()
+            };
+            ask(shard, &request, 2, |response| {
+                let partitions =
+                    response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+                // Who leads already is as good as elected.
+                let outcome = |code| if code == KafkaError::ELECTION_NOT_NEEDED.0 { 0 } else { code };
+                let partitions = partitions.map(|one| said(outcome(one.error_code), &one.error_message));
+                std::iter::once((response.error_code, None)).chain(partitions).collect()
+            })
+            .await
+        }
+    }
+}
+
+/// Has this broker answer a request of its own, or pass it on to the active controller.
+///
+/// # Errors
+/// In words, why there is no answer.
+pub async fn ask<'q, Q: Request<'q>>(
+    shard: &Rc<Shard>,
+    request: &Q,
+    version: i16,
+    read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
+) -> Result<Outcomes, String> {
+    let segments =
+        encode_request(0, Some("zookeeper"), request, version).map_err(|error| error.to_string())?;
+    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let answered =
+        operator::answer(shard, Session::of_node(), frame).await.map_err(|refusal| refusal.to_string())?;
+    let answer: Bytes = answered.into_iter().collect::<Vec<Bytes>>().concat().into();
+    let (_, response) =
+        decode_response::<Q::Response<'_>>(answer.get(LENGTH_BYTES..).unwrap_or_default(), version)
+            .map_err(|error| error.to_string())?;
+    Ok(read(response))
+}

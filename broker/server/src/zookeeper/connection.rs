@@ -1,0 +1,281 @@
+//! One client: its frames go to the tree in the order of receipt, and what the tree says goes to its socket.
+//!
+//! A client that does not read what it is told, or that has too much unanswered, is not read.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use broker_engine::znodes::Buffers;
+use broker_engine::znodes::front::{Front, Sink};
+use broker_engine::znodes::home::{self, Incoming};
+use broker_runtime::placement::ShardId;
+use broker_runtime::{self as runtime, TcpStream};
+use broker_transport::net::socket;
+use bytes::Bytes;
+use coord::znode::ConnectionId;
+use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Reader, Word};
+
+use super::locate::{self, Place};
+use super::{relay, words};
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::znodes::connection";
+
+/// Bytes that are received at once, at most.
+const RECEIVE_BYTES: usize = 64 << 10;
+/// Requests that may be without an answer.
+const UNANSWERED_MAX: usize = 1_000;
+/// Bytes of such requests, beside a single larger one.
+const UNANSWERED_BYTES_MAX: usize = 8 << 20;
+/// Bytes that may wait for a client that does not take them.
+const OUTGOING_BYTES_MAX: usize = 4 << 20;
+/// A client sends its whole connect request, or a four-letter word, within this time.
+const FIRST_BYTES: Duration = Duration::from_secs(30);
+/// The shard or node that has the tree answers a four-letter word within this time.
+const WORD_ANSWER: Duration = Duration::from_secs(10);
+/// After the last answer the client has so long to close the connection.
+const FAREWELL: Duration = Duration::from_secs(2);
+
+/// How a connection ends.
+#[derive(Debug, thiserror::Error)]
+enum End {
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("a frame of {0} bytes is announced, and {1} are allowed (zookeeper_frame_bytes_max)")]
+    TooLarge(u32, u32),
+    #[error("no leader has the tree of znodes")]
+    NoTree,
+    #[error("the client has said nothing")]
+    Silent,
+    #[error("the client has closed it")]
+    Closed,
+}
+
+/// The way from a connection to the tree.
+pub enum Upstream {
+    /// A shard of this node.
+    Shard(ShardId),
+    /// Another node.
+    Node(relay::Upward),
+}
+
+impl Upstream {
+    /// Passes on what comes from the connection.
+    pub fn tell(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: Incoming) {
+        match self {
+            Upstream::Shard(owner) => {
+                shard.mesh.tell(*owner, move |there| home::take(there, connection, incoming));
+            }
+            Upstream::Node(upward) => upward.tell(connection, incoming),
+        }
+    }
+}
+
+/// Serves a client until it is gone.
+pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
+    let id = shard.znodes.fronts.next_id(shard.id);
+    let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.fronts.buffers);
+    buffers.set_limit(shard.znodes.settings.memory_bytes / shard.count());
+    let front = Front::new(id, Rc::clone(&stream), buffers);
+    shard.znodes.fronts.open(id, Sink::Socket(Rc::clone(&front)));
+    // No session outlasts a client that stalls for so long.
+    let send_timeout = Duration::from_millis(config_timeout_ms(&shard, i32::MAX));
+    runtime::spawn(send_all(Rc::clone(&stream), Rc::clone(&front), send_timeout));
+    let mut upstream = None;
+    let end = receive_all(&shard, &stream, &front, id, peer, &mut upstream).await;
+    match end {
+        Err(error @ (End::TooLarge(..) | End::NoTree)) => {
+            broker_log::warn!(%peer, %error, "ZooKeeper client closed")
+        }
+        Err(error) => broker_log::debug!(%peer, %error, "ZooKeeper client closed"),
+        Ok(()) => {}
+    }
+    if let Some(upstream) = upstream {
+        upstream.tell(&shard, id, Incoming::Gone);
+    }
+    shard.znodes.fronts.close(id);
+    front.end();
+    // Until then the connection counts for its address.
+    while front.outgoing.borrow().bytes() > 0 {
+        front.room.wait().await;
+    }
+}
+
+/// Sends what the client is told, until nothing comes any more.
+async fn send_all(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>, timeout: Duration) {
+    loop {
+        while front.outgoing.borrow().bytes() > 0 {
+            let sent = poll_fn(|cx| {
+                let (mut outgoing, mut stream) = (front.outgoing.borrow_mut(), stream.borrow_mut());
+                outgoing.poll_send_copied(&mut stream, usize::MAX, cx)
+            });
+            if !matches!(runtime::timeout(timeout, sent).await, Some(Ok(_))) {
+                return front.abort();
+            }
+            front.recount();
+            front.room.wake();
+        }
+        if front.is_ended.get() {
+            // What was sent still goes out. The client closes its side; if it does not, it is not waited for.
+            socket::end_sending(&*stream.borrow());
+            runtime::sleep(FAREWELL).await;
+            socket::end_connection(&*stream.borrow());
+            return;
+        }
+        front.to_send.wait().await;
+    }
+}
+
+async fn receive_all(
+    shard: &Rc<Shard>,
+    stream: &Rc<RefCell<TcpStream>>,
+    front: &Front,
+    id: ConnectionId,
+    peer: SocketAddr,
+    upstream: &mut Option<Upstream>,
+) -> Result<(), End> {
+    let mut buffer: Vec<u8> = Vec::new();
+    let accepted = Instant::now();
+    let first = runtime::timeout(FIRST_BYTES, async {
+        while buffer.len() < LENGTH_BYTES {
+            receive(stream, &mut buffer).await?;
+        }
+        Ok::<_, End>(())
+    });
+    first.await.ok_or(End::Silent)??;
+    if let Some(word) = buffer.first_chunk().and_then(|first| Word::parse(*first)) {
+        words::answer(shard, id, front, word).await;
+        // `echo ruok | nc` has closed its side before the answer is there.
+        let answered = runtime::timeout(WORD_ANSWER, async {
+            while !front.is_ended.get() {
+                front.room.wait().await;
+            }
+        });
+        answered.await.ok_or(End::NoTree)?;
+        return drain(stream, &mut buffer).await;
+    }
+    let frame_bytes_max = shard.config().zookeeper_frame_bytes_max;
+    loop {
+        if front.is_ended.get() {
+            buffer = Vec::new();
+            return drain(stream, &mut buffer).await;
+        }
+        let whole = whole_frames(&buffer, frame_bytes_max)?;
+        if whole.bytes == 0 {
+            front.partial_bytes.set(buffer.len());
+            front.recount();
+            let received = receive(stream, &mut buffer);
+            match upstream {
+                // From then on the session's timeout ends a connection that stalls.
+                Some(_) => received.await?,
+                None => {
+                    let left = FIRST_BYTES.saturating_sub(accepted.elapsed());
+                    runtime::timeout(left, received).await.ok_or(End::Silent)??;
+                }
+            }
+            continue;
+        }
+        if upstream.is_none() {
+            *upstream = Some(connect(shard, id, peer, &buffer[LENGTH_BYTES..]).await?);
+        }
+        let rest = buffer.split_off(whole.bytes);
+        let frames = Bytes::from(std::mem::replace(&mut buffer, rest));
+        front.unanswered.set(front.unanswered.get() + whole.count);
+        front.unanswered_bytes.set(front.unanswered_bytes.get() + whole.bytes);
+        front.partial_bytes.set(buffer.len());
+        front.recount();
+        if let Some(upstream) = upstream {
+            upstream.tell(shard, id, Incoming::Frames(frames));
+        }
+        while !front.is_ended.get() && has_enough(front, &shard.znodes.fronts.buffers) {
+            front.room.wait().await;
+        }
+    }
+}
+
+/// Whether the client has to wait before it is read again.
+fn has_enough(front: &Front, buffers: &Buffers) -> bool {
+    front.unanswered.get() >= UNANSWERED_MAX
+        || (buffers.is_short() && (front.unanswered.get() > 0 || front.outgoing.borrow().bytes() > 0))
+        || front.unanswered_bytes.get() > UNANSWERED_BYTES_MAX
+        || front.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
+}
+
+/// The frames that are there whole.
+struct Whole {
+    bytes: usize,
+    count: usize,
+}
+
+fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
+    let mut whole = Whole { bytes: 0, count: 0 };
+    while let Some(length) = buffer[whole.bytes..].first_chunk::<LENGTH_BYTES>() {
+        let length = u32::from_be_bytes(*length);
+        if length > bytes_max {
+            return Err(End::TooLarge(length, bytes_max));
+        }
+        let end = whole.bytes + LENGTH_BYTES + length as usize;
+        if end > buffer.len() {
+            break;
+        }
+        whole = Whole { bytes: end, count: whole.count + 1 };
+    }
+    Ok(whole)
+}
+
+/// Finds the tree for a new connection. The client waits for a third of its timeout before it tries elsewhere.
+async fn connect(
+    shard: &Rc<Shard>,
+    id: ConnectionId,
+    peer: SocketAddr,
+    first: &[u8],
+) -> Result<Upstream, End> {
+    let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
+    let granted_ms = config_timeout_ms(shard, asked_ms);
+    let upstream = match locate::find(shard, Duration::from_millis(granted_ms / 3)).await {
+        Some(Place::Here(owner)) => Upstream::Shard(owner),
+        Some(Place::There(node)) => Upstream::Node(relay::to(shard, node).await.ok_or(End::NoTree)?),
+        None => return Err(End::NoTree),
+    };
+    upstream.tell(shard, id, Incoming::Connected(peer));
+    Ok(upstream)
+}
+
+fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {
+    let granted =
+        broker_config::settings::zookeeper::znode_settings(shard.config()).granted_timeout_ms(asked_ms);
+    u64::try_from(granted).unwrap_or(0)
+}
+
+/// Takes what still comes until the client closes: a connection that is closed before loses its last answer.
+async fn drain(stream: &Rc<RefCell<TcpStream>>, buffer: &mut Vec<u8>) -> Result<(), End> {
+    loop {
+        buffer.clear();
+        receive(stream, buffer).await?;
+    }
+}
+
+async fn receive(stream: &Rc<RefCell<TcpStream>>, buffer: &mut Vec<u8>) -> Result<(), End> {
+    buffer.reserve(RECEIVE_BYTES.min(buffer.len().max(4 << 10)));
+    let wanted = (buffer.capacity() - buffer.len()).min(RECEIVE_BYTES);
+    let received = poll_fn(|cx| socket::poll_receive(&mut stream.borrow_mut(), buffer, wanted, cx)).await?;
+    if received == 0 { Err(End::Closed) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_are_taken_when_they_are_whole_and_large_ones_are_refused_at_once() {
+        let frames = [&[0, 0, 0, 2, 1, 2][..], &[0, 0, 0, 0], &[0, 0, 0, 9, 1]].concat();
+        let whole = whole_frames(&frames, 100).unwrap();
+        assert_eq!((whole.bytes, whole.count), (10, 2));
+        assert!(matches!(whole_frames(&[0, 0, 1, 0], 255), Err(End::TooLarge(256, 255))));
+        assert_eq!(whole_frames(&[0, 0], 255).unwrap().bytes, 0);
+    }
+}

@@ -1,0 +1,98 @@
+//! The sockets of `zookeeper_listen`, one for each shard, and who is let in.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener as StdListener};
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_config::{Config, HostPort};
+use broker_engine::node::Error;
+use broker_runtime::{self as runtime, TcpListener, descriptors};
+use broker_transport::net::listener::{Accepting, Listeners, accept, bind, bind_at_once};
+use broker_transport::net::{resolver, socket};
+use socket2::Socket;
+
+use super::connection::serve;
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::znodes::listener";
+
+/// Binds the sockets. A port that nobody has asked for is given up if somebody else has it.
+///
+/// # Errors
+/// A port that was asked for cannot be had.
+pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, Error> {
+    let Some((address, is_asked_for)) = config.zookeeper_address() else { return Ok(None) };
+    if is_asked_for {
+        return bind(&address, shards).map(Some).map_err(|e| Error::listen("zookeeper_listen", &address, e));
+    }
+    match bind_at_once(&address, shards) {
+        Ok(listeners) => Ok(Some(listeners)),
+        Err(error) => {
+            broker_log::warn!(
+                %address,
+                %error,
+                "ZooKeeper's clients, and tools with --zookeeper, do not find this broker there as long as another broker, or a ZooKeeper, has the port. \
+                 zookeeper_listen names another one; \"off\" is for brokers without such clients"
+            );
+            Ok(None)
+        }
+    }
+}
+
+/// Between two attempts to get a port that somebody else has.
+const TAKE_OVER_PAUSE: Duration = Duration::from_secs(1);
+
+/// Waits for a port that somebody else has and nobody has asked for: the broker that has it may stop, and clients go on there with this one. Runs on one shard.
+pub async fn take_over(shard: Rc<Shard>) {
+    let Some((address, false)) = shard.config().zookeeper_address() else { return };
+    while shard.broker.zookeeper_address.get().is_none() && !shard.is_closing.get() {
+        runtime::sleep(TAKE_OVER_PAUSE).await;
+        // Binding to a name would resolve it on the shard's thread.
+        let Ok(resolved) = resolver::resolve(&address.host, address.port).await else { continue };
+        let numeric = |one: &SocketAddr| HostPort { host: one.ip().to_string(), port: one.port() };
+        let bound = resolved.iter().find_map(|one| bind_at_once(&numeric(one), shard.count()).ok());
+        let Some(listeners) = bound else { continue };
+        let address = listeners.address;
+        let (sockets, held) = listeners.into_parts();
+        shard.znodes.hold(held);
+        let _ = shard.broker.zookeeper_address.set(address);
+        for (target, socket) in shard.mesh.shards().zip(sockets) {
+            shard.mesh.tell(target, move |there| {
+                if let Err(error) = listen(there, socket) {
+                    broker_log::warn!(%error, "cannot listen for ZooKeeper's clients");
+                }
+            });
+        }
+        broker_log::info!(%address, "ZooKeeper's clients find this broker there from now on");
+    }
+}
+
+/// Listens on the socket and serves every connection until the shard stops listening. Call it on the shard's executor.
+pub fn listen(shard: &Rc<Shard>, socket: StdListener) -> io::Result<()> {
+    let socket = Socket::from(socket);
+    let listener = TcpListener::listen(socket.try_clone()?, shard.config().socket_listen_backlog_size)?;
+    runtime::spawn(accept_all(Rc::clone(shard), listener));
+    shard.znodes.listening(Accepting::new(socket));
+    Ok(())
+}
+
+async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener) {
+    while let Some((stream, peer)) = accept(&mut listener).await {
+        shard.pulse.turn();
+        let address = peer.ip().to_canonical();
+        let max = shard.config().zookeeper_max_connections_per_address;
+        if descriptors::is_reserved(&stream) || socket::set_up(&stream).is_err() {
+            continue;
+        }
+        if !shard.znodes.fronts.admit(address, max) {
+            broker_log::debug!(%peer, "too many connections of one address (zookeeper_max_connections_per_address)");
+            continue;
+        }
+        let shard = Rc::clone(&shard);
+        runtime::spawn(async move {
+            serve(Rc::clone(&shard), stream, peer).await;
+            shard.znodes.fronts.left(address);
+        });
+    }
+}

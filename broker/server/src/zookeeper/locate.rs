@@ -1,0 +1,58 @@
+//! Where the tree is: on the shard that has the log of `__znodes`, on the node that leads it. The first client creates the topic.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use broker_engine::data::host::AppendHost;
+use broker_engine::znodes::home::PARTITION;
+use broker_runtime as runtime;
+use broker_runtime::placement::ShardId;
+use coord::types::BrokerId;
+use storage::{PartitionId, TopicIdPartition};
+
+use crate::api::coordinators::coordinator_topic;
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::znodes::locate";
+
+/// Between two looks for a tree that is not there yet.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Who has the tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// A shard of this node.
+    Here(ShardId),
+    /// Another node.
+    There(BrokerId),
+}
+
+/// Who has the tree as far as this shard knows; none if nobody does, or nobody leads it.
+pub fn place(shard: &Shard) -> Option<Place> {
+    let topic = shard.znodes.coordinators.topic()?;
+    let id = TopicIdPartition::new(topic.id, PartitionId(PARTITION));
+    let leader = shard.image().topic_by_id(topic.id)?.partition(id.partition)?.leader;
+    if leader == shard.broker_id() {
+        return Some(Place::Here(AppendHost::owner_of(shard, &id)));
+    }
+    leader.is_some().then_some(Place::There(leader))
+}
+
+/// Waits until somebody has the tree. None: it takes longer than the client would wait.
+pub async fn find(shard: &Rc<Shard>, patience: Duration) -> Option<Place> {
+    let began = Instant::now();
+    loop {
+        match place(shard) {
+            Some(place) => return Some(place),
+            None => {
+                if let Err(code) = coordinator_topic::ensure_znodes_topic(shard).await {
+                    broker_log::debug!(?code, "the tree of znodes has nowhere to be yet");
+                }
+            }
+        }
+        if began.elapsed() > patience || *shard.is_draining.borrow() {
+            return None;
+        }
+        runtime::sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,221 @@
+//! Clients whose tree is on another node: what they send goes there over a link that they share, and what they are told comes back.
+//!
+//! ```text
+//! to the tree   := connection u64 | kind u8 | content
+//! to the client := connection u64 | ends u8 | answers u32 | frames
+//! ```
+//!
+//! | kind | content |
+//! |---|---|
+//! | 0: connected | the client's address as text |
+//! | 1: frames | as they came, each with its length |
+//! | 2: gone | |
+//! | 3: word | the word; then `leader` or `follower`, what the node is that was asked |
+//!
+//! Integers are big-endian. When a link breaks, all connections that use it end: their clients come back by themselves.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+
+use broker_engine::links::dial;
+use broker_engine::znodes::front::Sink;
+use broker_engine::znodes::home::Incoming;
+use broker_runtime as runtime;
+use broker_transport::cluster::{Link, Purpose};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use coord::types::BrokerId;
+use coord::znode::{ConnectionId, Delivery};
+use protocol::zookeeper::Word;
+
+use super::connection::Upstream;
+use super::locate::{self, Place};
+use crate::shard::Shard;
+use crate::shard::relays::Line;
+
+const LOGGER: &str = "broker::znodes::relay";
+
+const CONNECTED: u8 = 0;
+const FRAMES: u8 = 1;
+const GONE: u8 = 2;
+const WORD: u8 = 3;
+
+/// Bytes in front of what a client is told.
+const DOWN_HEAD_BYTES: usize = 13;
+/// What one frame of the link carries at most, beside a single larger answer.
+const PIECE_BYTES: usize = 512 << 10;
+/// Responses and events that may wait for one link. Bytes.
+const QUEUED_BYTES_MAX: usize = 128 << 20;
+
+/// The way from a connection to a tree on another node.
+pub struct Upward {
+    line: Rc<Line>,
+}
+
+impl Upward {
+    /// Passes on what comes from the connection.
+    pub fn tell(&self, connection: ConnectionId, incoming: Incoming) {
+        let (kind, content) = match incoming {
+            Incoming::Connected(address) => {
+                self.line.connections.borrow_mut().insert(connection);
+                (CONNECTED, Bytes::from(address.to_string()))
+            }
+            Incoming::Frames(frames) => (FRAMES, frames),
+            Incoming::Gone => {
+                self.line.connections.borrow_mut().remove(&connection);
+                (GONE, Bytes::new())
+            }
+            Incoming::Word(word, mode) => {
+                self.line.connections.borrow_mut().insert(connection);
+                (WORD, Bytes::from(format!("{}{mode}", word.text())))
+            }
+        };
+        let mut head = BytesMut::with_capacity(9);
+        head.put_u64(connection.0);
+        head.put_u8(kind);
+        self.line.push(vec![head.freeze(), content]);
+    }
+}
+
+/// A way to the tree on another node; none if there is no link to it.
+pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
+    let known = |shard: &Shard| {
+        let open = shard.znode_relays.open.borrow();
+        open.get(&node).filter(|line| !line.is_over.get()).map(|line| Upward { line: Rc::clone(line) })
+    };
+    if let Some(upward) = known(shard) {
+        return Some(upward);
+    }
+    let dialed = dial(shard, node, Purpose::Znodes).await;
+    let link = dialed
+        .inspect_err(|error| broker_log::debug!(node = node.0, %error, "no link for ZooKeeper's clients"))
+        .ok()?;
+    // Somebody else may have been quicker.
+    if let Some(upward) = known(shard) {
+        link.close();
+        return Some(upward);
+    }
+    let line = Line::new(link);
+    shard.znode_relays.open.borrow_mut().insert(node, Rc::clone(&line));
+    runtime::spawn(take_answers(Rc::clone(shard), Rc::clone(&line)));
+    Some(Upward { line })
+}
+
+/// Gives clients of this node what they are told, until the link breaks.
+async fn take_answers(shard: Rc<Shard>, line: Rc<Line>) {
+    while let Ok(mut frame) = line.link.recv().await {
+        if frame.len() < DOWN_HEAD_BYTES {
+            break;
+        }
+        let connection = ConnectionId(frame.get_u64());
+        let (is_end, answers) = (frame.get_u8() != 0, frame.get_u32() as usize);
+        if is_end {
+            line.connections.borrow_mut().remove(&connection);
+        }
+        shard.znodes.fronts.tell(connection, Delivery { bytes: frame.into(), answers, is_end });
+    }
+    line.end();
+    for connection in line.connections.take() {
+        shard.znodes.fronts.tell(connection, Delivery { is_end: true, ..Delivery::default() });
+    }
+}
+
+/// Takes clients of other nodes from now on.
+pub fn serve(shard: &Rc<Shard>) {
+    let shard_of_links = Rc::downgrade(shard);
+    shard.cluster.serve(Purpose::Znodes, move |link| {
+        if let Some(shard) = shard_of_links.upgrade() {
+            runtime::spawn(take_clients(shard, link));
+        }
+    });
+}
+
+/// Clients of another node, as connections of this shard.
+async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
+    let line = Line::new(link);
+    let mut clients: BTreeMap<u64, (ConnectionId, Upstream)> = BTreeMap::new();
+    while let Ok(mut frame) = line.link.recv().await {
+        let (Ok(theirs), Ok(kind)) = (frame.try_get_u64(), frame.try_get_u8()) else { break };
+        let incoming = match kind {
+            CONNECTED => {
+                match std::str::from_utf8(&frame).ok().and_then(|text| text.parse::<SocketAddr>().ok()) {
+                    Some(address) => Incoming::Connected(address),
+                    None => break,
+                }
+            }
+            FRAMES => Incoming::Frames(frame),
+            GONE => Incoming::Gone,
+            WORD => match word(&frame) {
+                Some(incoming) => incoming,
+                None => break,
+            },
+            // Of a later version.
+            _ => break,
+        };
+        let is_gone = matches!(incoming, Incoming::Gone);
+        if matches!(incoming, Incoming::Connected(_) | Incoming::Word(..)) {
+            let Some(Place::Here(owner)) = locate::place(&shard) else {
+                tell(&line, theirs, Delivery { is_end: true, ..Delivery::default() });
+                continue;
+            };
+            let id = shard.znodes.fronts.next_id(shard.id);
+            shard.znodes.fronts.open(id, Sink::Relay(sink(Rc::downgrade(&line), theirs)));
+            let upstream = Upstream::Shard(owner);
+            if let Incoming::Word(..) = incoming {
+                // It ends with the answer.
+                upstream.tell(&shard, id, incoming);
+                continue;
+            }
+            clients.insert(theirs, (id, upstream));
+        }
+        if let Some((id, upstream)) = clients.get(&theirs) {
+            upstream.tell(&shard, *id, incoming);
+        }
+        if is_gone && let Some((id, _)) = clients.remove(&theirs) {
+            shard.znodes.fronts.close(id);
+        }
+    }
+    line.end();
+    for (id, upstream) in clients.into_values() {
+        upstream.tell(&shard, id, Incoming::Gone);
+        shard.znodes.fronts.close(id);
+    }
+}
+
+fn word(frame: &[u8]) -> Option<Incoming> {
+    let (word, mode) = frame.split_first_chunk()?;
+    Some(Incoming::Word(Word::parse(*word)?, if mode == b"leader" { "leader" } else { "follower" }))
+}
+
+fn sink(line: Weak<Line>, theirs: u64) -> Rc<dyn Fn(Delivery)> {
+    Rc::new(move |delivery| {
+        if let Some(line) = line.upgrade() {
+            tell(&line, theirs, delivery);
+        }
+    })
+}
+
+/// Sends a client what it is told, in pieces that the link takes.
+fn tell(line: &Line, theirs: u64, delivery: Delivery) {
+    if line.queued_bytes.get() > QUEUED_BYTES_MAX && !line.is_over.get() {
+        broker_log::warn!(
+            node = line.link.peer().0,
+            "closing a link that is too slow for its ZooKeeper clients"
+        );
+        return line.end();
+    }
+    let mut bytes = Bytes::from(delivery.bytes);
+    let mut answers = u32::try_from(delivery.answers).unwrap_or(u32::MAX);
+    loop {
+        let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
+        let is_last = bytes.is_empty();
+        let mut head = BytesMut::with_capacity(DOWN_HEAD_BYTES);
+        head.put_u64(theirs);
+        head.put_u8(u8::from(is_last && delivery.is_end));
+        head.put_u32(if is_last { std::mem::take(&mut answers) } else { 0 });
+        line.push(vec![head.freeze(), piece]);
+        if is_last {
+            return;
+        }
+    }
+}

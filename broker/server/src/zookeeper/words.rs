@@ -1,0 +1,92 @@
+//! Four-letter words: what this server knows of itself, and the rest from wherever the tree is.
+
+use std::rc::Rc;
+
+use broker_config::settings::zookeeper::znode_settings;
+use broker_engine::znodes::front::Front;
+use broker_engine::znodes::home::Incoming;
+use broker_runtime::limits;
+use coord::znode::words::Facts;
+use coord::znode::{ConnectionId, Delivery, ZnodeCoordinator};
+use protocol::zookeeper::Word;
+use time::OffsetDateTime;
+
+use super::connection::Upstream;
+use super::locate::{self, Place};
+use super::relay;
+use crate::shard::Shard;
+
+/// The version of ZooKeeper that clients are to take this for, with the broker's own behind it. Clients read it, and the time behind it.
+fn version() -> String {
+    let built = std::env::current_exe().and_then(std::fs::metadata).and_then(|program| program.modified());
+    let built = OffsetDateTime::from(built.unwrap_or(std::time::UNIX_EPOCH));
+    format!(
+        "3.9.0-{}, built on {:02}/{:02}/{} {:02}:{:02} GMT",
+        env!("CARGO_PKG_VERSION"),
+        u8::from(built.month()),
+        built.day(),
+        built.year(),
+        built.hour(),
+        built.minute(),
+    )
+}
+
+/// What this server says of itself.
+pub fn facts(shard: &Shard, mode: &str) -> Facts {
+    let config = shard.config();
+    let settings = znode_settings(config);
+    let port = shard.broker.zookeeper_address.get().map_or(0, |address| address.port());
+    let data_dir = config.data_dir.display().to_string();
+    let topic = shard.znodes.coordinators.topic();
+    let sizes = shard.store.get().map(|store| store.sizes().into_iter());
+    let of_tree =
+        sizes.into_iter().flatten().filter(|(id, _)| Some(id.topic_id) == topic.map(|topic| topic.id));
+    Facts {
+        version: version(),
+        mode: mode.to_owned(),
+        settings: vec![
+            ("clientPort", port.to_string()),
+            ("dataDir", data_dir.clone()),
+            ("dataLogDir", data_dir),
+            ("tickTime", settings.tick_ms.to_string()),
+            ("maxClientCnxns", config.zookeeper_max_connections_per_address.to_string()),
+            ("minSessionTimeout", settings.granted_timeout_ms(0).to_string()),
+            ("maxSessionTimeout", settings.granted_timeout_ms(i32::MAX).to_string()),
+            ("serverId", config.node_id.to_string()),
+        ],
+        environment: vec![
+            ("zookeeper.version", version()),
+            ("host.name", broker_config::host_name()),
+            ("os.name", std::env::consts::OS.to_owned()),
+            ("os.arch", std::env::consts::ARCH.to_owned()),
+        ],
+        disk_bytes: of_tree.map(|(_, bytes)| bytes).sum(),
+        descriptors: limits::open_files(),
+    }
+}
+
+/// Answers a word, and ends the connection.
+pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Word) {
+    if !shard.config().zookeeper_words.0.contains(&word) {
+        let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
+        return front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
+    }
+    let upstream = match locate::place(shard) {
+        Some(Place::Here(owner)) => Some(Upstream::Shard(owner)),
+        Some(Place::There(node)) => relay::to(shard, node).await.map(Upstream::Node),
+        None => None,
+    };
+    let mode = match (&upstream, &shard.broker.cluster) {
+        (_, None) => "standalone",
+        (Some(Upstream::Shard(_)), _) => "leader",
+        _ => "follower",
+    };
+    match upstream {
+        Some(upstream) => upstream.tell(shard, id, Incoming::Word(word, mode)),
+        // Nobody has used it yet.
+        None => {
+            let text = ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &facts(shard, mode));
+            front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
+        }
+    }
+}

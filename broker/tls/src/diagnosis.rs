@@ -1,0 +1,64 @@
+//! Explains a failed TLS session in terms of the settings that fix it.
+
+use rustls::{CertificateError, Error, InvalidMessage};
+
+use crate::session::Broken;
+
+impl Broken {
+    /// What is wrong, for the log.
+    pub fn reason(&self) -> String {
+        explained(&self.error)
+    }
+
+    /// Whether it is who the client is that is not accepted.
+    pub fn is_about_certificate(&self) -> bool {
+        matches!(self.error, Error::NoCertificatesPresented | Error::InvalidCertificate(_))
+    }
+}
+
+/// The error in words that say what to do.
+fn explained(error: &Error) -> String {
+    match error {
+        Error::InvalidMessage(
+            InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
+        ) => "this is no TLS, and the listener has TLS: the client needs security.protocol=SSL or SASL_SSL"
+            .to_owned(),
+        Error::AlertReceived(alert) => {
+            format!("the client does not like this broker's certificate or TLS version ({alert:?})")
+        }
+        Error::NoCertificatesPresented => {
+            "the client shows no certificate, and ssl.client.auth is required".to_owned()
+        }
+        Error::InvalidCertificate(problem) => {
+            format!("the client's certificate is not accepted: {}", problem_of(problem))
+        }
+        other => format!("TLS: {other}"),
+    }
+}
+
+/// What is wrong with a client's certificate.
+fn problem_of(problem: &CertificateError) -> String {
+    let words = match problem {
+        CertificateError::UnknownIssuer => "no authority in ssl.truststore.location has signed it",
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired",
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "it is not valid yet; are the clocks right?"
+        }
+        CertificateError::Revoked => "it is in the list of revoked ones (ssl.crl.location)",
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "it is not for clients (extendedKeyUsage=clientAuth)"
+        }
+        other => {
+            let problem = format!("{other:?}");
+            let advice = if problem.contains("UnsupportedCertVersion") {
+                "; it is of X.509 version 1: openssl x509 -req makes version 3 with -extfile"
+            } else if problem.contains("CaUsedAsEndEntity") {
+                "; it has CA:TRUE, so it is trusted only if it is itself in ssl.truststore.location"
+            } else {
+                ""
+            };
+            return problem + advice;
+        }
+    };
+    words.to_owned()
+}

@@ -1,0 +1,13 @@
+//! TLS pieces that the broker, `brokerctl` and `bench` share. Nothing here does I/O or depends on an executor.
+//!
+//! - `ciphers`: the crypto provider and its cipher suites;
+//! - `session`: either side of a TLS session, without a socket; `diagnosis`: why one failed;
+//! - `trusted`: what one certificate in a truststore is trusted for; `truststore`: verification of client certificates;
+//! - `subject`: the distinguished name of a certificate, formatted as Java does.
+
+pub mod ciphers;
+mod diagnosis;
+pub mod session;
+pub mod subject;
+pub mod trusted;
+pub mod truststore;

@@ -1,0 +1,305 @@
+//! Encryption between the nodes of a cluster: TLS 1.3, without an authority.
+//!
+//! Each process makes a key for itself when it starts. Whoever dials does not know it beforehand; the proofs of the handshake ([`super::handshake`]) cover it. Somebody in the
+//! middle has another key, so that the proofs, which need the cluster's secret, do not fit.
+//!
+//! A node that takes a link in sees by its first byte whether it is encrypted. So a cluster changes over node by node: see `cluster_tls`.
+
+use std::io;
+use std::sync::Arc;
+
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use broker_runtime::TcpStream;
+use broker_tls::ciphers;
+use bytes::Bytes;
+use futures::{AsyncReadExt, AsyncWriteExt};
+use rustls::client::UnbufferedClientConnection;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs as provider, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, UnbufferedServerConnection};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme, version};
+
+use super::LinkError;
+use crate::net::send::Outgoing;
+use crate::net::tls::{self, Opened, Session, Side};
+
+/// The first byte of an encrypted link.
+pub const FIRST_BYTE: u8 = 0x16;
+/// Received at once.
+const RECEIVE_BYTES: usize = 32 << 10;
+
+/// What this process encrypts links by.
+#[derive(Debug, Clone)]
+pub struct LinkKeys {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    /// The public key that dialers see.
+    public: Arc<[u8]>,
+}
+
+impl LinkKeys {
+    /// Makes a key.
+    ///
+    /// # Errors
+    /// There is no randomness.
+    pub fn new() -> Result<LinkKeys, String> {
+        let failed =
+            |error: &dyn std::fmt::Display| format!("no key for the cluster's links can be made: {error}");
+        let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
+            .map_err(|error| failed(&error))?;
+        let key = PrivatePkcs8KeyDer::from(key.as_ref().to_vec()).into();
+        let key = provider::sign::any_ecdsa_type(&key).map_err(|error| failed(&error))?;
+        let public = key.public_key().ok_or_else(|| failed(&"it has no public part"))?;
+        let public: Arc<[u8]> = public.as_ref().into();
+        let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
+        let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
+        let crypto = Arc::new(ciphers::provider());
+        let mut server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(|error| failed(&error))?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(resolver));
+        // Links last.
+        server.send_tls13_tickets = 0;
+        let verifier = AnyKey(crypto.signature_verification_algorithms);
+        let client = ClientConfig::builder_with_provider(crypto)
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(|error| failed(&error))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        Ok(LinkKeys { server: Arc::new(server), client: Arc::new(client), public })
+    }
+
+    /// The two sides of a session that has not begun.
+    #[cfg(test)]
+    pub fn sessions(&self) -> (Session<UnbufferedServerConnection>, Session<UnbufferedClientConnection>) {
+        let name = ServerName::try_from("node.cluster").expect("a name");
+        let client = UnbufferedClientConnection::new(Arc::clone(&self.client), name).expect("a session");
+        let server = UnbufferedServerConnection::new(Arc::clone(&self.server)).expect("a session");
+        (Session::of(server), Session::of(client))
+    }
+}
+
+/// Takes any key, if the other side has it: whose it is is proved afterwards.
+#[derive(Debug)]
+struct AnyKey(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyKey {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::General("links have TLS 1.3".to_owned()))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(
+            message,
+            &SubjectPublicKeyInfoDer::from(key.as_ref()),
+            signed,
+            &self.0,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+/// What a link needs of either side of its session.
+pub trait Cipher: Send {
+    /// Appends what it opens; see [`Session::open`].
+    fn open(&mut self, received: &mut [u8], content: &mut Vec<u8>) -> Result<Opened, LinkError>;
+    /// See [`tls::seal`].
+    fn seal(&mut self, content: &mut Outgoing) -> Option<Bytes>;
+    /// See [`Session::receive_limit`].
+    fn receive_limit(&self, room: usize) -> usize;
+    /// Whether the two sides have not agreed yet.
+    fn is_handshaking(&self) -> bool;
+    /// The key that the other side has shown.
+    fn key(&self) -> Option<&[u8]>;
+}
+
+impl<S: Side> Cipher for Session<S> {
+    fn open(&mut self, received: &mut [u8], content: &mut Vec<u8>) -> Result<Opened, LinkError> {
+        let opened = Session::open(self, received, |piece| content.extend_from_slice(piece));
+        opened.map_err(|broken| LinkError::Garbage(broken.reason()))
+    }
+    fn seal(&mut self, content: &mut Outgoing) -> Option<Bytes> {
+        tls::seal(self, content)
+    }
+    fn receive_limit(&self, room: usize) -> usize {
+        Session::receive_limit(self, room)
+    }
+    fn is_handshaking(&self) -> bool {
+        Session::is_handshaking(self)
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.certificate()
+    }
+}
+
+/// A session with what it has opened and nobody has taken yet.
+pub struct Sealed {
+    cipher: Box<dyn Cipher>,
+    opened: Vec<u8>,
+    received: Vec<u8>,
+    /// What the session has to say for itself; it goes with the next frame.
+    reply: Vec<u8>,
+}
+
+impl Sealed {
+    fn new(cipher: impl Cipher + 'static) -> Sealed {
+        Sealed { cipher: Box::new(cipher), opened: Vec::new(), received: Vec::new(), reply: Vec::new() }
+    }
+
+    /// Memory for received bytes, and how many.
+    pub fn room(&mut self) -> (&mut Vec<u8>, usize) {
+        let limit = self.cipher.receive_limit(RECEIVE_BYTES).max(1);
+        self.received.reserve_exact(limit);
+        (&mut self.received, limit)
+    }
+
+    /// Opens what was received.
+    pub fn open(&mut self) -> Result<(), LinkError> {
+        let opened = self.cipher.open(&mut self.received, &mut self.opened);
+        self.received.clear();
+        self.reply.extend(opened?.reply);
+        Ok(())
+    }
+
+    /// What is opened.
+    pub fn opened(&self) -> &[u8] {
+        &self.opened
+    }
+
+    /// So much of it has been taken.
+    pub fn taken(&mut self, bytes: usize) {
+        self.opened.drain(..bytes);
+    }
+
+    /// Seals a part of the content.
+    pub fn seal(&mut self, content: &mut Outgoing) -> io::Result<Bytes> {
+        let sealed =
+            self.cipher.seal(content).ok_or_else(|| io::Error::other("the TLS session is used up"))?;
+        if self.reply.is_empty() {
+            return Ok(sealed);
+        }
+        let mut both = std::mem::take(&mut self.reply);
+        both.extend_from_slice(&sealed);
+        Ok(both.into())
+    }
+}
+
+/// A connection on its way to become a link.
+pub struct Wire {
+    /// The connection.
+    pub stream: TcpStream,
+    /// The session, if there is one.
+    pub sealed: Option<Sealed>,
+    /// The key of who has taken the link in, which the proofs cover; empty without encryption.
+    pub key: Vec<u8>,
+}
+
+impl Wire {
+    /// Without encryption.
+    pub fn plain(stream: TcpStream) -> Wire {
+        Wire { stream, sealed: None, key: Vec::new() }
+    }
+
+    /// Agrees with who is dialed.
+    pub async fn dialing(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
+        // The name is of no consequence, and a session has to have one.
+        let name = ServerName::try_from("node.cluster").expect("a name");
+        let session = UnbufferedClientConnection::new(Arc::clone(&keys.client), name);
+        let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
+        let mut wire = Wire { stream, sealed: Some(Sealed::new(Session::of(session))), key: Vec::new() };
+        wire.agree(&[]).await?;
+        wire.key = wire.sealed.as_ref().and_then(|sealed| sealed.cipher.key()).unwrap_or_default().to_vec();
+        Ok(wire)
+    }
+
+    /// Agrees with who dials, of whom the first byte has come.
+    pub async fn accepting(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
+        let session = UnbufferedServerConnection::new(Arc::clone(&keys.server));
+        let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
+        let key = keys.public.to_vec();
+        let mut wire = Wire { stream, sealed: Some(Sealed::new(Session::of(session))), key };
+        wire.agree(&[FIRST_BYTE]).await?;
+        Ok(wire)
+    }
+
+    async fn agree(&mut self, received: &[u8]) -> Result<(), LinkError> {
+        let Wire { stream, sealed: Some(sealed), .. } = self else { return Ok(()) };
+        sealed.received.extend_from_slice(received);
+        loop {
+            sealed.open()?;
+            stream.write_all(&std::mem::take(&mut sealed.reply)).await?;
+            if !sealed.cipher.is_handshaking() {
+                return Ok(());
+            }
+            receive(stream, sealed).await?;
+        }
+    }
+
+    /// Fills the buffer.
+    pub async fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), LinkError> {
+        let Some(sealed) = &mut self.sealed else { return Ok(self.stream.read_exact(buffer).await?) };
+        while sealed.opened.len() < buffer.len() {
+            receive(&mut self.stream, sealed).await?;
+            sealed.open()?;
+        }
+        buffer.copy_from_slice(&sealed.opened[..buffer.len()]);
+        sealed.taken(buffer.len());
+        Ok(())
+    }
+
+    /// Sends all of it.
+    pub async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
+        let Some(sealed) = &mut self.sealed else { return Ok(self.stream.write_all(bytes).await?) };
+        let mut content = Outgoing::default();
+        content.push([Bytes::copy_from_slice(bytes)]);
+        while content.bytes() > 0 {
+            let sealed = sealed.seal(&mut content)?;
+            self.stream.write_all(&sealed).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn receive(stream: &mut TcpStream, sealed: &mut Sealed) -> Result<(), LinkError> {
+    let mut buffer = vec![0; sealed.cipher.receive_limit(RECEIVE_BYTES).clamp(1, 4096)];
+    match stream.read(&mut buffer).await? {
+        0 => Err(LinkError::Closed),
+        received => {
+            sealed.received.extend_from_slice(&buffer[..received]);
+            Ok(())
+        }
+    }
+}

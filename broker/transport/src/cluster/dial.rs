@@ -1,0 +1,191 @@
+//! Opening links, and opening them again.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_config::{ClusterTls, HostPort};
+use broker_runtime::{self as runtime, TcpStream};
+use coord::types::BrokerId;
+
+use super::cipher::Wire;
+use super::downgrade::is_rejection_of_tls;
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, Verdict, WELCOME_BYTES};
+use super::{Cluster, ClusterInfo, Link, LinkError, Purpose, link};
+use crate::net::{resolver, socket};
+
+const LOGGER: &str = "broker::cluster::dial";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the whole exchange of proofs.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// How long to wait before the next attempt: longer with each failure, and never quite the same.
+#[derive(Debug, Default)]
+pub struct Backoff {
+    failures: u32,
+}
+
+impl Backoff {
+    /// One more attempt has failed: the pause before the next one.
+    pub fn failed(&mut self) -> Duration {
+        self.failed_with(runtime::random_bits())
+    }
+
+    /// The same, with uniform bits of the caller's.
+    pub fn failed_with(&mut self, random_bits: u64) -> Duration {
+        let longest = BACKOFF_MAX.min(BACKOFF_MIN * 2u32.saturating_pow(self.failures.min(10)));
+        self.failures += 1;
+        let share = random_bits % 1024;
+        longest / 2 + longest / 2 * share as u32 / 1024
+    }
+
+    /// It has worked.
+    pub fn reset(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Whether the last attempt was the first of a row to fail: worth a line in the log.
+    pub fn is_first(&self) -> bool {
+        self.failures == 1
+    }
+}
+
+impl Cluster {
+    /// Opens a link to a node at an address, once.
+    pub async fn dial(
+        &self,
+        node: BrokerId,
+        address: &HostPort,
+        purpose: Purpose,
+    ) -> Result<Rc<Link>, LinkError> {
+        let info = self.info.as_ref().ok_or(LinkError::NoCluster)?;
+        let mut last = LinkError::UnknownNode(node);
+        for target in resolver::resolve(&address.host, address.port).await? {
+            match self.negotiate(info, target, node, purpose).await {
+                Ok((wire, challenge)) => {
+                    self.counters.dialed.increment();
+                    return Ok(self.open(
+                        wire.stream,
+                        wire.sealed,
+                        node,
+                        purpose,
+                        challenge.payload_bytes_max,
+                    ));
+                }
+                Err(error @ (LinkError::Io(_) | LinkError::Silent | LinkError::Closed)) => last = error,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(last)
+    }
+
+    /// Connects to one address, with or without encryption as `cluster_tls` says, and authenticates both sides.
+    async fn negotiate(
+        &self,
+        info: &ClusterInfo,
+        target: SocketAddr,
+        node: BrokerId,
+        purpose: Purpose,
+    ) -> Result<(Wire, Challenge), LinkError> {
+        let authenticate = |wire, is_fallback| self.authenticate(info, wire, node, purpose, is_fallback);
+        let mut stream = connect_to(target).await?;
+        let Some(keys) = &info.keys else { return authenticate(Wire::plain(stream), false).await };
+        let is_auto = info.tls == ClusterTls::Auto;
+        if is_auto && socket::local_address(&stream).is_ok_and(|own| own.ip() == target.ip()) {
+            match authenticate(Wire::plain(stream), false).await {
+                // A node on this host that requires encryption closes a link without it.
+                Err(LinkError::Io(_)) => stream = connect_to(target).await?,
+                outcome => return outcome,
+            }
+        }
+        let encrypted = runtime::timeout(HANDSHAKE_TIMEOUT, Wire::dialing(stream, keys)).await;
+        match encrypted.unwrap_or(Err(LinkError::Silent)) {
+            Ok(wire) => authenticate(wire, false).await,
+            Err(error) if is_auto && is_rejection_of_tls(&error) => {
+                let plain = authenticate(Wire::plain(connect_to(target).await?), true).await?;
+                broker_log::warn!(node = node.0, %target, "link is not encrypted: the node does not support TLS");
+                Ok(plain)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Both sides say who they are, and prove it. `is_fallback`: the wire is in clear text because the TLS handshake failed.
+    async fn authenticate(
+        &self,
+        info: &ClusterInfo,
+        mut wire: Wire,
+        node: BrokerId,
+        purpose: Purpose,
+        is_fallback: bool,
+    ) -> Result<(Wire, Challenge), LinkError> {
+        let (cluster_id, nonce) = (self.cluster_id(), handshake::nonce());
+        let shard = (self.home.0 % 256) as u8;
+        let hello = Hello { purpose, from: info.me, to: node, shard, cluster_id, nonce };
+        let proved = runtime::timeout(HANDSHAKE_TIMEOUT, prove(info, &mut wire, &hello, is_fallback)).await;
+        let challenge = proved.unwrap_or(Err(LinkError::Silent))?;
+        if wire.sealed.is_some() {
+            info.tls_peers.insert(node);
+        }
+        Ok((wire, challenge))
+    }
+}
+
+async fn connect_to(target: SocketAddr) -> Result<TcpStream, LinkError> {
+    let stream = TcpStream::connect(target, CONNECT_TIMEOUT).await?;
+    link::set_up(&stream)?;
+    Ok(stream)
+}
+
+/// Answers what the acceptor has said about itself.
+async fn prove(
+    info: &ClusterInfo,
+    stream: &mut Wire,
+    hello: &Hello,
+    is_fallback: bool,
+) -> Result<Challenge, LinkError> {
+    let said = hello.encode();
+    stream.write_all(&said).await?;
+    let mut heard = [0; OPENING_BYTES];
+    stream.read_exact(&mut heard).await?;
+    let challenge = Challenge::decode(&heard)?;
+    // A forged statement passes here, and fails at the proofs.
+    if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
+        let error = LinkError::Downgrade(hello.to);
+        broker_log::warn!(node = hello.to.0, %error, "no link was opened");
+        return Err(error);
+    }
+    let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };
+    stream.write_all(&transcript.proof(&info.secret)).await?;
+    let mut welcome = [0; WELCOME_BYTES];
+    // A side that does not believe the proof ends the connection without a word.
+    stream.read_exact(&mut welcome).await.map_err(|_| LinkError::NotProved)?;
+    match transcript.check_welcome(&info.secret, &welcome)? {
+        Verdict::Welcome if challenge.from != hello.to => Err(LinkError::Unwanted(Verdict::OtherNode)),
+        Verdict::Welcome if !handshake::same_cluster(challenge.cluster_id, hello.cluster_id) => {
+            Err(LinkError::Unwanted(Verdict::OtherCluster))
+        }
+        Verdict::Welcome => Ok(challenge),
+        verdict => Err(LinkError::Refused(verdict)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_up_to_a_limit_and_begin_anew_after_success() {
+        let mut backoff = Backoff::default();
+        let pauses: Vec<Duration> = (0..12).map(|_| backoff.failed()).collect();
+        assert!(pauses[0] <= BACKOFF_MIN && pauses[0] >= BACKOFF_MIN / 2);
+        assert!(pauses[11] >= BACKOFF_MAX / 2 && pauses.iter().all(|pause| *pause <= BACKOFF_MAX));
+        backoff.reset();
+        assert!(backoff.failed() <= BACKOFF_MIN);
+        assert!(backoff.is_first());
+    }
+}

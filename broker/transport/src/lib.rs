@@ -1,0 +1,7 @@
+//! Transport: moves bytes between sockets and memory, and knows nothing of Kafka's requests.
+//!
+//! - `net`: listening sockets, vectored and zero-copy sends, TLS records, name resolution;
+//! - `cluster`: authenticated, encrypted links between nodes.
+
+pub mod cluster;
+pub mod net;

@@ -1,0 +1,91 @@
+//! Both sides of a session in memory, whatever the pieces in which bytes arrive.
+
+use broker_tls::session::RECORD_BYTES_MAX;
+use bytes::Bytes;
+use rustls::client::UnbufferedClientConnection;
+
+use super::*;
+use crate::cluster::cipher::LinkKeys;
+
+/// As much is received at once as the shard's buffers take.
+const ROOM: usize = 64 * 1024;
+
+fn agreed() -> (Tls, Session<UnbufferedClientConnection>) {
+    let (mut server, mut client) = LinkKeys::new().expect("a key").sessions();
+    let mut to_client = Vec::new();
+    while server.is_handshaking() || client.is_handshaking() {
+        let mut to_server = client.open(&mut to_client, |_| ()).expect("an answer").reply;
+        to_client = server.open(&mut to_server, |_| ()).expect("an answer").reply;
+    }
+    assert_eq!(client.open(&mut to_client, |_| ()).expect("nothing is wrong"), Opened::default());
+    (server, client)
+}
+
+/// The records of all answers, one behind the other.
+fn sealed(server: &mut Tls, mut answers: Outgoing) -> Vec<u8> {
+    let mut all = Vec::new();
+    while answers.bytes() > 0 {
+        let before = answers.bytes();
+        let records = seal(server, &mut answers).expect("the session is fresh");
+        assert_eq!(before - answers.bytes(), before.min(SEAL_BYTES));
+        assert!(records.len() <= sealed_bytes(SEAL_BYTES));
+        all.extend_from_slice(&records);
+    }
+    all
+}
+
+/// Numbers that are the same in each run.
+struct Numbers(u64);
+
+impl Numbers {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % limit
+    }
+
+    /// Some are small, some about as long as a record, some longer than what is sealed at once.
+    fn length(&mut self) -> usize {
+        let limit = [40, 17_000, 140_000][self.below(3)];
+        self.below(limit)
+    }
+}
+
+#[test]
+fn content_arrives_in_whatever_pieces() {
+    for seed in 0..60 {
+        let mut numbers = Numbers(seed);
+        let (mut server, mut client) = agreed();
+        let segments: Vec<Vec<u8>> =
+            (0..6).map(|number| (0..numbers.length()).map(|at| (at * 31 + number) as u8).collect()).collect();
+        let mut answers = Outgoing::default();
+        answers.push(segments.iter().cloned().map(Bytes::from));
+        let mut sealed = sealed(&mut server, answers);
+        let mut rest = sealed.as_mut_slice();
+        let mut arrived = Vec::new();
+        while !rest.is_empty() {
+            let length = (numbers.length() + 1).min(rest.len()).min(client.receive_limit(ROOM));
+            let (received, later) = rest.split_at_mut(length);
+            let before = arrived.len();
+            let opened = client.open(received, |piece| arrived.extend_from_slice(piece));
+            assert_eq!(opened.expect("sound records").bytes, arrived.len() - before);
+            assert!(client.kept_bytes() < RECORD_BYTES_MAX, "seed {seed}");
+            rest = later;
+        }
+        assert_eq!(client.kept_bytes(), 0, "seed {seed}");
+        assert!(arrived == segments.concat(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_changed_byte_ends_the_session_and_the_other_side_is_told() {
+    let (mut server, mut client) = agreed();
+    let mut answers = Outgoing::default();
+    answers.push([Bytes::from_static(b"an answer")]);
+    let mut sealed = sealed(&mut server, answers);
+    *sealed.last_mut().expect("a record") ^= 1;
+    let broken = client.open(&mut sealed, |_| ()).expect_err("it is not what was sent");
+    assert!(broken.reason().contains("TLS"), "{}", broken.reason());
+    let mut alert = broken.alert;
+    let error = server.open(&mut alert, |_| ()).expect_err("the client has said so").error;
+    assert!(matches!(error, Error::AlertReceived(_)), "{error}");
+}
