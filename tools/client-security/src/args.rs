@@ -17,15 +17,16 @@ const PROFILE_VARIABLE: &str = "BROKERCTL_PROFILE";
 /// Which cluster, and how to connect to it.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConnectArgs {
-    /// Brokers to start from, host:port separated by commas; without a port it is 9092 [env: BOOTSTRAP_SERVERS]
-    /// [default: those of the profile or of --command-config, or 127.0.0.1:9092]
+    /// Bootstrap servers as comma-separated host:port pairs; the port defaults to 9092 [env: BOOTSTRAP_SERVERS]
+    /// [default: from the profile or --command-config, otherwise 127.0.0.1:9092]
     #[arg(long, short, global = true, value_delimiter = ',', value_parser = parse_address)]
     pub bootstrap: Option<Vec<String>>,
-    /// How to connect: a client.properties as Kafka's tools take it, with security.protocol, sasl.jaas.config and so on
+    /// Client properties file in Kafka's format, with security.protocol, sasl.jaas.config and so on
     /// [env: BROKERCTL_COMMAND_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
-    /// A connection that is written down: see 'brokerctl profile'. The two options above beat it [env: BROKERCTL_PROFILE]
+    /// Connection profile (see 'brokerctl profile'); --bootstrap and --command-config override it
+    /// [env: BROKERCTL_PROFILE]
     #[arg(long, global = true, value_name = "NAME")]
     pub profile: Option<String>,
 }

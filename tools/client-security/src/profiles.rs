@@ -64,7 +64,9 @@ impl Profiles {
         let folder = folder.or_else(|| Some(home.as_ref()?.join(".config")));
         let usual = || Some(folder.as_ref()?.join("broker/profiles.toml"));
         let file = variable(FILE_VARIABLE).map(PathBuf::from).or_else(usual).ok_or_else(|| {
-            SettingsError(format!("there is no home folder for profiles: {FILE_VARIABLE} can name a file"))
+            SettingsError(format!(
+                "cannot determine the home directory; set {FILE_VARIABLE} to the path of the profiles file"
+            ))
         })?;
         let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
         let text = match std::fs::read(&file) {
@@ -113,20 +115,21 @@ impl Profiles {
                 return Ok(Profile { command_config: Some(file), ..Profile::default() });
             }
             let there_are = match self.names().as_slice() {
-                [] => "there are none yet; 'brokerctl profile set' makes one".to_owned(),
-                names => format!("there are {}", names.join(", ")),
+                [] => "create one with 'brokerctl profile set'".to_owned(),
+                names => format!("available profiles: {}", names.join(", ")),
             };
-            return Err(wrong(format!("no profile has the name '{name}': {there_are}")));
+            return Err(wrong(format!("profile '{name}' does not exist; {there_are}")));
         };
         let mut profile = Profile::default();
         for (key, item) in table.iter() {
-            let text = text_of(item).ok_or_else(|| wrong(format!("{name}: {key} is no text in quotes")))?;
+            let text =
+                text_of(item).ok_or_else(|| wrong(format!("profile '{name}': {key} must be a string")))?;
             match key.to_ascii_lowercase().replace(['-', '.'], "_").as_str() {
                 "bootstrap" | "bootstrap_server" | "bootstrap_servers" => profile.bootstrap = Some(text),
                 "command_config" => profile.command_config = Some(self.path(&text)),
                 _ => {
                     let allowed = "allowed: bootstrap_server, command_config";
-                    return Err(wrong(format!("{name}: {key} is no setting of a profile; {allowed}")));
+                    return Err(wrong(format!("profile '{name}': unknown setting {key}; {allowed}")));
                 }
             }
         }
@@ -165,12 +168,12 @@ impl Profiles {
     /// It cannot have this name.
     pub fn set(&mut self, name: &str, profile: &Profile) -> Result<(), SettingsError> {
         if name.trim().is_empty() || name == CURRENT {
-            return Err(SettingsError(format!("a profile cannot have the name '{name}'")));
+            return Err(SettingsError(format!("invalid profile name '{name}'")));
         }
         let item = self.document.entry(name).or_insert_with(|| Item::Table(Table::new()));
-        let table = item
-            .as_table_like_mut()
-            .ok_or_else(|| SettingsError(format!("{}: '{name}' is no profile", self.file.display())))?;
+        let table = item.as_table_like_mut().ok_or_else(|| {
+            SettingsError(format!("{}: '{name}' is not a profile table", self.file.display()))
+        })?;
         if let Some(bootstrap) = &profile.bootstrap {
             for other in ["bootstrap", "bootstrap_servers"] {
                 table.remove(other);
@@ -260,10 +263,10 @@ mod tests {
         let file = folder.path().join(".config/broker/profiles.toml");
         fs::create_dir_all(file.parent().expect("a folder")).expect("writable");
         for (text, told) in [
-            ("[a]\npassword = \"x\"", "a: password is no setting of a profile"),
-            ("[a]\nbootstrap_server = 9092", "a: bootstrap_server is no text"),
-            ("[b]\n", "no profile has the name 'a': there are b"),
-            ("", "there are none yet"),
+            ("[a]\npassword = \"x\"", "profile 'a': unknown setting password"),
+            ("[a]\nbootstrap_server = 9092", "profile 'a': bootstrap_server must be a string"),
+            ("[b]\n", "profile 'a' does not exist; available profiles: b"),
+            ("", "create one with 'brokerctl profile set'"),
             ("[a\n", "profiles.toml: TOML parse error at line 1"),
         ] {
             fs::write(&file, text).expect("writable");

@@ -115,7 +115,7 @@ impl Settings {
             "SASL_SSL" => (true, true),
             other => {
                 return Err(SettingsError(format!(
-                    "security.protocol = {other} is not allowed; allowed: PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
+                    "security.protocol = {other} is not supported; allowed: PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
                 )));
             }
         };
@@ -123,7 +123,7 @@ impl Settings {
             if has_tls && let Some(kind_set) = get(&[kind]).filter(|value| !value.eq_ignore_ascii_case("PEM"))
             {
                 return Err(SettingsError(format!(
-                    "{kind} = {kind_set} is not read here: make a PEM file, with {kind}=PEM"
+                    "{kind} = {kind_set} is not supported; convert the store to a PEM file and set {kind}=PEM"
                 )));
             }
         }
@@ -162,7 +162,7 @@ fn credentials<'a>(get: &impl Fn(&[&str]) -> Option<&'a str>) -> Result<Credenti
     let wanted = get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or("GSSAPI");
     let mechanism = known.into_iter().find(|name| *name == wanted).ok_or_else(|| {
         SettingsError(format!(
-            "sasl.mechanism = {wanted} is not spoken here; allowed: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER"
+            "sasl.mechanism = {wanted} is not supported; allowed: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER"
         ))
     })?;
     if mechanism == bearer::NAME {
@@ -172,8 +172,9 @@ fn credentials<'a>(get: &impl Fn(&[&str]) -> Option<&'a str>) -> Result<Credenti
     let jaas = get(&["sasl.jaas.config"]).unwrap_or_default();
     let of = |option: &str, name: &str| {
         let value = jaas_option(jaas, option).or_else(|| get(&[name]).map(str::to_owned));
-        value
-            .ok_or_else(|| SettingsError(format!("sasl.jaas.config has no {option}, and there is no {name}")))
+        value.ok_or_else(|| {
+            SettingsError(format!("no {option} is configured; set it in sasl.jaas.config or as {name}"))
+        })
     };
     Ok(Credentials {
         mechanism,
@@ -191,7 +192,7 @@ fn token(url: Option<&str>) -> Result<String, SettingsError> {
     let Some(file) = url.and_then(|url| url.strip_prefix("file:")) else {
         let shown = url.unwrap_or("(not set)");
         return Err(SettingsError(format!(
-            "{TOKEN_URL} = {shown} is not asked here: save a token in a file, and set {TOKEN_URL}=file:///path/to/it"
+            "{TOKEN_URL} = {shown} is not supported; save the token in a file and set {TOKEN_URL}=file:///path/to/token"
         )));
     };
     let file = Path::new(file.strip_prefix("//").unwrap_or(file));
@@ -199,7 +200,7 @@ fn token(url: Option<&str>) -> Result<String, SettingsError> {
     let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
     let text = protocol::client::text::decode(&bytes).map_err(wrong)?;
     match text.trim() {
-        "" => Err(wrong("there is no token in it".to_owned())),
+        "" => Err(wrong("the token file is empty".to_owned())),
         token => Ok(token.to_owned()),
     }
 }
@@ -275,7 +276,7 @@ mod tests {
         }
         let bearer = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://login.example.com";
         let error = Settings::parse(bearer.as_bytes()).unwrap_err().to_string();
-        assert!(error.contains("https://login.example.com is not asked here"), "{error}");
+        assert!(error.contains("https://login.example.com is not supported"), "{error}");
         let nothing = Settings::parse(b"acks=all\n").unwrap().security;
         assert!(nothing.tls.is_none() && nothing.credentials.is_none());
     }

@@ -45,7 +45,7 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
         Some(file) => {
             let key_file = tls.key.as_ref().unwrap_or(file);
             let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| {
-                SettingsError(format!("{}: no private key that can be used ({error:?})", key_file.display()))
+                SettingsError(format!("{}: cannot read a private key: {error}", key_file.display()))
             })?;
             builder.with_client_auth_cert(certificates(file)?, key).map_err(wrong)?
         }
@@ -62,17 +62,13 @@ fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), Setti
         let text =
             markers.iter().fold(text.clone(), |text, marker| text.replace(marker, &format!("\n{marker}\n")));
         let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        return Ok((
-            SETTING.to_owned(),
-            all.map_err(|error| SettingsError(format!("{SETTING}: {error:?}")))?,
-        ));
+        return Ok((SETTING.to_owned(), all.map_err(|error| SettingsError(format!("{SETTING}: {error}")))?));
     }
     let system = || SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists());
-    let file = tls.authorities.as_deref().or_else(system).ok_or_else(|| {
-        SettingsError(
-            "this machine has no list of trusted authorities: give ssl.truststore.location".to_owned(),
-        )
-    })?;
+    let file =
+        tls.authorities.as_deref().or_else(system).ok_or_else(|| {
+            SettingsError("no system CA bundle found; set ssl.truststore.location".to_owned())
+        })?;
     Ok((file.display().to_string(), certificates(file)?))
 }
 
@@ -82,7 +78,7 @@ fn versions(enabled: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersi
     let versions: Vec<_> =
         all.into_iter().filter_map(|(name, one)| is_enabled(name).then_some(one)).collect();
     if versions.is_empty() {
-        return Err(SettingsError("ssl.enabled.protocols has neither TLSv1.2 nor TLSv1.3".to_owned()));
+        return Err(SettingsError("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3".to_owned()));
     }
     Ok(versions)
 }
@@ -91,22 +87,22 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Setti
     let wrong = |error: String| SettingsError(format!("ssl.crl.location {}: {error}", file.display()));
     let all =
         CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(|error| wrong(format!("{error:?}")))?;
-    if all.is_empty() { Err(wrong("it has no CRL".to_owned())) } else { Ok(all) }
+    let all = all.map_err(|error| wrong(error.to_string()))?;
+    if all.is_empty() { Err(wrong("the file contains no CRL".to_owned())) } else { Ok(all) }
 }
 
 /// An error of a session in words that say what to do.
 pub fn explained(error: &Error) -> String {
     use CertificateError::{Expired, ExpiredContext, UnknownIssuer};
     match error {
-        Error::InvalidMessage(_) => "what it sends is no TLS: is its listener one without, for security.protocol=PLAINTEXT or SASL_PLAINTEXT?".to_owned(),
+        Error::InvalidMessage(_) => "the response is not TLS; if the listener is unencrypted, set security.protocol to PLAINTEXT or SASL_PLAINTEXT".to_owned(),
         Error::InvalidCertificate(UnknownIssuer) => {
-            "no authority that is trusted here has signed its certificate: ssl.truststore.location names a file with them, and each needs CA:TRUE".to_owned()
+            "the broker's certificate is not signed by a trusted CA; add the CA certificate, which must have CA:TRUE, to ssl.truststore.location".to_owned()
         }
-        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "its certificate has expired".to_owned(),
-        Error::InvalidCertificate(_) => format!("its certificate is not accepted: {error}"),
+        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the broker's certificate has expired".to_owned(),
+        Error::InvalidCertificate(_) => format!("cannot verify the broker's certificate: {error}"),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "it wants to see a certificate: ssl.keystore.location names a file with one".to_owned()
+            "the broker requires a client certificate; set ssl.keystore.location".to_owned()
         }
         other => other.to_string(),
     }
@@ -115,8 +111,8 @@ pub fn explained(error: &Error) -> String {
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
     let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
     let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(|error| wrong(format!("{error:?}")))?;
-    if all.is_empty() { Err(wrong("it has no certificate".to_owned())) } else { Ok(all) }
+    let all = all.map_err(|error| wrong(error.to_string()))?;
+    if all.is_empty() { Err(wrong("the file contains no certificate".to_owned())) } else { Ok(all) }
 }
 
 /// Trusts a certificate that chains to a CA in the truststore or, as the JDK does, is itself in it.
@@ -147,7 +143,7 @@ impl BrokerVerifier {
         }
         if entries.is_empty() {
             return Err(SettingsError(format!(
-                "{source}: none of {} authorities can be used",
+                "{source}: none of the {} certificates is usable",
                 trusted.len()
             )));
         }

@@ -33,7 +33,7 @@ impl<'a> Printer<'a> {
     ) -> Result<(), CtlError> {
         let unreadable = |what: &str, reason: String| {
             CtlError::Data(format!(
-                "{what} of {partition} at offset {}: {reason}. See it with --{what}-type hex",
+                "{what} of {partition} at offset {}: {reason}; use --{what}-type hex to print the raw bytes",
                 record.offset
             ))
         };

@@ -51,7 +51,7 @@ pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition,
             continue;
         }
         let Some(row) = readings.iter().find_map(|fields| row(fields, columns)) else {
-            return Err(format!("line {}: '{line}' is not topic,partition,offset", number + 1));
+            return Err(format!("line {}: expected topic,partition,offset, got '{line}'", number + 1));
         };
         if let Some(other) = row.group.filter(|of| *of != group) {
             others.insert(other.to_owned());
@@ -60,17 +60,17 @@ pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition,
         let partition = TopicPartition::new(row.topic, row.partition);
         if let Some(earlier) = offsets.insert(partition.clone(), row.offset) {
             return Err(format!(
-                "line {}: {partition} stands there twice, first with offset {earlier}",
+                "line {}: duplicate entry for {partition}, which already has offset {earlier}",
                 number + 1
             ));
         }
     }
     match (offsets.is_empty(), others.is_empty()) {
         (false, _) => Ok(offsets),
-        (true, true) => Err("it has no lines of topic,partition,offset".to_owned()),
+        (true, true) => Err("no offsets found: expected lines of topic,partition,offset".to_owned()),
         (true, false) => {
             let others: Vec<_> = others.iter().map(|other| format!("'{}'", printable(other))).collect();
-            Err(format!("it has no offsets of group '{group}', but of {}", others.join(", ")))
+            Err(format!("no offsets for group '{group}', only for {}", others.join(", ")))
         }
     }
 }
@@ -171,6 +171,6 @@ mod tests {
     fn a_file_without_offsets_for_the_group_is_refused() {
         assert!(parse_offsets("topic,partition,offset\n", "g").is_err());
         let reason = parse_offsets("billing,t,0,5\n", "biling").expect_err("of another group");
-        assert_eq!(reason, "it has no offsets of group 'biling', but of 'billing'");
+        assert_eq!(reason, "no offsets for group 'biling', only for 'billing'");
     }
 }

@@ -41,7 +41,7 @@ pub fn is_nothing(args: &ProduceArgs, text: &[u8]) -> bool {
 fn line_input(args: &ProduceArgs, line: &[u8]) -> Result<Input, String> {
     let (headers, line) = match &args.header_separator {
         Some(separator) => {
-            let (headers, rest) = split(line, separator).ok_or("it has no header separator")?;
+            let (headers, rest) = split(line, separator).ok_or("missing header separator")?;
             (parse_headers(headers)?, rest)
         }
         None => (Vec::new(), line),
@@ -49,9 +49,8 @@ fn line_input(args: &ProduceArgs, line: &[u8]) -> Result<Input, String> {
     let (key, value) = match &args.key_separator {
         Some(separator) => {
             // A whole line as a value, without the key that it was to have, would be found by nobody.
-            let (key, value) = split(line, separator).ok_or_else(|| {
-                format!("it has no '{}' between key and value", String::from_utf8_lossy(separator))
-            })?;
+            let (key, value) = split(line, separator)
+                .ok_or_else(|| format!("missing key separator '{}'", String::from_utf8_lossy(separator)))?;
             (Some(key), value)
         }
         None => (args.key.as_deref().map(str::as_bytes), line),
@@ -79,7 +78,7 @@ fn split<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
 fn parse_headers(text: &[u8]) -> Result<Vec<Header>, String> {
     let header = |text: &[u8]| match split(text, b"=") {
         Some((name, value)) => Ok((name.to_vec(), Some(value.to_vec()))),
-        None => Err(format!("'{}' is no header: write name=value", String::from_utf8_lossy(text))),
+        None => Err(format!("invalid header '{}': expected name=value", String::from_utf8_lossy(text))),
     };
     text.split(|byte| *byte == b',').filter(|text| !text.is_empty()).map(header).collect()
 }
@@ -110,7 +109,7 @@ mod tests {
         assert_eq!((input.key, input.value), (bytes("k"), bytes("v:w")));
         let names: Vec<_> = input.headers.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
         assert_eq!(names, ["all", "a", "b"]);
-        assert!(read("-K :", "plain").is_err_and(|reason| reason.contains("no ':'")));
+        assert!(read("-K :", "plain").is_err_and(|reason| reason.contains("missing key separator ':'")));
         assert!(read(r"--header-separator \t", "none").is_err());
         assert!(read(r"--header-separator \t", "broken\tv").is_err_and(|reason| reason.contains("'broken'")));
     }
@@ -189,11 +188,11 @@ mod tests {
     fn only_a_value_that_is_null_makes_a_deletion() {
         assert_eq!(read("--json-input", r#"{"key":"k","value":null}"#).expect("a deletion").value, None);
         for (text, reason) in [
-            (r#"{"key":"k"}"#, "no field 'value'"),
-            (r#"{"key":"k","Value":"v"}"#, "is 'Value' meant?"),
-            (r#"{"key":"k","vaule":"v"}"#, "is 'vaule' meant?"),
-            (r#"{"Key":"k","value":"v"}"#, "is 'key' meant?"),
-            (r#"{"value":"v","header":[]}"#, "is 'headers' meant?"),
+            (r#"{"key":"k"}"#, "missing field 'value'"),
+            (r#"{"key":"k","Value":"v"}"#, "found 'Value' instead"),
+            (r#"{"key":"k","vaule":"v"}"#, "found 'vaule' instead"),
+            (r#"{"Key":"k","value":"v"}"#, "did you mean 'key'?"),
+            (r#"{"value":"v","header":[]}"#, "did you mean 'headers'?"),
         ] {
             let message = read("--json-input", text).expect_err(text);
             assert!(message.contains(reason), "{text}: {message}");

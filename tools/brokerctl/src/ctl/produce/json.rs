@@ -23,30 +23,28 @@ const SHORTEST_MISSPELT: usize = 5;
 pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     let object: Object<'_> = match RawJson::parse(text).map(RawJson::members) {
         Ok(Some(members)) => members.into_iter().collect(),
-        Ok(None) => return Err("it is no JSON object with a field 'value'".to_owned()),
+        Ok(None) => return Err("expected a JSON object with a 'value' field".to_owned()),
         Err(_) if text.contains(&0) => {
             return Err(
-                "it has bytes that are zero: convert it if it is UTF-16 ('iconv -f UTF-16 -t UTF-8')"
+                "invalid JSON: found NUL bytes; if the input is UTF-16, convert it with 'iconv -f UTF-16 -t UTF-8'"
                     .to_owned(),
             );
         }
         Err(error) if error.is_eof() => {
-            return Err(
-                "the JSON does not end on this line: write one object a line ('jq -c .' does)".to_owned()
-            );
+            return Err("incomplete JSON: expected one object per line, as 'jq -c .' prints".to_owned());
         }
-        Err(error) => return Err(format!("it is no JSON: {error}")),
+        Err(error) => return Err(format!("invalid JSON: {error}")),
     };
     let value = value_name(&object)?;
     for name in ["key", "headers", "partition", "timestamp"] {
         if let Some(meant) = misspelt(&object, name) {
-            return Err(format!("it has a field '{meant}': is '{name}' meant?"));
+            return Err(format!("unknown field '{meant}'; did you mean '{name}'?"));
         }
     }
     let field = |name: &str| object.get(name).copied().filter(|value| !value.is_null());
     let number = |name: &str| {
         let number = |value: RawJson<'_>| {
-            value.get::<i64>().ok_or_else(|| format!("{name}: {value} is no whole number"))
+            value.get::<i64>().ok_or_else(|| format!("{name} must be an integer, got {value}"))
         };
         field(name).map(number).transpose()
     };
@@ -56,8 +54,9 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
         Some(value) => encoding.read_json(value).map_err(|reason| format!("{name}: {reason}")),
     };
     let partition = number("partition")?;
-    let partition = partition
-        .map(|partition| i32::try_from(partition).map_err(|_| format!("there is no partition {partition}")));
+    let partition = partition.map(|partition| {
+        i32::try_from(partition).map_err(|_| format!("partition {partition} is out of range"))
+    });
     // kcat says "unknown" where there is no time.
     let has_kcat_time =
         matches!(field("tstype").and_then(RawJson::get::<String>).as_deref(), Some("create" | "logappend"));
@@ -80,8 +79,8 @@ fn value_name(object: &Object<'_>) -> Result<&'static str, String> {
         return Ok(PAYLOAD);
     }
     Err(match misspelt(object, "value").or_else(|| misspelt(object, PAYLOAD)) {
-        Some(meant) => format!("it has no field 'value': is '{meant}' meant?"),
-        None => "it has no field 'value' (\"value\":null deletes a key in a compacted topic)".to_owned(),
+        Some(meant) => format!("missing field 'value': found '{meant}' instead"),
+        None => "missing field 'value'; use \"value\":null for a tombstone".to_owned(),
     })
 }
 
@@ -116,7 +115,7 @@ fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
         return Ok(found);
     }
     let items =
-        headers.elements().ok_or_else(|| format!("headers: {headers} is neither a list nor an object"))?;
+        headers.elements().ok_or_else(|| format!("headers must be an array or an object, got {headers}"))?;
     let mut items = items.into_iter();
     while let Some(item) = items.next() {
         let pair = match item.elements().as_deref() {
@@ -127,7 +126,7 @@ fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
             None => item.get::<String>().map(String::into_bytes).zip(items.next()),
         };
         let (name, value) =
-            pair.ok_or_else(|| format!("{item} is no header: write [\"name\", \"value\"]"))?;
+            pair.ok_or_else(|| format!("invalid header {item}: expected [\"name\", \"value\"]"))?;
         found.push(header(name, value)?);
     }
     Ok(found)

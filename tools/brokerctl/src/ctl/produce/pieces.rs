@@ -48,7 +48,7 @@ impl<'a> Pieces<'a> {
 
     /// The next piece, or `None` at the end.
     pub fn read_next(&mut self) -> Result<Option<Piece<'_>>, CtlError> {
-        let failed = |source| CtlError::Io { what: "reading the input".to_owned(), source };
+        let failed = |source| CtlError::Io { what: "cannot read the input".to_owned(), source };
         let buffered = self.input.fill_buf().map_err(failed)?.len();
         if buffered == 0 {
             return Ok(None);
@@ -69,7 +69,7 @@ impl<'a> Pieces<'a> {
         // A single line that ends so is all lines of a file from a system that knows no line feed.
         if self.is_text && self.delimiter == b'\n' && self.read == 1 && text.ends_with(b"\r") && !ends_here {
             return Err(CtlError::Data(
-                "the input's lines end with carriage returns alone: read it with -D '\\r', or as a single record with --binary"
+                "the input's lines end with carriage returns alone; use -D '\\r' to split them, or --binary to produce a single record"
                     .to_owned(),
             ));
         }
@@ -79,7 +79,7 @@ impl<'a> Pieces<'a> {
         {
             if mark != ByteOrderMark::Utf8 {
                 return Err(CtlError::Data(
-                    "the input is text in UTF-16: convert it ('iconv -f UTF-16 -t UTF-8'), or write its bytes as they are with --binary"
+                    "the input is UTF-16; convert it with 'iconv -f UTF-16 -t UTF-8', or use --binary to produce the bytes unchanged"
                         .to_owned(),
                 ));
             }
@@ -99,6 +99,6 @@ impl<'a> Pieces<'a> {
                 format!("a byte-order mark and {} at line ends", count_text(count, "carriage return"))
             }
         };
-        Some(format!("{what} left out (--binary keeps every byte)"))
+        Some(format!("removed {what}; use --binary to keep every byte"))
     }
 }
