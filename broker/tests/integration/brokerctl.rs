@@ -183,7 +183,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     assert!(again.ends_with("Nothing has been changed: there was nothing to do.\n"), "{again}");
     std::fs::write(file.path(), "other,orders,0,4\n").expect("written");
     let (code, message) = try_brokerctl(&broker, &line, "").expect_err("of another group");
-    assert!(code == 1 && message.contains("no offsets of group 'billing', but of 'other'"), "{message}");
+    assert!(code == 1 && message.contains("no offsets for group 'billing', only for 'other'"), "{message}");
     let (code, message) =
         try_brokerctl(&broker, "group reset biling --all-topics --to-earliest --execute", "")
             .expect_err("misspelt");
