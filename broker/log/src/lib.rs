@@ -14,6 +14,8 @@
 //! `tracing`, so its macros cannot be used by accident. The only other logger is the audit log: `info!(target: "audit", ...)`.
 
 pub mod subscriber;
+#[cfg(test)]
+mod tests;
 
 #[doc(hidden)]
 pub use tracing as __tracing;

@@ -20,6 +20,7 @@ mod identities;
 mod large_batches;
 mod leader_epochs;
 mod listener_settings;
+mod loggers;
 mod migrate;
 mod monitoring;
 mod moves;

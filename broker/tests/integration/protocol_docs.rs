@@ -1,6 +1,7 @@
 //! `docs/protocol.md` lists exactly the requests that are served.
 
-use broker_server::api::table::{SERVED, Served};
+use broker_server::api::Served;
+use broker_server::api::table::SERVED;
 use coord::security::ResourceType;
 
 /// (name, key, versions) of every row of the table.

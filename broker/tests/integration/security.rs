@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use broker_server::api::Right;
 use broker_server::api::authorize::refusal;
-use broker_server::api::table::{Right, SERVED};
+use broker_server::api::table::SERVED;
 use brokerctl::client::{Client as Operator, ClientError, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::Credentials;

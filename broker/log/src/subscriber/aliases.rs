@@ -1,30 +1,21 @@
-//! Names that loggers had in the first release. A logger is a module, and settings that name one go on when the module moves.
+//! Logger names of release 0.1.0 that have changed since. Filters that use them still work.
 
-/// Modules of the first release, and where what they logged is logged now.
-const MOVED: [(&str, &str); 20] = [
-    ("broker::append", "broker::data::append"),
-    ("broker::append_queue", "broker::data::append_queue"),
-    ("broker::budget", "broker::shard::budget"),
+/// Each old name with the current one.
+const MOVED: [(&str, &str); 11] = [
     ("broker::cleaning", "broker::data::compaction"),
-    ("broker::fetch_session", "broker::data::sessions"),
-    ("broker::fetching", "broker::data::read"),
     ("broker::groups", "broker::coordinators"),
     ("broker::live", "broker::shard::live"),
     ("broker::logging", "broker::process::logging"),
     ("broker::logs", "broker::data::logs"),
-    ("broker::mesh", "broker::shard::mesh"),
-    ("broker::partitions", "broker::data::partitions"),
-    ("broker::placement", "broker::shard::placement"),
     ("broker::plan", "broker::process::plan"),
     ("broker::server", "broker::process::server"),
-    ("broker::signals", "broker::process::signals"),
     ("broker::systemd", "broker::process::systemd"),
     ("broker::clock", "broker::runtime::clock"),
     ("storage::cleaner", "storage::partition::cleaner"),
     ("storage::log", "storage::partition"),
 ];
 
-/// The filter, in which each directive for a module that has moved is followed by one for where it is now.
+/// The filter, in which each directive for an old name is followed by one for the current name.
 pub fn resolved(filter: &str) -> String {
     let mut resolved = String::with_capacity(filter.len());
     for directive in filter.split(',') {
@@ -48,8 +39,6 @@ pub fn resolved(filter: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]
@@ -69,12 +58,19 @@ mod tests {
     }
 
     #[test]
-    fn every_module_is_where_its_alias_says() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate of the workspace");
+    fn every_alias_names_an_existing_logger() {
+        let declared = crate::tests::declared_loggers();
         for (_, new) in MOVED {
-            let (of_crate, module) = new.split_once("::").expect("a module");
-            let path = root.join(of_crate).join("src").join(module.replace("::", "/"));
-            assert!(path.is_dir() || path.with_extension("rs").is_file(), "{new}");
+            let exists = match new.strip_prefix("storage::") {
+                // The loggers of other crates are their module paths.
+                Some(module) => {
+                    let path =
+                        crate::tests::broker_dir().join("../storage/src").join(module.replace("::", "/"));
+                    path.is_dir() || path.with_extension("rs").is_file()
+                }
+                None => declared.iter().any(|name| name.starts_with(new)),
+            };
+            assert!(exists, "{new}");
         }
     }
 }

@@ -8,9 +8,7 @@ use coord::security::rate::Admission;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
-use super::Call;
-use super::call::RulesSource;
-use super::table::Right;
+use super::call::{Call, Right, RulesSource};
 use crate::access::quotas::{self, MutationQuota};
 use crate::security::authorize::Authority;
 

@@ -7,21 +7,73 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_config::ClientListener;
+use broker_config::{ClientListener, Config};
 use broker_runtime::placement::ShardId;
 use bytes::Bytes;
-use coord::security::Rules;
+use coord::security::{Operation, ResourceType, Rules};
 use coord::types::BrokerId;
+use futures::future::LocalBoxFuture;
 use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::RequestHeader;
 use protocol::{ApiKey, Decoder, Message, Request};
 
-use super::table::Served;
 use crate::net::{Connection, DispatchOutcome};
 use crate::security::Session;
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::call";
+
+/// The node that answers a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnsweredBy {
+    /// The broker that the client sends it to. A node that is a controller only does not serve it, because it holds no partitions and coordinates no
+    /// groups.
+    Broker,
+    /// The node that the client sends it to, whatever its roles are. With the requests for the active controller these are what Kafka serves on its
+    /// controllers' listener (KIP-919).
+    AnyNode,
+    /// The active controller. Every other node passes the request on.
+    ActiveController,
+}
+
+/// Something that a client may be allowed to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Right {
+    /// The operation.
+    pub operation: Operation,
+    /// The type of what it is done to.
+    pub resource_type: ResourceType,
+}
+
+/// One row of the table of supported requests.
+pub struct Served {
+    /// Which request.
+    pub key: ApiKey,
+    /// The lowest version that clients are told.
+    pub min_version: i16,
+    /// The highest version that clients are told.
+    pub max_version: i16,
+    /// The node that answers.
+    pub answered_by: AnsweredBy,
+    /// The rights that its handler asks for; `docs/protocol.md` lists them for people.
+    pub needs: &'static [Right],
+    /// Whether all of it works. If not, clients hear of it only with `unstable_api_versions_enable`.
+    pub is_stable: bool,
+    /// The function that answers.
+    pub handler: fn(Call) -> LocalBoxFuture<'static, DispatchOutcome>,
+}
+
+impl Served {
+    /// Whether a node with these settings lets clients know of it.
+    pub fn is_offered(&self, config: &Config) -> bool {
+        self.is_stable || config.unstable_api_versions_enable
+    }
+}
+
+/// Whether this node serves a request of the table.
+pub(super) fn is_served_here(shard: &Shard, served: &Served) -> bool {
+    shard.config().process_roles.broker() || served.answered_by != AnsweredBy::Broker
+}
 
 /// A request that has been routed to its handler.
 pub struct Call {

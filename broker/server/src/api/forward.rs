@@ -14,11 +14,10 @@ use protocol::frame::{decode_response, encode_request};
 use protocol::messages::{self, IncrementalAlterConfigsRequest};
 use protocol::{ApiKey, Message, Request};
 
+use super::call::{AnsweredBy, Call, Refusal, Served};
 use super::config::{alter_configs, incremental_alter_configs};
 use super::security::tokens;
-use super::table::{AnsweredBy, Served};
 use super::topics::{create_partitions, create_topics, delete_topics};
-use super::{Call, Refusal};
 use crate::net::DispatchOutcome;
 
 const LOGGER: &str = "broker::api::forward";

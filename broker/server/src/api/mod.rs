@@ -3,7 +3,7 @@
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `call`: one request in progress; `authorize`: permission checks; `merge`: combines the responses of several shards;
 //! - `old_versions`: error codes for clients that predate them;
-//! - `forward`: requests that the active controller handles;
+//! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
 //! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`: the handlers.
 
@@ -12,6 +12,7 @@ mod call;
 mod cluster;
 mod config;
 pub(crate) mod coordinators;
+mod dispatch;
 mod forward;
 mod groups;
 mod merge;
@@ -24,140 +25,6 @@ pub mod table;
 mod topics;
 mod transactions;
 
-use std::rc::Rc;
-use std::sync::Arc;
-
-use broker_engine::metrics::requests::name_of;
-use broker_runtime::clock;
-use bytes::Bytes;
-use coord::types::BrokerId;
-use futures::FutureExt;
-use futures::future::LocalBoxFuture;
-use protocol::ApiKey;
-use protocol::frame::decode_request_header;
-use protocol::wire::Few;
-
-use call::RulesSource;
-pub use call::{Answer, Call, Refusal};
-
-use crate::access::{discovery, login, quotas};
-use crate::api::security::sasl_authenticate;
-use crate::net::{Connection, DispatchOutcome};
-use crate::security::Session;
-use crate::shard::Shard;
-use table::{AnsweredBy, Served};
-
-/// Answers one request: `frame` is the request without the length in front. The returned future is polled once before the next request
-/// of the connection is looked at, so what must happen in order belongs before its first wait. It may be dropped at any wait, when the client goes
-/// away: what must be finished regardless belongs into a task of its own.
-pub fn dispatch(
-    shard: &Rc<Shard>,
-    connection: &Rc<Connection>,
-    frame: Bytes,
-) -> LocalBoxFuture<'static, DispatchOutcome> {
-    route(shard, connection, frame).unwrap_or_else(|refusal| {
-        std::future::ready(DispatchOutcome::Close(refusal.to_string())).boxed_local()
-    })
-}
-
-/// Finds the handler. As in Kafka, whatever has none costs the client its connection, except ApiVersions in a version from the future.
-fn route(
-    shard: &Rc<Shard>,
-    connection: &Rc<Connection>,
-    frame: Bytes,
-) -> Result<LocalBoxFuture<'static, DispatchOutcome>, Refusal> {
-    if login::awaits_raw_message(connection) {
-        return Ok(
-            sasl_authenticate::answer_raw(Rc::clone(shard), Rc::clone(connection), frame).boxed_local()
-        );
-    }
-    let (header, body) =
-        decode_request_header(&frame).map_err(|error| Refusal::malformed("header", error))?;
-    let (key, version) = (header.request_api_key, header.request_api_version);
-    let served = table::find(key)
-        .filter(|served| served.is_offered(shard.config()))
-        .ok_or_else(|| Refusal::new(format!("request type {} ({key}) is not supported", name_of(key))))?;
-    if !is_served_here(shard, served) {
-        let name = served.key.name();
-        return Err(Refusal::new(format!("this node is a controller only, and does not serve {name}")));
-    }
-    let is_known_version = (served.min_version..=served.max_version).contains(&version);
-    if !is_known_version && served.key != ApiKey::ApiVersions {
-        return Err(Refusal::new(format!("version {version} of {} is not supported", served.key.name())));
-    }
-    let session = session(shard, connection, served)?;
-    // As in Kafka, a login is never throttled: its responses have no field to say so.
-    let throttle_time_ms = match served.key {
-        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
-        _ => {
-            quotas::note_request(shard, connection, &session, header.client_id.as_deref().unwrap_or_default())
-        }
-    };
-    let call = Call::new(shard, session, served, &header, &frame, body.remaining());
-    call.throttle_time_ms.set(throttle_time_ms);
-    Ok(carry_out(Call { connection: Some(Rc::clone(connection)), ..call }))
-}
-
-/// Has the request answered: by its handler here, or by the active controller.
-fn carry_out(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
-    let served = call.served;
-    if call.shard.broker.cluster.is_some() && forward::is_for_controller(served, &call) {
-        return forward::handle(call).boxed_local();
-    }
-    (served.handler)(call)
-}
-
-/// The requests by which clients say who they are.
-const LOGIN_REQUESTS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
-
-/// Who sends the request.
-fn session(shard: &Shard, connection: &Connection, served: &Served) -> Result<Arc<Session>, Refusal> {
-    let is_login = LOGIN_REQUESTS.contains(&served.key);
-    let name = served.key.name();
-    match login::session(shard, connection) {
-        Some(session) if is_login || session.ends.is_none_or(|end| clock::monotonic_ms() < end) => {
-            Ok(session)
-        }
-        Some(_) => {
-            Err(Refusal::new(format!("{name} after the end of the session (connections.max.reauth.ms)")))
-        }
-        None if is_login => Ok(login::stranger(shard, connection)),
-        None => {
-            let why = login::why_unknown(shard, connection);
-            Err(Refusal::new(format!("{name} before the client has said who it is ({why})")))
-        }
-    }
-}
-
-/// Whether this node serves a request of the table.
-fn is_served_here(shard: &Shard, served: &Served) -> bool {
-    shard.config().process_roles.broker() || served.answered_by != AnsweredBy::Broker
-}
-
-/// Answers a request that another broker passes on, or this one to itself, because it is for the active controller: this node. None if it cannot be
-/// answered.
-pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
-    let (session, frame) = match Session::split_off(&frame) {
-        Some(of_client) => of_client,
-        // A client whose session cannot be read must not pass for a node.
-        None if frame.ends_with(b"SESS") => return None,
-        None => (Session::of_node(), frame),
-    };
-    let rules = match session.is_node || received_by == shard.broker_id() {
-        true => RulesSource::Local,
-        false => RulesSource::Sender(discovery::rules_of_sender(shard, received_by).await.map(Arc::new)),
-    };
-    let (header, body) = decode_request_header(&frame).ok()?;
-    let (key, version) = (header.request_api_key, header.request_api_version);
-    let served =
-        table::find(key).filter(|served| (served.min_version..=served.max_version).contains(&version))?;
-    let call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
-    let call = Call { received_by, rules, ..call };
-    if !forward::is_for_controller(served, &call) {
-        return None;
-    }
-    match (served.handler)(call).await {
-        DispatchOutcome::Respond(segments) => Some(segments),
-        _ => None,
-    }
-}
+pub use call::{Right, Served};
+pub(crate) use dispatch::answer_for;
+pub use dispatch::dispatch;

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
-use super::{Call, Refusal, carry_out, is_served_here, table};
+use super::call::{Call, Refusal, is_served_here};
+use super::dispatch::carry_out;
+use super::table;
 use crate::net::DispatchOutcome;
 use crate::security::Session;
 use crate::shard::Shard;

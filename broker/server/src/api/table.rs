@@ -6,51 +6,10 @@
 use broker_config::Config;
 use coord::security::{Operation, ResourceType};
 use futures::FutureExt;
-use futures::future::LocalBoxFuture;
 use protocol::ApiKey;
 
-use super::{Answer, Call};
+use super::call::{Answer, AnsweredBy, Right, Served};
 use crate::net::DispatchOutcome;
-
-/// The node that answers a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AnsweredBy {
-    /// The broker that the client sends it to. A node that is a controller only does not serve it, because it holds no partitions and coordinates no
-    /// groups.
-    Broker,
-    /// The node that the client sends it to, whatever its roles are. With the requests for the active controller these are what Kafka serves on its
-    /// controllers' listener (KIP-919).
-    AnyNode,
-    /// The active controller. Every other node passes the request on.
-    ActiveController,
-}
-
-/// Something that a client may be allowed to do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Right {
-    /// The operation.
-    pub operation: Operation,
-    /// The type of what it is done to.
-    pub resource_type: ResourceType,
-}
-
-/// One row.
-pub struct Served {
-    /// Which request.
-    pub key: ApiKey,
-    /// The lowest version that clients are told.
-    pub min_version: i16,
-    /// The highest version that clients are told.
-    pub max_version: i16,
-    /// The node that answers.
-    pub answered_by: AnsweredBy,
-    /// The rights that its handler asks for; `docs/protocol.md` lists them for people.
-    pub needs: &'static [Right],
-    /// Whether all of it works. If not, clients hear of it only with `unstable_api_versions_enable`.
-    pub is_stable: bool,
-    /// The function that answers.
-    pub handler: fn(Call) -> LocalBoxFuture<'static, DispatchOutcome>,
-}
 
 macro_rules! served {
     ($($(#[doc = $doc:literal])+ $key:ident $min:literal..=$max:literal by $subject:ident::$module:ident on $node:ident needs [$($resource:ident $operation:ident),*] $(, $unstable:ident)?;)*) => {
@@ -198,13 +157,6 @@ served! {
 /// A refused request costs the client its connection.
 fn outcome(answer: Answer) -> DispatchOutcome {
     answer.unwrap_or_else(|refusal| DispatchOutcome::Close(refusal.to_string()))
-}
-
-impl Served {
-    /// Whether a node with these settings lets clients know of it.
-    pub fn is_offered(&self, config: &Config) -> bool {
-        self.is_stable || config.unstable_api_versions_enable
-    }
 }
 
 /// Whether clients may have transactions.

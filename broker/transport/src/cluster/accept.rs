@@ -11,10 +11,14 @@ use futures::AsyncReadExt;
 
 use super::cipher::{FIRST_BYTE, Wire};
 use super::dial::HANDSHAKE_TIMEOUT;
+use super::error::{LinkError, Verdict};
 use super::frame::PAYLOAD_BYTES_MAX;
-use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript, Verdict};
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript};
+use super::info::ClusterInfo;
+use super::link;
+use super::purpose::Purpose;
 use super::secret::PROOF_BYTES;
-use super::{Cluster, ClusterInfo, Handler, LinkError, MovedLink, NOT_SAID, Purpose, link};
+use super::state::{Cluster, Handler, MovedLink, NOT_SAID};
 use crate::net::listener::accept;
 use crate::net::socket;
 

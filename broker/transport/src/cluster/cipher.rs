@@ -22,7 +22,7 @@ use rustls::server::{AlwaysResolvesServerRawPublicKeys, UnbufferedServerConnecti
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme, version};
 
-use super::LinkError;
+use super::error::LinkError;
 use crate::net::send::Outgoing;
 use crate::net::tls::{self, Opened, Session, Side};
 

@@ -10,8 +10,12 @@ use coord::types::BrokerId;
 
 use super::cipher::Wire;
 use super::downgrade::is_rejection_of_tls;
-use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, Verdict, WELCOME_BYTES};
-use super::{Cluster, ClusterInfo, Link, LinkError, Purpose, link};
+use super::error::{LinkError, Verdict};
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, WELCOME_BYTES};
+use super::info::ClusterInfo;
+use super::link::{self, Link};
+use super::purpose::Purpose;
+use super::state::Cluster;
 use crate::net::{resolver, socket};
 
 const LOGGER: &str = "broker::cluster::dial";

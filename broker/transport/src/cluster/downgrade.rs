@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use coord::types::BrokerId;
 
-use super::LinkError;
+use super::error::LinkError;
 use super::handshake::TlsSupport;
 
 /// The nodes that have authenticated on an encrypted link, in either direction. Clones share the set.

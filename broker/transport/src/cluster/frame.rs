@@ -11,7 +11,8 @@
 
 use bytes::Bytes;
 
-use super::{LinkError, Purpose};
+use super::error::LinkError;
+use super::purpose::Purpose;
 
 /// Length and checksum.
 pub const HEADER_BYTES: usize = 8;

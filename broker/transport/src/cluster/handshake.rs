@@ -10,13 +10,12 @@
 //! and cluster and nothing that depends on the secret. Both proofs cover both nonces, so neither can be used again, and name their role, so
 //! neither can be sent back to its author. They also cover [`TlsSupport`], by which a dialer detects a forced downgrade.
 
-use std::fmt;
-
 use coord::types::BrokerId;
 use uuid::Uuid;
 
+use super::error::{LinkError, Verdict};
+use super::purpose::Purpose;
 use super::secret::{PROOF_BYTES, Secret};
-use super::{LinkError, Purpose};
 
 const MAGIC: [u8; 4] = *b"KLNK";
 const VERSION: u16 = 1;
@@ -28,34 +27,8 @@ const NONCE_BYTES: usize = 32;
 const DIALER: &str = "link dialer";
 const ACCEPTOR: &str = "link acceptor";
 
-/// What the acceptor thinks of a dialer who has proved itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// The link is open.
-    Welcome,
-    /// The two belong to different clusters.
-    OtherCluster,
-    /// The dialer wants another node, or has the same number as this one.
-    OtherNode,
-    /// Nobody takes links of this purpose here, or not yet.
-    NotServed,
-}
-
 const VERDICTS: [Verdict; 4] =
     [Verdict::Welcome, Verdict::OtherCluster, Verdict::OtherNode, Verdict::NotServed];
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Verdict::Welcome => "welcome",
-            Verdict::OtherCluster => "it belongs to another cluster",
-            Verdict::OtherNode => {
-                "it is another node than the one that was meant, or both have the same node_id"
-            }
-            Verdict::NotServed => "links of this kind are not taken there, or not yet",
-        })
-    }
-}
 
 /// Random bytes that are used once.
 pub fn nonce() -> [u8; NONCE_BYTES] {

@@ -13,8 +13,9 @@ use coord::types::BrokerId;
 use tokio::sync::Mutex;
 
 use super::cipher::Sealed;
+use super::error::LinkError;
 use super::frame::{self, Announced, HEADER_BYTES, Limits};
-use super::{LinkError, Purpose};
+use super::purpose::Purpose;
 use crate::net::send::Outgoing;
 use crate::net::socket;
 

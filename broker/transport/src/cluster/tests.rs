@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::cipher::LinkKeys;
+use super::error::Verdict;
 use super::frame::{PAYLOAD_BYTES_MAX, header};
-use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript, Verdict};
+use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript};
 use super::{Cluster, ClusterInfo, Link, LinkError, Purpose, Secret, listen};
 use crate::net::listener::bind;
 

@@ -11,7 +11,7 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 /// Answers when the node votes, or cannot.

@@ -10,8 +10,8 @@ use protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::api::table::{self, Served};
-use crate::api::{Answer, Call, is_served_here};
+use crate::api::call::{Answer, Call, Served, is_served_here};
+use crate::api::table;
 use crate::net::connection::ClientSoftware;
 
 /// The highest version of ApiVersions itself.

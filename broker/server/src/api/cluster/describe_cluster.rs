@@ -8,8 +8,8 @@ use protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::topics::metadata::cluster_operations;
-use crate::api::{Answer, Call};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

@@ -15,7 +15,7 @@ use protocol::messages::describe_log_dirs::{
 use storage::disk::file_system_space;
 use storage::{PartitionId, TopicIdPartition};
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::describe_log_dirs";

@@ -20,7 +20,7 @@ use protocol::messages::describe_quorum::{
 use storage::WallClockMs;
 use uuid::Uuid;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 const FIRST_VERSION_WITH_NODES: i16 = 2;
 

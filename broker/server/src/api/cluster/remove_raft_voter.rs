@@ -11,7 +11,7 @@ use coord::types::BrokerId;
 use protocol::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
 use super::add_raft_voter::{check_cluster, told};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 /// The request has no time limit of its own.

@@ -8,7 +8,7 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Forgets the broker.
 pub async fn handle(call: Call) -> Answer {

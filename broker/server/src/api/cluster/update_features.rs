@@ -9,7 +9,7 @@ use protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Changes the levels, or only checks.
 pub async fn handle(call: Call) -> Answer {

@@ -8,7 +8,7 @@ use protocol::messages::alter_configs::{
 };
 
 use super::configs::{self, Denied, Requested};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Replaces, or only checks.
 pub async fn handle(call: Call) -> Answer {

@@ -10,7 +10,7 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
 use super::loggers;
-use crate::api::Call;
+use crate::api::call::Call;
 
 /// Why a resource was not changed; the text is for people.
 pub(crate) type Refused = (ErrorCode, String);

@@ -30,7 +30,7 @@ use protocol::messages::describe_configs::{
 
 use super::configs::check_configs;
 use super::loggers;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 /// Answers from this shard's image and from the settings.

@@ -10,7 +10,7 @@ use protocol::messages::incremental_alter_configs::{
 };
 
 use super::configs::{self, Denied, Requested};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Changes, or only checks.
 pub async fn handle(call: Call) -> Answer {

@@ -11,7 +11,7 @@ use protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Answers from this shard's image.
 pub async fn handle(call: Call) -> Answer {

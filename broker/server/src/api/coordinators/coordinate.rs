@@ -18,7 +18,7 @@ use protocol::wire::Few;
 use protocol::{Decoder, Encoder, ErrorCode, Request};
 use tokio::sync::oneshot;
 
-use crate::api::{Call, Refusal};
+use crate::api::call::{Call, Refusal};
 use crate::security::Session;
 use crate::security::authorize::Authority;
 use crate::shard::Shard;

@@ -17,8 +17,8 @@ use protocol::partitioner::partition_of_group;
 use storage::PartitionId;
 
 use super::coordinator_topic;
+use crate::api::call::{Answer, Call};
 use crate::api::table::offers_transactions;
-use crate::api::{Answer, Call};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -9,8 +9,8 @@ use protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
-use crate::api::{Answer, Call};
 use crate::shard::Shard;
 
 /// The feature that stands for this protocol.

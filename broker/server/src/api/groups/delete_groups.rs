@@ -10,8 +10,8 @@ use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
-use crate::api::{Answer, Call};
 
 /// Asks the coordinator of each group, once even if it is named twice.
 pub async fn handle(call: Call) -> Answer {

@@ -7,8 +7,8 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
-use crate::api::{Answer, Call};
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {

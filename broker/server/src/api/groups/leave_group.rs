@@ -6,8 +6,8 @@ use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
 use protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
-use crate::api::{Answer, Call};
 
 /// From this version on several members may leave with one request.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;

@@ -13,9 +13,9 @@ use protocol::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
+use crate::api::call::{Answer, Call, Refusal};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
 use crate::api::merge::merge_by_name;
-use crate::api::{Answer, Call, Refusal};
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {

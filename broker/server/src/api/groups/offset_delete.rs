@@ -12,9 +12,9 @@ use protocol::messages::offset_delete::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
 use crate::api::merge::merge_by_name;
-use crate::api::{Answer, Call};
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {

@@ -12,8 +12,8 @@ use protocol::messages::offset_fetch::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
-use crate::api::{Answer, Call};
 
 /// From this version on there may be several groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;

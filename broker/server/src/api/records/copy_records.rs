@@ -18,7 +18,7 @@ use protocol::messages::copy_records::{
 };
 use protocol::wire::Records;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Appends, and answers when all in-sync replicas have the batches.
 pub async fn handle(call: Call) -> Answer {

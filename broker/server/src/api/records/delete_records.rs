@@ -16,7 +16,7 @@ use protocol::messages::delete_records::{
 };
 use storage::Offset;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 /// What is told as the log's start when nothing was deleted.

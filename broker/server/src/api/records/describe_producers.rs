@@ -15,7 +15,7 @@ use protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Why a partition's producers cannot be told.
 type Refused = (ErrorCode, String);

@@ -40,8 +40,8 @@ use tokio::sync::oneshot;
 
 use super::leader_hints::LeaderHints;
 use super::old_fetch::read_message_sets;
+use crate::api::call::{Answer, Call};
 use crate::api::old_versions::storage_error;
-use crate::api::{Answer, Call};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 

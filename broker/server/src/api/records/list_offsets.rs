@@ -18,7 +18,7 @@ use protocol::messages::list_offsets::{
 };
 use storage::{Offset, TopicIdPartition};
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
 const LATEST: i64 = -1;

@@ -12,7 +12,7 @@ use protocol::messages::offset_for_leader_epoch::{
 };
 use storage::LeaderEpoch;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 

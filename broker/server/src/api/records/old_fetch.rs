@@ -13,7 +13,7 @@ use protocol::message_set::{DownConversion, Magic};
 use protocol::wire::Few;
 
 use super::fetch::{FetchWait, read_or_wait};
-use crate::api::Call;
+use crate::api::call::Call;
 
 /// The first version whose consumers know timestamps.
 const FIRST_VERSION_WITH_MAGIC_1: i16 = 2;

@@ -16,7 +16,7 @@ use protocol::wire::Records;
 use protocol::{Encoder, Message};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::api::{Call, Refusal};
+use crate::api::call::{Call, Refusal};
 
 /// What is left to do for a request that was converted.
 pub struct Converted {

@@ -32,9 +32,9 @@ use uuid::Uuid;
 
 use super::leader_hints::LeaderHints;
 use super::old_produce;
+use crate::api::call::{Answer, Call, Refusal};
 use crate::api::old_versions::storage_error;
 use crate::api::table::offers_transactions;
-use crate::api::{Answer, Call, Refusal};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 

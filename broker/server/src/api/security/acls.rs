@@ -7,7 +7,7 @@ use coord::security::acl::PatternFilter;
 use coord::security::{AclFilter, Operation, Permission, ResourceType};
 use protocol::ErrorCode;
 
-use crate::api::Call;
+use crate::api::call::Call;
 
 /// Kafka's number for "whatever it is" in filters.
 const ANY: i8 = 1;

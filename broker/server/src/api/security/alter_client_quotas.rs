@@ -14,7 +14,7 @@ use protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityResult, EntryData, EntryResult,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Changes the quotas, or only checks; each entity has its own outcome.
 pub async fn handle(call: Call) -> Answer {

@@ -12,7 +12,7 @@ use protocol::messages::alter_user_scram_credentials::{
 };
 use protocol::sasl::scram::Mechanism;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Changes the passwords; each user has its own outcome.
 pub async fn handle(call: Call) -> Answer {

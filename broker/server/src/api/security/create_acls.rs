@@ -11,7 +11,7 @@ use protocol::messages::create_acls::{
 };
 
 use super::acls;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Adds the entries.
 pub async fn handle(call: Call) -> Answer {

@@ -10,7 +10,7 @@ use protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResp
 use uuid::Uuid;
 
 use super::tokens;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::security::tokens::secret_of;
 
 /// Makes the token.

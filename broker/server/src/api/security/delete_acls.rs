@@ -10,7 +10,7 @@ use protocol::messages::delete_acls::{
 };
 
 use super::acls::{self, WireFilter};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Removes the entries; each filter has its own outcome.
 pub async fn handle(call: Call) -> Answer {

@@ -8,7 +8,7 @@ use protocol::messages::describe_acls::{
 };
 
 use super::acls::{self, WireFilter};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Answers from this shard's image.
 pub async fn handle(call: Call) -> Answer {

@@ -11,7 +11,7 @@ use protocol::messages::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;

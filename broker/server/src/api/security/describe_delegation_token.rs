@@ -10,7 +10,7 @@ use protocol::messages::describe_delegation_token::{
 };
 
 use super::tokens;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::security::tokens::secret_of;
 
 /// Answers from this shard's image.

@@ -6,7 +6,7 @@ use coord::metadata::decide::TokenChange;
 use protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
 use super::tokens;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Changes the token's end.
 pub async fn handle(call: Call) -> Answer {

@@ -6,7 +6,7 @@ use coord::metadata::decide::TokenChange;
 use protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use super::tokens;
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Renews the token.
 pub async fn handle(call: Call) -> Answer {

@@ -9,7 +9,7 @@ use protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::wire::Few;
 
 use crate::access::login::{self, REFUSAL};
-use crate::api::{Answer, Call, Refusal};
+use crate::api::call::{Answer, Call, Refusal};
 use crate::net::{Connection, DispatchOutcome};
 use crate::shard::Shard;
 

@@ -6,7 +6,7 @@ use protocol::ErrorCode;
 use protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use crate::access::login;
-use crate::api::{Answer, Call, Refusal};
+use crate::api::call::{Answer, Call, Refusal};
 use crate::net::DispatchOutcome;
 
 /// Before this version the mechanism's messages follow without headers.

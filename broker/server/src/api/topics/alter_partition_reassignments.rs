@@ -13,7 +13,7 @@ use protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Has the controller decide on all of them at once.
 pub async fn handle(call: Call) -> Answer {

@@ -15,7 +15,7 @@ use protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Since this version who changes too much is refused (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;

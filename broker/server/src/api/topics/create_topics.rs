@@ -18,7 +18,7 @@ use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Since this version who changes too much is refused (KIP-599); clients before it would take that for the end.
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;

@@ -15,7 +15,7 @@ use protocol::messages::describe_topic_partitions::{
 };
 
 use super::metadata::{OPERATIONS_NOT_ASKED, offline_replicas};
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Partitions in one answer (Kafka's `max.request.partition.size.limit`).
 const MAX_PARTITIONS: i32 = 2000;

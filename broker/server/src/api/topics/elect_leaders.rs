@@ -15,7 +15,7 @@ use protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Before this version there was no error for the whole request.
 const FIRST_VERSION_WITH_ERROR: i16 = 1;

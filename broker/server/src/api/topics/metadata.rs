@@ -19,7 +19,7 @@ use protocol::messages::metadata::{
 };
 use uuid::Uuid;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 

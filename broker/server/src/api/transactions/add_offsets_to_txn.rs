@@ -12,9 +12,9 @@ use coord::transaction::{Producer, Request};
 use protocol::ErrorCode;
 use protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinator_topic;
 use crate::api::old_versions::producer_fenced;
-use crate::api::{Answer, Call};
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 

@@ -16,8 +16,8 @@ use protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::old_versions::producer_fenced;
-use crate::api::{Answer, Call};
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_OF_BROKERS: i16 = 4;

@@ -9,8 +9,8 @@ use protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
-use crate::api::{Answer, Call};
 
 /// Asks the coordinator of each id.
 pub async fn handle(call: Call) -> Answer {

@@ -7,8 +7,8 @@ use coord::security::{Operation, ResourceType};
 use coord::transaction::{Producer, Request};
 use protocol::messages::{EndTxnRequest, EndTxnResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::old_versions::producer_fenced;
-use crate::api::{Answer, Call};
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;

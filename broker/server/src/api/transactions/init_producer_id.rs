@@ -10,9 +10,9 @@ use coord::transaction::{Producer, Request};
 use protocol::ErrorCode;
 use protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::old_versions::producer_fenced;
 use crate::api::table::offers_transactions;
-use crate::api::{Answer, Call};
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;

@@ -8,8 +8,8 @@ use coord::transaction::{TransactionCoordinator, TransactionState};
 use protocol::ErrorCode;
 use protocol::messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 
+use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
-use crate::api::{Answer, Call};
 
 /// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -22,9 +22,9 @@ use protocol::messages::txn_offset_commit::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
+use crate::api::call::{Answer, Call, Refusal};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
 use crate::api::merge::merge_by_name;
-use crate::api::{Answer, Call, Refusal};
 use crate::shard::Shard;
 
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;

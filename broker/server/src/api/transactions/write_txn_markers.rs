@@ -7,7 +7,7 @@ use broker_engine::transactions::write;
 use coord::security::Operation;
 use protocol::messages::WriteTxnMarkersRequest;
 
-use crate::api::{Answer, Call};
+use crate::api::call::{Answer, Call};
 
 /// Writes the markers into the partitions that this broker leads.
 pub async fn handle(call: Call) -> Answer {

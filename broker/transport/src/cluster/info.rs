@@ -1,0 +1,63 @@
+//! A node's identity, addresses and keys for links, from its settings.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use broker_config::{ClusterTls, Config, HostPort};
+use coord::types::BrokerId;
+
+use super::cipher::LinkKeys;
+use super::downgrade::TlsPeers;
+use super::secret::Secret;
+
+/// What is the same on all shards of a node that belongs to a cluster.
+#[derive(Debug, Clone)]
+pub struct ClusterInfo {
+    /// This node.
+    pub me: BrokerId,
+    /// By it the nodes know each other.
+    pub secret: Secret,
+    /// Which links are encrypted.
+    pub tls: ClusterTls,
+    /// By what; none if no link is.
+    pub keys: Option<LinkKeys>,
+    /// The nodes that are known to support encryption.
+    pub tls_peers: TlsPeers,
+    /// Where the internal listener is, with the actual port.
+    pub address: SocketAddr,
+    /// Where others reach it.
+    pub advertised: HostPort,
+}
+
+/// Where the internal listener has to be; none on a node by itself.
+pub fn listen_address(config: &Config) -> Option<&HostPort> {
+    if config.controller_quorum_voters.is_empty() {
+        return None;
+    }
+    config.cluster_listen.as_ref().or_else(|| config.voter_address())
+}
+
+/// Reads the secret, and works out what others are told.
+pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String> {
+    let file: &PathBuf = config.cluster_secret_file.as_ref().expect("checked with the configuration");
+    let listened = config.cluster_listen.as_ref();
+    let advertised = match (config.voter_address(), &config.cluster_advertise, listened) {
+        (Some(voter), ..) => voter.clone(),
+        (None, Some(advertised), _) => advertised.clone(),
+        (None, None, listened) => {
+            let host = listened.map_or_else(|| address.ip().to_string(), |listened| listened.host.clone());
+            HostPort { host, port: address.port() }
+        }
+    };
+    let tls = config.cluster_tls;
+    let keys = (tls != ClusterTls::Off).then(LinkKeys::new).transpose()?;
+    Ok(ClusterInfo {
+        me: BrokerId(config.node_id),
+        secret: Secret::read("cluster_secret_file", file)?,
+        tls,
+        keys,
+        tls_peers: TlsPeers::default(),
+        address,
+        advertised,
+    })
+}
