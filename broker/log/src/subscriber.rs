@@ -1,7 +1,7 @@
 //! Log lines: one event, one line, fields instead of prose, on standard error. The levels of loggers can be changed while the broker runs.
 //!
 //! A logger is named like a module path (`broker::net`), or `root` for everything that no other logger stands for. Changes do not survive a restart, as in Kafka.
-//! Lines that repeat are counted instead of written: [`repeats`]. Names of loggers that have moved are understood: [`aliases`].
+//! Lines that repeat are counted instead of written: `repeats`. Names of loggers that have moved are understood: `aliases`.
 
 mod aliases;
 mod repeats;

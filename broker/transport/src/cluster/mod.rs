@@ -2,13 +2,13 @@
 //!
 //! - `purpose`, `error`: the kinds of links, and their failures;
 //! - `info`: what all shards of a node share; `state`: what each has of its own;
-//! - [`secret`]: the secret, and what is proved with it;
-//! - [`cipher`]: what encrypts a link;
-//! - [`handshake`]: the messages with which a link begins, byte by byte;
-//! - [`frame`]: what goes over it afterwards, and its limits;
-//! - [`link`]: an open link: frames out, frames in;
-//! - [`dial`]: opens links, and opens them again; [`downgrade`]: when a link may fall back to clear text;
-//! - [`accept`]: takes links in, and hands them to whoever serves their [`Purpose`].
+//! - `secret`: the secret, and what is proved with it;
+//! - `cipher`: what encrypts a link;
+//! - `handshake`: the messages with which a link begins, byte by byte;
+//! - `frame`: what goes over it afterwards, and its limits;
+//! - `link`: an open link: frames out, frames in;
+//! - `dial`: opens links, and opens them again; `downgrade`: when a link may fall back to clear text;
+//! - `accept`: takes links in, and hands them to whoever serves their [`Purpose`].
 //!
 //! Whoever wants to talk dials: [`Cluster::dial`] gives a [`Link`] to a node. Whoever wants to listen registers with
 //! [`Cluster::serve`]; a link arrives on the shard that the kernel has given it to, so the same handler has to be registered on every shard that

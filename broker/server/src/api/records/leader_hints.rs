@@ -38,7 +38,7 @@ impl<'i> LeaderHints<'i> {
     }
 
     /// The leader of a partition and its epoch, for who was answered that it does not know who leads; the leader may be [`BrokerId::NONE`]. None with other
-    /// answers, and if this broker does not know either: it leads by its metadata, and refuses to ([`broker_engine::replication::stale_leader`]).
+    /// answers, and if this broker does not know either: it leads by its metadata, and refuses to (`broker_engine::replication::stale_leader`).
     pub fn leader_of(
         &mut self,
         topic: TopicName<'_>,
