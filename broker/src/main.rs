@@ -68,8 +68,8 @@ fn run(flags: &Flags) -> Result<(), Error> {
     if let Some(connect) = elsewhere.filter(|_| config.controller_quorum_voters.is_empty()) {
         broker_log::warn!(
             { zookeeper.connect = connect },
-            "this broker is a cluster by itself. To be one with brokers of other machines, all of them need controller.quorum.voters=ID@HOST:PORT,… and the same \
-             cluster.secret.file=FILE, which is made by: head -c 32 /dev/urandom | base64 > FILE"
+            "running standalone; to form a cluster across machines, give all nodes controller.quorum.voters=ID@HOST:PORT,… and the same \
+             cluster.secret.file=FILE (create it with: head -c 32 /dev/urandom | base64 > FILE)"
         );
     }
     server::run(config, neighbours)

@@ -14,10 +14,10 @@ pub fn file(loaded: &Loaded) -> String {
     let config = &loaded.merged.config;
     let given = |name: &str| loaded.merged.origins.get(name).map(|origin| one_line(origin));
     let mut text = String::from(
-        "# Configuration of the broker: every setting. Those after a # have their default; the others are in force, and say where they come from.\n\
+        "# Broker configuration. Commented-out settings show their defaults. The others are followed by their source.\n\
          #\n\
-         # A setting can also be given as a variable (BROKER_NUM_PARTITIONS=3) or as a flag (--set num_partitions=3);\n\
-         # flags win over variables, variables over this file. Kafka's dotted names work too (num.partitions = 3).\n",
+         # A setting can also be given as an environment variable (BROKER_NUM_PARTITIONS=3) or a flag (--set num_partitions=3).\n\
+         # Flags override variables, which override this file. Kafka's dotted names are also accepted (num.partitions = 3).\n",
     );
     for setting in SETTINGS {
         text.push('\n');
@@ -31,7 +31,7 @@ pub fn file(loaded: &Loaded) -> String {
         };
     }
     if !config.of_listeners.is_empty() {
-        text.push_str("\n# Settings of single listeners:\n");
+        text.push_str("\n# Per-listener settings:\n");
     }
     for (name, value) in &config.of_listeners {
         let name = format!("listener_name_{name}");
@@ -39,7 +39,7 @@ pub fn file(loaded: &Loaded) -> String {
         let _ = writeln!(text, "{name} = {}  # {origin}", quoted(value));
     }
     text.push_str(
-        "\n# Defaults of topic configurations, by Kafka's names, for topics that do not set their own:\n",
+        "\n# Topic config defaults, under Kafka's names. They apply to topics that do not override them:\n",
     );
     let mut names: Vec<_> = topic_default_names().collect();
     names.sort_unstable();
@@ -53,7 +53,7 @@ pub fn file(loaded: &Loaded) -> String {
     }
     let unused = &loaded.from_kafka.unused;
     if !unused.is_empty() {
-        text.push_str("\n# Not used:\n");
+        text.push_str("\n# Ignored settings:\n");
     }
     for unused in unused {
         let told = format!("{} ({}): {}", unused.given.written, unused.given.origin, unused.reason);
@@ -101,7 +101,10 @@ mod tests {
         ] {
             assert!(printed.lines().any(|printed| printed == line), "{line} is not in:\n{printed}");
         }
-        assert!(printed.contains(&format!("#   num.io.threads ({origin}): each core")), "{printed}");
+        assert!(
+            printed.contains(&format!("#   num.io.threads ({origin}): the broker runs one thread per core")),
+            "{printed}"
+        );
         let again = dir.path().join("broker.toml");
         std::fs::write(&again, printed).expect("written");
         let again = read(Some(&again), std::iter::empty(), &[]).expect("accepted");

@@ -4,54 +4,54 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-/// A Kafka-compatible broker. Without any flag it serves 127.0.0.1:9092 and keeps its data in ./data.
+/// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
-/// Every setting can also stand in a TOML file (see --print-config) or in a variable BROKER_<NAME>; flags win over
-/// variables, variables over the file. Kafka's server.properties, and the variables KAFKA_<NAME> of its container
-/// images, are understood.
+/// Every setting can also be given in a TOML file (see --print-config) or an environment variable, such as
+/// BROKER_NUM_PARTITIONS. Flags override variables, which override the file. Kafka's server.properties and the
+/// KAFKA_* variables of its container images are also supported.
 #[derive(Debug, Default, Parser)]
 #[command(name = "broker", version, max_term_width = 110)]
 pub struct Flags {
     /// Configuration file: TOML, or Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Cores to run on, one shard each [default: all that the process may use]
+    /// CPU cores to run on, with one shard per core [default: all available cores]
     #[arg(long, value_name = "0-7")]
     pub cores: Option<String>,
-    /// Memory for caches and requests in flight [default: half of the machine's or its control group's]
+    /// Memory for caches and in-flight requests [default: half of the machine's memory or the cgroup limit]
     #[arg(long, value_name = "4G")]
     pub memory: Option<String>,
-    /// Where data lives [default: ./data]
+    /// Data directory [default: ./data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where Kafka clients connect; port 0 lets the kernel choose. A configured listener keeps its security protocol [default: 127.0.0.1:9092]
+    /// Address to listen on for Kafka clients; port 0 selects a free port. A configured listener keeps its security protocol [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// The address that clients are told to use [default: that of --listen]
+    /// Address advertised to clients [default: the --listen address]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Number of this node in its cluster [default: 1]
+    /// Unique id of this node in the cluster [default: 1]
     #[arg(long, value_name = "N")]
     pub node_id: Option<String>,
-    /// Where metrics and health are served over HTTP [default: 127.0.0.1:9644]
+    /// HTTP address for metrics, health checks and the console [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     pub admin: Option<String>,
-    /// What is logged, such as info,broker::net=debug [default: info]
+    /// Log level, optionally per module, such as info,broker::net=debug [default: info]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
-    /// text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Write the addresses in use to this file, as JSON, once the broker is ready
+    /// Write the listening addresses to this file, as JSON, once the broker is ready
     #[arg(long, value_name = "FILE")]
     pub ready_file: Option<String>,
-    /// Any other setting, such as --set num_partitions=3 (repeatable)
+    /// Set any other setting, such as --set num_partitions=3 (repeatable)
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
     pub set: Vec<(String, String)>,
-    /// Check the configuration and exit
+    /// Validate the configuration, print the ports that it opens, and exit
     #[arg(long)]
     pub check: bool,
-    /// Print a commented configuration file with every setting, what is in force and where that comes from, and exit
+    /// Print the effective configuration as a commented TOML file, with the source of each value, and exit
     #[arg(long)]
     pub print_config: bool,
 }
@@ -59,7 +59,7 @@ pub struct Flags {
 fn name_and_value(text: &str) -> Result<(String, String), String> {
     text.split_once('=')
         .map(|(name, value)| (name.trim().to_owned(), value.to_owned()))
-        .ok_or_else(|| "NAME=VALUE".into())
+        .ok_or_else(|| "expected NAME=VALUE".into())
 }
 
 impl Flags {

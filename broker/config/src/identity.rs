@@ -60,7 +60,7 @@ fn parse(text: &str) -> Result<Identity, String> {
             Some(("version", value)) => found.0 = Some(value),
             Some(("cluster.id", value)) => found.1 = Some(value),
             Some(("directory.id", value)) => {
-                directory_id = protocol::parse_uuid_text(value).ok_or("has a directory.id that is none")?;
+                directory_id = protocol::parse_uuid_text(value).ok_or("has an invalid directory.id")?;
             }
             Some(("node.id", value)) => found.2 = value.parse().ok(),
             _ => {}
@@ -71,9 +71,9 @@ fn parse(text: &str) -> Result<Identity, String> {
             Ok(Identity { cluster_id: cluster_id.map(str::to_owned), node_id, directory_id })
         }
         (Some(version), ..) if version != VERSION => {
-            Err(format!("has version {version}, this broker knows {VERSION}"))
+            Err(format!("has version {version}, but this broker supports version {VERSION}"))
         }
-        _ => Err("does not name version, cluster.id and node.id".to_owned()),
+        _ => Err("must contain version, cluster.id and node.id".to_owned()),
     }
 }
 

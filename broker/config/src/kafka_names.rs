@@ -75,18 +75,18 @@ pub fn broker_settings(
         BrokerSetting::new(name, ConfigType::String, value, None, documentation)
     };
     let data_dir = Some(config.data_dir.display().to_string());
-    all.push(fixed("log.dirs", data_dir, "Where data lives: journals, topics, metadata."));
+    all.push(fixed("log.dirs", data_dir, "Directory for journals, topics and metadata."));
     let bound = listeners(|listener| listener.address.to_string());
-    all.push(fixed("listeners", bound, "Where Kafka clients connect."));
+    all.push(fixed("listeners", bound, "Addresses to listen on for Kafka clients."));
     let advertised = listeners(|listener| listener.advertised.to_string());
-    all.push(fixed("advertised.listeners", advertised, "The addresses that clients are told to use."));
+    all.push(fixed("advertised.listeners", advertised, "Addresses advertised to clients."));
     all.sort_by_key(|setting| setting.name);
     all
 }
 
 /// Why this broker refuses produce, for who asks for [`PRODUCE_REFUSAL_CONFIG`]: no setting, but the way in which every client can ask.
 pub fn produce_refusal(cause: String) -> BrokerSetting {
-    let documentation = "Why the broker refuses produce at present.";
+    let documentation = "The reason that the broker is currently rejecting produce requests.";
     BrokerSetting::new(PRODUCE_REFUSAL_CONFIG, ConfigType::String, Some(cause), None, documentation)
 }
 
@@ -184,7 +184,7 @@ fn documentation_of(definition: &ConfigDefinition, name: &str) -> String {
     if definition.name == name && definition.synonyms.is_empty() {
         return definition.documentation.to_owned();
     }
-    format!("The default of {}. {}", definition.name, definition.documentation)
+    format!("Default for the topic config {}. {}", definition.name, definition.documentation)
 }
 
 /// The name of a dynamic config, for ever.

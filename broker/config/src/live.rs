@@ -49,13 +49,13 @@ impl LiveConfig {
                     setting = definition.name,
                     value,
                     allowed,
-                    "a dynamic setting cannot be used"
+                    "ignoring an invalid dynamic setting"
                 );
             }
         }
         let topic_defaults = TopicDefaults::layered(&file.topic_defaults, cluster, broker);
         let topic_defaults = topic_defaults.unwrap_or_else(|problem| {
-            broker_log::warn!(problem, "dynamic defaults of topics cannot be used");
+            broker_log::warn!(problem, "ignoring invalid dynamic topic defaults");
             TopicDefaults::from_properties(&file.topic_defaults).unwrap_or_default()
         });
         let authorizer = rules_in_force(&config, image).map(Arc::new);

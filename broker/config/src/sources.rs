@@ -47,7 +47,7 @@ pub enum ConfigError {
         message: String,
     },
     /// A setting of Kafka that would be dangerous to ignore.
-    #[error("{origin}: {key} is refused: {reason}")]
+    #[error("{origin}: {key} is rejected: {reason}")]
     Refused {
         /// File or variable.
         origin: String,
@@ -57,7 +57,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// No setting has this name.
-    #[error("{origin}: there is no setting {key}{hint}")]
+    #[error("{origin}: unknown setting {key}{hint}")]
     UnknownKey {
         /// File, variable or flag.
         origin: String,
@@ -67,7 +67,7 @@ pub enum ConfigError {
         hint: String,
     },
     /// The value does not fit the setting.
-    #[error("{origin}: {key} = {value:?} is not allowed; allowed: {allowed}")]
+    #[error("{origin}: {key} = {value:?} is invalid; expected {allowed}")]
     BadValue {
         /// File, variable or flag.
         origin: String,
@@ -79,7 +79,7 @@ pub enum ConfigError {
         allowed: String,
     },
     /// Settings that contradict each other.
-    #[error("the configuration is not usable: {0}")]
+    #[error("invalid configuration: {0}")]
     Contradiction(String),
 }
 
@@ -137,7 +137,7 @@ pub fn read(
         if scope >= Scope::Tools
             && let Some(folder) = variables::volume(is_mounted)
         {
-            merged.apply("the volume of Kafka's image", "data_dir", &folder.to_string_lossy())?;
+            merged.apply("Kafka image volume", "data_dir", &folder.to_string_lossy())?;
         }
         if of_kafka.is_some() || scope >= Scope::Settings {
             security::check_conflicts(&settings)?;
@@ -224,13 +224,15 @@ fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), C
             origin: origin.clone(),
             key: key.to_owned(),
             value: value.to_string_lossy().into_owned(),
-            allowed: "text in UTF-8".into(),
+            allowed: "valid UTF-8".into(),
         }),
     };
     match applied {
         Err(_) if is_of_others(key, &value.to_string_lossy()) => Ok(()),
         Err(ConfigError::UnknownKey { hint, .. }) if hint.is_empty() => Err(ConfigError::UnknownKey {
-            hint: format!("; if another program wants it, start the broker without it: env -u BROKER_{key}"),
+            hint: format!(
+                "; if the variable is meant for another program, unset it for the broker: env -u BROKER_{key}"
+            ),
             origin,
             key: key.to_owned(),
         }),
@@ -333,15 +335,15 @@ mod tests {
     #[test]
     fn an_unknown_key_is_refused_with_the_nearest_known_one() {
         let error = from_text("num_partition = 3").expect_err("refused").to_string();
-        assert_eq!(error, "broker.toml: there is no setting num_partition; did you mean num_partitions?");
+        assert_eq!(error, "broker.toml: unknown setting num_partition; did you mean num_partitions?");
         let error = from_text("zzzzzzzzzz = 1").expect_err("refused").to_string();
-        assert_eq!(error, "broker.toml: there is no setting zzzzzzzzzz");
+        assert_eq!(error, "broker.toml: unknown setting zzzzzzzzzz");
     }
 
     #[test]
     fn a_bad_value_names_key_value_and_what_is_allowed() {
         let error = from_text("durability = \"maybe\"").expect_err("refused").to_string();
-        assert_eq!(error, "broker.toml: durability = \"maybe\" is not allowed; allowed: one of: sync, write");
+        assert_eq!(error, "broker.toml: durability = \"maybe\" is invalid; expected one of: sync, write");
     }
 
     #[test]
@@ -371,10 +373,7 @@ mod tests {
     #[test]
     fn a_mistyped_variable_is_refused() {
         let error = load(None, variables(&[("BROKER_CORSE", "1")]), &[]).expect_err("refused").to_string();
-        assert_eq!(
-            error,
-            "environment variable BROKER_CORSE: there is no setting CORSE; did you mean cores?"
-        );
+        assert_eq!(error, "environment variable BROKER_CORSE: unknown setting CORSE; did you mean cores?");
     }
 
     #[test]
@@ -388,7 +387,7 @@ mod tests {
         let config = load(None, of_service, &[]).expect("accepted");
         assert_eq!(config, Config { node_id: 3, ..Config::default() });
         let error = load(None, variables(&[("BROKER_PORT", "9093")]), &[]).expect_err("refused").to_string();
-        assert!(error.starts_with("environment variable BROKER_PORT: there is no setting PORT"), "{error}");
+        assert!(error.starts_with("environment variable BROKER_PORT: unknown setting PORT"), "{error}");
     }
 
     #[test]
@@ -399,6 +398,6 @@ mod tests {
         assert!(load(None, others.into_iter(), &[]).is_ok());
         let ours = [(OsString::from("BROKER_DATA_DIR"), no_text())];
         let error = load(None, ours.into_iter(), &[]).expect_err("refused").to_string();
-        assert!(error.contains("BROKER_DATA_DIR") && error.contains("allowed: text in UTF-8"), "{error}");
+        assert!(error.contains("BROKER_DATA_DIR") && error.contains("expected valid UTF-8"), "{error}");
     }
 }

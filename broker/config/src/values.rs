@@ -23,7 +23,7 @@ macro_rules! integer_value {
         impl Value for $integer {
             fn read(text: &str) -> Result<Self, String> {
                 text.trim().replace('_', "").parse().map_err(|_| {
-                    format!("a whole number from {} to {}", <$integer>::MIN, <$integer>::MAX)
+                    format!("an integer from {} to {}", <$integer>::MIN, <$integer>::MAX)
                 })
             }
             fn to_toml(&self) -> String {
@@ -208,7 +208,7 @@ pub const CORES_MAX: usize = 1024;
 
 impl Value for Cores {
     fn read(text: &str) -> Result<Self, String> {
-        const ALLOWED: &str = "all, or a list of cores and ranges without repetition, such as 0-7 or 0,2,4-6";
+        const ALLOWED: &str = "all, or a list of cores and ranges without duplicates, such as 0-7 or 0,2,4-6";
         if text.trim() == "all" {
             return Ok(Cores::All);
         }
@@ -279,8 +279,8 @@ macro_rules! words_value {
                 let is_known = |word: &String| known.contains(&word.as_str());
                 let has = |word: &&str| words.iter().any(|given| given == word);
                 if words.is_empty() || !words.iter().all(is_known) || !least.iter().all(has) {
-                    let must = if least.is_empty() { String::new() } else { format!(", with {}", least.join(", ")) };
-                    return Err(format!("a list of some of: {}{must}", known.join(", ")));
+                    let must = if least.is_empty() { String::new() } else { format!(" (must include {})", least.join(", ")) };
+                    return Err(format!("a list of one or more of: {}{must}", known.join(", ")));
                 }
                 Ok($name(words))
             }

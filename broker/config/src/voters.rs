@@ -34,7 +34,7 @@ impl QuorumVoters {
 impl Value for QuorumVoters {
     fn read(text: &str) -> Result<Self, String> {
         const ALLOWED: &str =
-            "a list of ID@HOST:PORT without repetition, such as 1@10.0.0.1:9093,2@10.0.0.2:9093";
+            "a list of ID@HOST:PORT without duplicates, such as 1@10.0.0.1:9093,2@10.0.0.2:9093";
         let mut voters: Vec<QuorumVoter> = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (id, address) = part.split_once('@').ok_or(ALLOWED)?;

@@ -22,7 +22,7 @@ pub fn chosen(wanted: &Cores, allowed: &[usize], on_machine: usize) -> Result<Ve
         ));
     }
     Err(format!(
-        "--cores {} cannot be used: {}. Usable: --cores {}",
+        "--cores {} cannot be used: {}; available: --cores {}",
         Cores::List(wanted.clone()),
         reasons.join(", and "),
         Cores::List(allowed.to_vec())
@@ -41,7 +41,10 @@ mod tests {
     #[test]
     fn cores_that_the_machine_lacks_are_named() {
         let error = chosen(&Cores::List((0..8).collect()), &[0, 1], 2).expect_err("refused");
-        assert_eq!(error, "--cores 0-7 cannot be used: this machine has no cores 2-7. Usable: --cores 0-1");
+        assert_eq!(
+            error,
+            "--cores 0-7 cannot be used: this machine has no cores 2-7; available: --cores 0-1"
+        );
     }
 
     #[test]
@@ -50,7 +53,7 @@ mod tests {
         assert_eq!(
             error,
             "--cores 0-1,9 cannot be used: this machine has no core 9, and the process's affinity mask \
-             (taskset, cgroup, AllowedCPUs=) excludes core 1. Usable: --cores 0,2-3"
+             (taskset, cgroup, AllowedCPUs=) excludes core 1; available: --cores 0,2-3"
         );
     }
 

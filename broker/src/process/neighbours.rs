@@ -70,7 +70,7 @@ pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String
     // SAFETY: the call has no arguments and always succeeds.
     let user = unsafe { libc::getuid() };
     let folder = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
-    let failed = |what: &Path, error: io::Error| format!("{} cannot be used: {error}", what.display());
+    let failed = |what: &Path, error: io::Error| format!("cannot use {}: {error}", what.display());
     open_folder(folder.parent().expect("it has one"), user).map_err(|error| failed(&folder, error))?;
     open_folder(&folder, user).map_err(|error| failed(&folder, error))?;
     let neighbours = Neighbours { folder, copy, id: config.node_id };
@@ -134,7 +134,7 @@ fn open_folder(folder: &Path, user: u32) -> io::Result<()> {
     if !found.is_dir() || found.uid() != user || found.mode() & 0o077 != 0 {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            "it belongs to somebody else, or others may use it",
+            "not a private directory owned by this user",
         ));
     }
     Ok(())
@@ -156,7 +156,8 @@ fn read_members(folder: &Path) -> io::Result<Vec<Member>> {
         one.pop().map(|one| Member { id: one.id, address: one.address, votes })
     };
     let members: Option<Vec<Member>> = text.lines().map(member).collect();
-    members.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is damaged")))
+    members
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("the file {MEMBERS} is corrupt")))
 }
 
 fn write_members(folder: &Path, members: &[Member]) -> io::Result<()> {
@@ -222,7 +223,7 @@ impl Neighbours {
 /// Has the node vote as soon as there are enough of them. Runs on the controller's shard.
 pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
     if let Err(error) = neighbours.change(|_| Ok(())) {
-        broker_log::warn!(%error, "the data directory does not keep who this node's neighbours are");
+        broker_log::warn!(%error, "cannot save the local cluster's membership in the data directory");
     }
     while !shard.is_closing.get() && !neighbours.votes().unwrap_or(true) {
         if neighbours.is_to_vote().unwrap_or(false)
@@ -248,11 +249,11 @@ pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
                         Ok(())
                     });
                     if let Err(error) = noted {
-                        broker_log::warn!(%error, "it cannot be written down that this node votes");
+                        broker_log::warn!(%error, "cannot record that this node is a voter");
                     }
                     return;
                 }
-                outcome => broker_log::debug!(?outcome, "this node does not vote yet"),
+                outcome => broker_log::debug!(?outcome, "this node is not a voter yet"),
             }
         }
         runtime::sleep(LOOK).await;

@@ -44,7 +44,7 @@ impl Plan {
             .memory
             .map_or_else(|| memory::available_to_process(&groups) / MEMORY_SHARE, |memory| memory.0);
         let allowed =
-            cores::allowed().map_err(|error| Error::system("cannot read the affinity mask", error))?;
+            cores::allowed().map_err(|error| Error::system("cannot read the CPU affinity mask", error))?;
         let shards = match config.cores {
             Cores::All => Shards::by_default(allowed, groups.cpus, total / needed),
             Cores::List(_) => {
@@ -54,7 +54,7 @@ impl Plan {
                     broker_log::warn!(
                         shards = cores.len(),
                         quota,
-                        "more shards than the control group has processor time for: they will stand still now and then"
+                        "the number of shards exceeds the cgroup CPU quota, so shards will be throttled"
                     );
                 }
                 Shards { cores, are_pinned: true }
@@ -64,8 +64,8 @@ impl Plan {
         let shard_memory_bytes = total / count;
         if shard_memory_bytes < needed {
             return Err(Error::Unsuitable(format!(
-                "memory = {total} bytes leaves {shard_memory_bytes} for each of {count} shards, but each needs {needed} (socket_request_max_bytes, \
-                 and {SHARD_CACHE_BYTES_MIN} for its cache). Give more memory, use fewer cores, or lower socket_request_max_bytes",
+                "memory = {total} bytes leaves {shard_memory_bytes} for each of {count} shards, but each needs {needed} (socket_request_max_bytes \
+                 plus {SHARD_CACHE_BYTES_MIN} for the cache); increase memory, use fewer cores, or lower socket_request_max_bytes",
             )));
         }
         TopicDefaults::from_properties(&config.topic_defaults).map_err(Error::Unsuitable)?;
@@ -78,7 +78,7 @@ impl Plan {
 
 fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
     let limit = limits::raise(libc::RLIMIT_NOFILE)
-        .map_err(|error| Error::system("cannot read the limit on open files", error))?;
+        .map_err(|error| Error::system("cannot read the open file limit", error))?;
     let needs = Needs {
         shards,
         journal_files: config.journal_files_max.into(),
@@ -89,7 +89,7 @@ fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
         broker_log::warn!(
             files = limit,
             clients = descriptors.clients,
-            "few open files are allowed, and each client needs one: more clients than this are refused; raise LimitNOFILE"
+            "the open file limit is low and restricts the number of client connections; raise LimitNOFILE"
         );
     }
     Ok(descriptors)
@@ -109,7 +109,7 @@ impl Shards {
                 shards = count,
                 quota = cpus,
                 enough_memory_for,
-                "fewer shards than cores, because of the quota of processor time or of memory; --cores says otherwise"
+                "running fewer shards than cores because of the CPU quota or available memory; set --cores to override"
             );
         }
         Shards { cores: allowed[..count].to_vec(), are_pinned }

@@ -282,7 +282,7 @@ impl Broker {
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
                 Event::Signal(signal) if phase <= Phase::Settling => {
                     // No client was let in: there is nothing to finish, and recovery can be repeated.
-                    broker_log::info!(signal, "stopped while starting");
+                    broker_log::info!(signal, "shutdown requested during startup");
                     std::process::exit(0);
                 }
                 Event::Signal(signal) => self.stop_requested = Some(signal),
@@ -360,9 +360,9 @@ impl Broker {
         self.enter(Phase::Closing)?;
         self.tell(Phase::Stopped);
         for executor in self.executors.drain(..) {
-            executor
-                .join()
-                .map_err(|error| Error::system("a shard ended badly", io::Error::other(error.to_string())))?;
+            executor.join().map_err(|error| {
+                Error::system("a shard terminated abnormally", io::Error::other(error.to_string()))
+            })?;
         }
         if let Some(path) = &self.info.config.ready_file {
             let _ = std::fs::remove_file(path);
@@ -449,7 +449,7 @@ impl ShardTask {
         runtime::spawn(shard.mesh.run());
         if let Some(internal) = self.internal.take() {
             let listening = cluster::listen(&shard.cluster, internal);
-            listening.map_err(|error| Error::system("cannot listen for the cluster's nodes", error))?;
+            listening.map_err(|error| Error::system("cannot listen for cluster nodes", error))?;
         }
         shard.start().await?;
         if id == CONTROLLER_SHARD {
@@ -491,7 +491,7 @@ impl ShardTask {
         }
         if let Some(socket) = self.zookeeper.take() {
             let listening = zookeeper::listener::listen(&shard, socket);
-            listening.map_err(|error| Error::system("cannot listen for ZooKeeper's clients", error))?;
+            listening.map_err(|error| Error::system("cannot listen for ZooKeeper clients", error))?;
         }
         if id == CONTROLLER_SHARD {
             runtime::spawn(zookeeper::listener::take_over(Rc::clone(&shard)));
@@ -591,11 +591,11 @@ fn summary(info: &BrokerInfo) -> String {
         format!("\x20 cluster     {} (advertised as {})\n", cluster.address, cluster.advertised)
     });
     let zookeeper = info.zookeeper_address.get().map_or_else(String::new, |address| {
-        format!("\x20 zookeeper   {address} (for its clients, and tools with --zookeeper)\n")
+        format!("\x20 zookeeper   {address} (ZooKeeper clients and tools with --zookeeper)\n")
     });
     let durability = match config.durability {
-        Durability::Sync => "sync (an acknowledged record survives loss of power)",
-        Durability::Write => "write (an acknowledged record may be lost when power is lost)",
+        Durability::Sync => "sync (acknowledged records survive a power failure)",
+        Durability::Write => "write (a power failure can lose acknowledged records)",
     };
     format!(
         "broker {version} is ready (node {node})\n\
@@ -608,7 +608,7 @@ fn summary(info: &BrokerInfo) -> String {
          \x20 memory      {memory} MiB\n\
          \x20 durability  {durability}\n\
          \n{ports}\n\
-         Ctrl-C stops it.\n",
+         Press Ctrl-C to stop.\n",
         version = env!("CARGO_PKG_VERSION"),
         ports = PortTable::bound(info),
         cluster = cluster,
@@ -618,8 +618,8 @@ fn summary(info: &BrokerInfo) -> String {
         admin = info.admin_address,
         data = data_dir.display(),
         cores = match info.cores_are_fixed {
-            true => format!("{}, one shard each", Cores::List(info.cores.clone())),
-            false => format!("any {}, one shard each", info.shards()),
+            true => format!("{} (one shard per core)", Cores::List(info.cores.clone())),
+            false => format!("{} (one shard per core, not pinned)", info.shards()),
         },
         memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
     )

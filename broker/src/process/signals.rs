@@ -21,7 +21,7 @@ pub fn forward(events: mpsc::Sender<Event>) -> io::Result<()> {
         let first = wait();
         let _ = events.send(Event::Signal(first));
         let second = wait();
-        eprintln!("second signal: stopping at once");
+        eprintln!("received a second signal, exiting immediately");
         std::process::exit(128 + second);
     })?;
     Ok(())

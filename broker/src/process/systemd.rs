@@ -46,7 +46,7 @@ impl Notifier {
 
     /// The orderly stop has begun.
     pub fn stopping(&self) {
-        self.send("STOPPING=1\nSTATUS=finishing requests, flushing");
+        self.send("STOPPING=1\nSTATUS=completing requests and flushing logs");
     }
 
     /// All shards are alive.
@@ -58,7 +58,7 @@ impl Notifier {
         if let Some((socket, address)) = &self.target
             && let Err(error) = socket.send_to_addr(text.as_bytes(), address)
         {
-            broker_log::warn!(%error, "systemd cannot be notified");
+            broker_log::warn!(%error, "cannot notify systemd");
         }
     }
 }

@@ -71,7 +71,7 @@ fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
     let log = std::fs::read_to_string(dir.path().join("log")).expect("readable");
     let named = log.lines().filter(|line| {
         line.contains(
-            "no meaning here: controller.quorum.voters, inter.broker.listener.name, num.network.threads",
+            "do not apply to this broker: controller.quorum.voters, inter.broker.listener.name, num.network.threads",
         )
     });
     assert_eq!(named.count(), 1, "{log}");
@@ -151,7 +151,7 @@ fn the_page_for_people_from_kafka_has_the_tables_of_the_code() {
     let mut page = std::fs::read_to_string(path).expect("docs/from-kafka.md exists");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         for (heading, table) in
-            ["| without meaning | because |", "| variable | because |", "| refused | because |"]
+            ["| ignored setting | reason |", "| variable | reason |", "| rejected setting | reason |"]
                 .iter()
                 .zip(tables())
         {

@@ -128,10 +128,10 @@ fn no_other_source_replaces_a_secured_listener_by_accident() {
         assert_eq!(row(&printed, "Kafka SASL_PLAINTEXT"), [address, "none", SCRAM, "yes"], "{variables}");
     }
     Sources { variables: "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:3", ..sasl }
-        .assert_refused("advertised_listeners has PLAINTEXT");
+        .assert_refused("listener PLAINTEXT is in advertised_listeners");
     let flags = "--listen 0.0.0.0:3";
     Sources { flags, ..file(PROPERTIES, "listeners=PLAINTEXT://127.0.0.1:1,SASL_SSL://:2") }
-        .assert_refused("listen is refused: it is one address, and there are several listeners");
+        .assert_refused("listen is rejected: one address cannot replace several listeners");
     let plain =
         file(PROPERTIES, "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT");
     assert_eq!(row(&Sources { flags, ..plain }.check(), "Kafka PLAINTEXT")[0], "0.0.0.0:3");
@@ -214,10 +214,10 @@ fn security_settings_that_cannot_be_applied_are_refused() {
         file(PROPERTIES, &format!("listeners=SASL_SSL://:1\n{line}")).assert_refused(cause);
     }
     variables("KAFKA_TLS_CLIENT_AUTH=required KAFKA_CFG_SSL_CLIENT_AUTH=none")
-        .assert_refused("has another value");
+        .assert_refused("it conflicts with");
     let own = file(TOML, "listeners = \"SSL://:1\"");
     Sources { variables: "KAFKA_CFG_TLS_CLIENT_AUTH=required", ..own }
-        .assert_refused("not used beside a broker.toml");
+        .assert_refused("do not apply when a broker.toml is used");
     // Harmless: the same value, a client's settings, and a protocol that no listener has.
     Sources { variables: "KAFKA_SSL_CLIENT_AUTH=none", ..own }.check();
     variables("KAFKA_LISTENERS=SASL_SSL://:1 KAFKA_SASL_USERNAME=a KAFKA_SSL_CA_LOCATION=b").check();
@@ -236,7 +236,7 @@ fn variables_that_ask_for_more_security_than_a_broker_toml_are_refused() {
         "KAFKA_CFG_SSL_CRL_LOCATION=crl.pem",
         "KAFKA_CFG_CONSOLE=off",
     ] {
-        Sources { variables, ..plain }.assert_refused("not used beside a broker.toml");
+        Sources { variables, ..plain }.assert_refused("do not apply when a broker.toml is used");
     }
     for variables in [
         "KAFKA_CFG_LISTENERS=PLAINTEXT://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,SSL:SSL",
@@ -318,7 +318,7 @@ fn a_listener_gets_its_own_settings_whatever_it_and_the_others_are_called() {
         }
     }
     let alike = "listeners=A-B://:1,A_B://:2\nlistener.security.protocol.map=A-B:SSL,A_B:SSL\nlistener.name.a-b.ssl.client.auth=none";
-    file(PROPERTIES, alike).assert_refused("could be a setting of A-B or of A_B");
+    file(PROPERTIES, alike).assert_refused("is ambiguous between listeners A-B and A_B");
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn security_settings_without_effect_are_warned_of() {
     }
     let tls = file(PROPERTIES, "listeners=SSL://:1");
     let printed = Sources { variables: "KAFKA_SSL_CRL_LOCATION=crl.pem", ..tls }.check();
-    assert!(printed.contains("for this broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{printed}");
+    assert!(printed.contains("to apply it to the broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{printed}");
 }
 
 #[test]
@@ -415,5 +415,5 @@ fn two_spellings_of_one_value_do_not_conflict() {
     ] {
         Sources { variables: spellings, ..file(PROPERTIES, "listeners=SSL://:1") }.check();
     }
-    variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_refused("has another value");
+    variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_refused("it conflicts with");
 }

@@ -20,7 +20,7 @@ fn cores_that_the_machine_lacks_are_refused_with_one_paragraph() {
     let output = broker_command(dir.path()).args(["--cores", "0,1000-1007"]).output().expect("it runs");
     let text = String::from_utf8(output.stderr).expect("text");
     assert_eq!(output.status.code(), Some(1));
-    assert!(text.contains("this machine has no cores 1000-1007. Usable: --cores"), "{text}");
+    assert!(text.contains("this machine has no cores 1000-1007; available: --cores"), "{text}");
     assert_eq!(text.trim_end().lines().count(), 1, "{text}");
 }
 
@@ -31,10 +31,7 @@ fn a_mistyped_setting_is_refused_with_the_nearest_name() {
         broker_command(dir.path()).args(["--check", "--set", "num.partitons=3"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8(output.stderr).expect("text");
-    assert_eq!(
-        text,
-        "broker: command line: there is no setting num.partitons; did you mean num_partitions?\n"
-    );
+    assert_eq!(text, "broker: command line: unknown setting num.partitons; did you mean num_partitions?\n");
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl fmt::Display for NamedAddresses {
 
 impl Value for NamedAddresses {
     fn read(text: &str) -> Result<Self, String> {
-        const ALLOWED: &str = "NAME://HOST:PORT,…, such as PLAINTEXT://127.0.0.1:9092,EXTERNAL://:9094 (no host: all addresses)";
+        const ALLOWED: &str = "a list of NAME://HOST:PORT, such as PLAINTEXT://127.0.0.1:9092,EXTERNAL://:9094 (an empty host means all interfaces)";
         let read = |element: &str| {
             let (name, address) = element.split_once("://").unwrap_or((MAIN_LISTENER, element));
             let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
@@ -174,7 +174,7 @@ impl fmt::Display for ProtocolMap {
 
 impl Value for ProtocolMap {
     fn read(text: &str) -> Result<Self, String> {
-        const ALLOWED: &str = "NAME:PROTOCOL,…; protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL, such as EXTERNAL:SASL_SSL";
+        const ALLOWED: &str = "a list of NAME:PROTOCOL, such as EXTERNAL:SASL_SSL, where PROTOCOL is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
         let read = |element: &str| {
             let (name, protocol) = element.rsplit_once(':')?;
             let name = Some(name.trim().to_ascii_uppercase()).filter(|name| !name.is_empty())?;
@@ -210,7 +210,7 @@ impl Config {
             if let Some((name, _)) =
                 self.advertised_listeners.0.iter().find(|(name, _)| name != MAIN_LISTENER)
             {
-                return Err(format!("advertised_listeners has {name}, and listeners does not"));
+                return Err(format!("listener {name} is in advertised_listeners but not in listeners"));
             }
             return Ok(vec![Listener {
                 name: MAIN_LISTENER.to_owned(),
@@ -226,7 +226,7 @@ impl Config {
             let mut names: Vec<String> = Vec::new();
             for (name, _) in &addresses.0 {
                 if names.contains(name) {
-                    return Err(format!("{setting} has {name} more than once"));
+                    return Err(format!("{setting} contains {name} more than once"));
                 }
                 names.push(name.clone());
             }
@@ -235,17 +235,17 @@ impl Config {
         let known = names(&self.listeners, "listeners")?;
         let advertised = names(&self.advertised_listeners, "advertised_listeners")?;
         if let Some(name) = advertised.iter().find(|name| !known.contains(name)) {
-            return Err(format!("advertised_listeners has {name}, and listeners does not"));
+            return Err(format!("listener {name} is in advertised_listeners but not in listeners"));
         }
         let of_one = |(index, (name, listen)): (usize, &(String, HostPort))| {
             if name == CLUSTER_LISTENER {
                 return Err(format!(
-                    "{CLUSTER_LISTENER} is the name of the internal listener: give another in listeners"
+                    "the listener name {CLUSTER_LISTENER} is reserved for the internal listener; use another name in listeners"
                 ));
             }
             let protocol = self.listener_security_protocol_map.of(name).ok_or_else(|| {
                 format!(
-                    "nothing says what is spoken at the listener {name}: add it to listener_security_protocol_map, such as {name}:SASL_SSL"
+                    "no security protocol is defined for listener {name}; add it to listener_security_protocol_map, such as {name}:SASL_SSL"
                 )
             })?;
             let own = self.advertise.as_ref().filter(|_| index == 0);
@@ -265,7 +265,7 @@ impl Config {
             let key = listener_key(name, setting);
             let Some(value) = self.of_listeners.get(&key) else { continue };
             (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
-                format!("listener_name_{key} = {value:?} is not allowed; allowed: {allowed}")
+                format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
             })?;
         }
         Ok(own)
@@ -273,14 +273,13 @@ impl Config {
 
     /// Each setting of a single listener has to belong to exactly one.
     fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
-        let of_none =
-            || format!("listener_name_{key} is a setting of a listener that listeners does not have");
+        let of_none = || format!("listener_name_{key} refers to a listener that is not in listeners");
         let Some((owner, _)) = split_listener_key(key) else {
             let settings =
                 listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
             let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(of_none)?;
             return Err(format!(
-                "listener_name_{key}: a listener has no setting {setting} of its own; it may have {}",
+                "listener_name_{key}: {setting} cannot be set per listener; the per-listener settings are {}",
                 OF_LISTENERS.join(", ")
             ));
         };
@@ -289,7 +288,7 @@ impl Config {
             [] => Err(of_none()),
             [_] => Ok(()),
             [one, other, ..] => Err(format!(
-                "listener_name_{key} could be a setting of {} or of {}: rename one of these listeners",
+                "listener_name_{key} is ambiguous between listeners {} and {}; rename one of them",
                 one.name, other.name
             )),
         }
@@ -308,10 +307,7 @@ impl Config {
             let (name, listen) = (&listener.name, &listener.listen);
             let is_same = |other: &&Listener| listen.port != 0 && other.listen == *listen;
             if let Some(other) = listeners[..index].iter().find(is_same) {
-                return Err(format!(
-                    "the listeners {} and {name} have the same address, {listen}",
-                    other.name
-                ));
+                return Err(format!("listeners {} and {name} have the same address, {listen}", other.name));
             }
             let Some(advertise) = &listener.advertise else { continue };
             let setting = match self.advertise.as_ref() == Some(advertise) {
@@ -319,11 +315,13 @@ impl Config {
                 false => "advertised_listeners",
             };
             if advertise.port == 0 {
-                return Err(format!("{setting} has port 0, which no client can reach: give the real port"));
+                return Err(format!(
+                    "{setting} has port 0, which clients cannot connect to; specify the actual port"
+                ));
             }
             if setting == "advertised_listeners" && matches!(advertise.host.as_str(), "0.0.0.0" | "::") {
                 return Err(format!(
-                    "advertised_listeners has no address for {name} that a client could reach: give a host name or an address"
+                    "advertised_listeners has a wildcard address for {name}, which clients cannot connect to; specify a host name or IP address"
                 ));
             }
         }
@@ -425,29 +423,29 @@ mod tests {
         let auth = |name: &str| config.for_listener(name).unwrap().ssl_client_auth.to_string();
         assert_eq!((auth("IN-1"), auth("OUT")), ("required".to_owned(), "none".to_owned()));
         let refused = refusal(&[("listener.name.plaintext.num.partitions", "3")]);
-        assert!(refused.contains("a listener has no setting num_partitions of its own"), "{refused}");
+        assert!(refused.contains("num_partitions cannot be set per listener"), "{refused}");
         let refused = refusal(&[("listener.name.other.ssl.client.auth", "none")]);
-        assert!(refused.contains("that listeners does not have"), "{refused}");
+        assert!(refused.contains("a listener that is not in listeners"), "{refused}");
     }
 
     #[test]
     fn listeners_that_contradict_each_other_are_refused_by_name() {
         for (settings, told) in [
-            (vec![("listeners", "A://h:1")], "nothing says what is spoken at the listener A"),
-            (vec![("listeners", "SSL://h:1,SSL://h:2")], "listeners has SSL more than once"),
+            (vec![("listeners", "A://h:1")], "no security protocol is defined for listener A"),
+            (vec![("listeners", "SSL://h:1,SSL://h:2")], "listeners contains SSL more than once"),
             (vec![("listeners", "SSL://h:1,PLAINTEXT://h:1")], "have the same address, h:1"),
             (
                 vec![("listeners", "SSL://h:1"), ("advertised.listeners", "B://h:1")],
-                "advertised_listeners has B, and listeners does not",
+                "listener B is in advertised_listeners but not in listeners",
             ),
             (
                 vec![("listeners", "SSL://h:1"), ("advertised.listeners", "SSL://:1")],
-                "no address for SSL that a client could reach",
+                "a wildcard address for SSL",
             ),
             (vec![("advertise", "h:0")], "advertise has port 0"),
-            (vec![("listeners", "CLUSTER://h:1")], "CLUSTER is the name of the internal listener"),
+            (vec![("listeners", "CLUSTER://h:1")], "CLUSTER is reserved for the internal listener"),
             (vec![("listeners", "SSL:h:1")], "NAME://HOST:PORT"),
-            (vec![("listener.security.protocol.map", "A:TLS")], "protocols are PLAINTEXT, SSL"),
+            (vec![("listener.security.protocol.map", "A:TLS")], "PROTOCOL is PLAINTEXT, SSL"),
         ] {
             let refusal = refusal(&settings);
             assert!(refusal.contains(told), "{settings:?}: {refusal}");

@@ -21,7 +21,9 @@ impl Value for Principals {
     fn read(text: &str) -> Result<Self, String> {
         let names = text.split(';').map(str::trim).filter(|name| !name.is_empty());
         let read = names.map(Principal::parse).collect::<Option<_>>();
-        read.map(Principals).ok_or_else(|| "TYPE:NAME;…, such as User:admin;User:operator".to_owned())
+        read.map(Principals).ok_or_else(|| {
+            "a semicolon-separated list of TYPE:NAME, such as User:admin;User:operator".to_owned()
+        })
     }
     fn to_toml(&self) -> String {
         toml::Value::String(self.to_text().unwrap_or_default()).to_string()
@@ -56,7 +58,7 @@ impl Value for Authorizer {
             "auto" => Ok(Authorizer::Auto),
             "" => Ok(Authorizer::Off),
             class if CLASSES.contains(&class) => Ok(Authorizer::On),
-            _ => Err(format!("\"auto\", \"\" (everybody may do everything), or {}", CLASSES[0])),
+            _ => Err(format!("\"auto\", \"\" (no authorization), or {}", CLASSES[0])),
         }
     }
     fn to_toml(&self) -> String {

@@ -36,7 +36,7 @@ impl Config {
             claims.into_iter().filter(|(_, expected, is_allowed)| !is_set(expected) && !is_allowed);
         let warning = |claim| {
             format!(
-                "sasl.oauthbearer.expected.{claim} is not set: OAUTHBEARER accepts tokens of any {claim} that the key set verifies. Set it, or \
+                "sasl.oauthbearer.expected.{claim} is not set: OAUTHBEARER accepts validly signed tokens with any {claim}; set it, or set \
                  sasl.oauthbearer.allow.unverified.{claim}=true"
             )
         };
@@ -57,8 +57,8 @@ impl Config {
         }
         if protocol.has_sasl() && own.offered_mechanisms(*protocol).is_empty() {
             warnings.push(format!(
-                "listener {name}: no SASL mechanism is available, so no client can authenticate. PLAIN and OAUTHBEARER need TLS or \
-                 sasl.plain.without.tls=true; OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url"
+                "listener {name}: no SASL mechanism is available, so no client can authenticate; PLAIN and OAUTHBEARER require TLS or \
+                 sasl.plain.without.tls=true, and OAUTHBEARER requires sasl.oauthbearer.jwks.endpoint.url"
             ));
         }
         warnings

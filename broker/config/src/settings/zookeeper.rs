@@ -82,7 +82,7 @@ impl Value for Words {
             let known = Word::ALL.iter().copied().find(|word| word.text() == text);
             known.ok_or_else(|| {
                 let all: Vec<&str> = Word::ALL.iter().map(|word| word.text()).collect();
-                format!("* or some of {}", all.join(","))
+                format!("*, or a list of any of: {}", all.join(","))
             })
         };
         text.split(',').filter(|text| !text.trim().is_empty()).map(word).collect::<Result<_, _>>().map(Words)

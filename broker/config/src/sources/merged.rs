@@ -83,7 +83,7 @@ impl Merged {
         }
         let [(_, address)] = config.listeners.0.as_mut_slice() else {
             let reason = format!(
-                "it is one address, and there are several listeners, not all PLAINTEXT ({}): set listeners instead",
+                "one address cannot replace several listeners unless all are PLAINTEXT ({}); set listeners instead",
                 config.listeners
             );
             return Err(ConfigError::Refused { origin, key: "listen".to_owned(), reason });

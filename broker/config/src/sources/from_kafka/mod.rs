@@ -189,7 +189,7 @@ impl FromKafka {
                 continue;
             }
             if given.is_of_listener(&controllers) {
-                from_kafka.unused.push(unused(given, "controllers have the internal listener"));
+                from_kafka.unused.push(unused(given, "controllers use the internal listener"));
                 continue;
             }
             let value = from_kafka.value_here(given, &controllers)?;
@@ -257,7 +257,7 @@ impl FromKafka {
             Some(listeners) => {
                 let mut all = listeners.value.split(',').map(str::trim);
                 let Some(own) = all.find_map(|one| one.strip_prefix("PLAINTEXT://")) else {
-                    let reason = "no listener is called PLAINTEXT: use advertised.listeners";
+                    let reason = "no listener is named PLAINTEXT; use advertised.listeners";
                     self.unused.push(unused(&host.clone(), reason));
                     return Ok(());
                 };
@@ -275,10 +275,7 @@ impl FromKafka {
         match (chosen("node_id"), chosen("broker_id")) {
             (Some(node), Some(broker)) if node.value != broker.value => Err(refused(
                 broker,
-                &format!(
-                    "it is not the same as node.id = {}, and means the same: remove one of them",
-                    node.value
-                ),
+                &format!("it conflicts with its synonym node.id = {}; remove one of them", node.value),
             )),
             (None, Some(broker)) => merged.apply(&broker.origin, &broker.written, &broker.value),
             _ => Ok(()),
@@ -290,7 +287,7 @@ impl FromKafka {
         if let Some((_, rest)) = given.value.split_once("${")
             && rest.contains('}')
         {
-            return Err(refused(given, "nothing is put in for ${…} here: write the value itself"));
+            return Err(refused(given, "${…} placeholders are not supported; specify the value directly"));
         }
         match given.name.as_str() {
             "log_dir" | "log_dirs" | "data_dir" => one_folder(given),
@@ -303,7 +300,7 @@ impl FromKafka {
             }
             name if name.ends_with("store_location") && is_java_keystore(&given.value) => Err(refused(
                 given,
-                "this is a keystore of Java, and certificates are read from PEM files: see docs/from-kafka.md",
+                "Java keystores are not supported; convert it to PEM files as described in docs/from-kafka.md",
             )),
             _ => Ok(given.value.clone()),
         }
@@ -321,8 +318,8 @@ impl FromKafka {
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
         let why_harmless = |matters| match matters {
-            Matters::WithTls if !has_tls => Some("no listener has TLS"),
-            Matters::WithSasl if !has_sasl => Some("no listener has SASL"),
+            Matters::WithTls if !has_tls => Some("no listener uses TLS"),
+            Matters::WithSasl if !has_sasl => Some("no listener uses SASL"),
             _ => None,
         };
         for (given, refusal) in std::mem::take(&mut self.refused_if) {
@@ -331,7 +328,7 @@ impl FromKafka {
         }
         for Unused { given, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
             if security::danger_of_unknown(given).is_some_and(|matters| why_harmless(matters).is_none()) {
-                let reason = format!("it looks like a security setting, so it is not ignored, but {reason}");
+                let reason = format!("it looks like a security setting and cannot be ignored: {reason}");
                 return Err(refused(given, &reason));
             }
         }
@@ -345,7 +342,7 @@ impl FromKafka {
         let names: Vec<_> = known.iter().map(|unused| unused.given.written.as_str()).collect();
         let ignored = (!names.is_empty()).then(|| {
             format!(
-                "settings of Kafka that have no meaning here: {} (--print-config says why)",
+                "ignoring Kafka settings that do not apply to this broker: {} (--print-config shows why)",
                 names.join(", ")
             )
         });
@@ -364,7 +361,7 @@ fn unused(given: &Given, reason: &str) -> Unused {
 fn unknown(given: Given) -> Unused {
     let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
     let meant = nearest(&given.name).map(|name| format!("; did you mean {}?", kafkas(name)));
-    let reason = format!("there is no such setting{}", meant.unwrap_or_default());
+    let reason = format!("unknown setting{}", meant.unwrap_or_default());
     Unused { given, reason, is_unknown: true }
 }
 
@@ -382,7 +379,7 @@ fn one_folder(given: &Given) -> Result<String, ConfigError> {
     let [folder] = folders.as_slice() else {
         return Err(refused(
             given,
-            "there is one folder for all data here: name one, on a file system over all disks (LVM, RAID) if one disk is too small",
+            "only one data directory is supported; to use several disks, combine them with LVM or RAID",
         ));
     };
     if let [drive, b':', ..] = folder.as_bytes()
@@ -390,9 +387,7 @@ fn one_folder(given: &Given) -> Result<String, ConfigError> {
     {
         return Err(refused(
             given,
-            &format!(
-                "{folder:?} is a folder of Windows, and this broker runs on Linux: name a folder such as /var/lib/broker"
-            ),
+            &format!("{folder:?} is a Windows path; use a Linux path such as /var/lib/broker"),
         ));
     }
     Ok((*folder).to_owned())

@@ -15,11 +15,11 @@ pub struct Group {
 /// Settings that are named and passed over.
 pub static WITHOUT_MEANING: &[Group] = &[
     Group {
-        reason: "there is no ZooKeeper. Brokers of one machine with the same zookeeper.connect on localhost are one cluster; across machines they need controller.quorum.voters and a cluster.secret.file",
+        reason: "ZooKeeper is not used. Brokers on one machine with the same zookeeper.connect on localhost form a cluster; a cluster across machines requires controller.quorum.voters and cluster.secret.file",
         names: &["zookeeper.*"],
     },
     Group {
-        reason: "each core does all kinds of work: `cores`",
+        reason: "the broker runs one thread per core instead of thread pools; see `cores`",
         names: &[
             "num.network.threads",
             "num.io.threads",
@@ -31,7 +31,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "the kernel sizes the buffers of sockets",
+        reason: "the kernel sizes socket buffers automatically",
         names: &[
             "socket.send.buffer.bytes",
             "socket.receive.buffer.bytes",
@@ -39,11 +39,11 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "`memory` bounds what waits",
+        reason: "queued requests are limited by `memory`",
         names: &["queued.max.requests", "queued.max.request.bytes", "max.request.partition.size.limit"],
     },
     Group {
-        reason: "the nodes of a cluster have an internal listener, on which they know and encrypt each other: `cluster_listen`",
+        reason: "nodes communicate over an internal listener with its own authentication and encryption; see `cluster_listen`",
         names: &[
             "inter.broker.listener.name",
             "security.inter.broker.protocol",
@@ -62,7 +62,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "the metadata quorum looks after itself",
+        reason: "the metadata quorum needs no tuning",
         names: &[
             "metadata.*",
             "internal.metadata.*",
@@ -78,15 +78,15 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "an id that is chosen is kept in the data directory",
+        reason: "a generated node id is stored in the data directory",
         names: &["broker.id.generation.enable", "reserved.broker.max.id"],
     },
     Group {
-        reason: "every version of records and requests is spoken at any time",
+        reason: "all supported record formats and request versions are always enabled",
         names: &["inter.broker.protocol.version", "log.message.format.version"],
     },
     Group {
-        reason: "the journal makes checkpoints and recovery a matter of the broker",
+        reason: "checkpoints and recovery are managed automatically through the journal",
         names: &[
             "log.flush.offset.checkpoint.interval.ms",
             "log.flush.start.offset.checkpoint.interval.ms",
@@ -97,7 +97,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "leaders are handed over at every stop, and elected at once",
+        reason: "controlled shutdown is always enabled, and leaders are elected immediately",
         names: &[
             "controlled.shutdown.*",
             "unclean.leader.election.interval.ms",
@@ -105,7 +105,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "coordinators have no such buffers, threads and delays",
+        reason: "the coordinators do not use these buffers, threads or delays",
         names: &[
             "group.coordinator.append.linger.ms",
             "group.coordinator.new.enable",
@@ -124,15 +124,15 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "there are no share groups and streams groups",
+        reason: "share groups and streams groups are not supported",
         names: &["group.share.*", "group.streams.*", "share.*"],
     },
     Group {
-        reason: "there is no tiered storage",
+        reason: "tiered storage is not supported",
         names: &["remote.log.*", "remote.fetch.max.wait.ms", "remote.list.offsets.request.timeout.ms"],
     },
     Group {
-        reason: "metrics are served over HTTP: `admin`",
+        reason: "metrics are served over HTTP; see `admin`",
         names: &[
             "metric.reporters",
             "metrics.*",
@@ -143,7 +143,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "limits of clients are set at run time: kafka-configs --entity-type clients",
+        reason: "client quotas are set at run time with kafka-configs --entity-type clients",
         names: &[
             "quota.*",
             "replication.quota.*",
@@ -154,7 +154,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "TLS has safe versions and ciphers only, and PEM files have no password",
+        reason: "only secure TLS versions and cipher suites are supported, and PEM files have no password",
         names: &[
             "ssl.keystore.password",
             "ssl.key.password",
@@ -171,7 +171,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "Kerberos is not spoken, and the broker itself logs in nowhere",
+        reason: "Kerberos is not supported, and the broker never acts as a SASL client",
         names: &[
             "sasl.kerberos.*",
             "sasl.oauthbearer.assertion.*",
@@ -183,11 +183,11 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "these are settings of clients, which Kafka's brokers ignore too: see `listeners` and `sasl.enabled.mechanisms`",
+        reason: "these are client settings, which Kafka brokers also ignore; see `listeners` and `sasl.enabled.mechanisms`",
         names: &["security.protocol", "sasl.mechanism"],
     },
     Group {
-        reason: "there are no delegation tokens without delegation.token.secret.key.file, a file with the key",
+        reason: "to enable delegation tokens, put the key in a file and set delegation.token.secret.key.file",
         names: &["delegation.token.master.key", "delegation.token.secret.key"],
     },
 ];
@@ -195,7 +195,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
 /// Variables of container images that are about the image, not about the broker.
 pub static OF_IMAGES: &[Group] = &[
     Group {
-        reason: "there is no Java",
+        reason: "the broker does not use a JVM",
         names: &[
             "heap.opts",
             "opts",
@@ -213,15 +213,15 @@ pub static OF_IMAGES: &[Group] = &[
         names: &["ssl.keystore.credentials", "ssl.key.credentials", "ssl.truststore.credentials"],
     },
     Group {
-        reason: "a cluster gives itself an id",
+        reason: "the cluster id is generated automatically",
         names: &["cluster.id", "kraft.cluster.id", "enable.kraft", "skip.kraft.storage.init"],
     },
     Group {
-        reason: "topics are created by clients: brokerctl topic create",
+        reason: "create topics with a client, such as brokerctl topic create",
         names: &["create.topics", "create.topics.separator"],
     },
     Group {
-        reason: "nodes know each other by `cluster_secret_file`",
+        reason: "nodes authenticate each other with `cluster_secret_file`",
         names: &["inter.broker.user", "inter.broker.password", "controller.user", "controller.password"],
     },
 ];
@@ -251,7 +251,7 @@ pub struct Refusal {
 }
 
 const NO_CLASSES: &str =
-    "classes of Java do not run here, and without this one clients could do what it forbids";
+    "Java plugins are not supported, and ignoring this one would lift the restrictions that it enforces";
 
 /// They come first: some of them would fall under a pattern of [`WITHOUT_MEANING`], too.
 pub static REFUSED: &[Refusal] = &[
@@ -269,43 +269,43 @@ pub static REFUSED: &[Refusal] = &[
         names: &["principal.builder.class"],
         matters: Matters::Always,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
-        reason: "classes of Java do not run here, and without this one users would have other names: see ssl.principal.mapping.rules",
+        reason: "Java plugins are not supported, and ignoring this one would change principal names; see ssl.principal.mapping.rules",
     },
     Refusal {
         names: &["remote.log.storage.system.enable"],
         matters: Matters::Always,
         is_harmless: |value| !value.eq_ignore_ascii_case("true"),
-        reason: "there is no tiered storage: with false, all data stays on this broker's disk",
+        reason: "tiered storage is not supported; set it to false to keep all data on the broker's disk",
     },
     Refusal {
         names: &["max.connections.per.ip.overrides"],
         matters: Matters::Always,
         is_harmless: str::is_empty,
-        reason: "addresses have no limits of their own here, and this may shut some out: use a firewall, or access control lists",
+        reason: "per-IP connection limits are not supported, and ignoring this one could admit blocked addresses; use a firewall or ACLs",
     },
     Refusal {
         names: &["max.connections.per.ip"],
         matters: Matters::Always,
         is_harmless: |value| value != "0",
-        reason: "addresses have no limits of their own here, and 0 shuts all of them out: use a firewall, or access control lists",
+        reason: "per-IP connection limits are not supported, and ignoring a limit of 0 would admit blocked addresses; use a firewall or ACLs",
     },
     Refusal {
         names: &["ssl.keystore.type", "ssl.truststore.type", "tls.type"],
         matters: Matters::WithTls,
         is_harmless: |kind| kind.is_empty() || kind.eq_ignore_ascii_case("PEM"),
-        reason: "certificates and keys are read from PEM files: see docs/from-kafka.md for how to convert a keystore",
+        reason: "certificates and keys must be PEM files; docs/from-kafka.md describes how to convert a keystore",
     },
     Refusal {
         names: &["ssl.keystore.filename", "ssl.truststore.filename"],
         matters: Matters::WithTls,
         is_harmless: str::is_empty,
-        reason: "certificates and keys are read from PEM files: give the path of one as ssl.keystore.location or ssl.truststore.location",
+        reason: "certificates and keys must be PEM files; set their paths in ssl.keystore.location or ssl.truststore.location",
     },
     Refusal {
         names: &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates"],
         matters: Matters::WithTls,
         is_harmless: str::is_empty,
-        reason: "certificates and keys are read from files: write it to one, and give the path as ssl.keystore.location or ssl.truststore.location",
+        reason: "inline certificates and keys are not supported; write them to PEM files, and set their paths in ssl.keystore.location or ssl.truststore.location",
     },
     Refusal {
         names: &["ssl.engine.factory.class"],
@@ -317,13 +317,13 @@ pub static REFUSED: &[Refusal] = &[
         names: &["sasl.server.callback.handler.class", "sasl.oauthbearer.jwt.validator.class"],
         matters: Matters::WithSasl,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
-        reason: "classes of Java do not run here, and without this one others could log in",
+        reason: "Java plugins are not supported, and ignoring this one would change who can authenticate",
     },
     Refusal {
         names: &["sasl.jaas.config"],
         matters: Matters::WithSasl,
         is_harmless: |config| !config.split_whitespace().any(|word| word.starts_with("user_")),
-        reason: "users and their passwords belong to the cluster, not to this file: give a new cluster its first ones with bootstrap.users.file",
+        reason: "users and passwords are stored in the cluster metadata, not in this file; create a new cluster's initial users with bootstrap.users.file",
     },
     Refusal {
         names: &["client.users", "client.passwords", "opts"],
@@ -332,6 +332,6 @@ pub static REFUSED: &[Refusal] = &[
         is_harmless: |value| {
             value.is_empty() || (value.starts_with('-') && !value.contains("java.security.auth.login.config"))
         },
-        reason: "users and their passwords belong to the cluster, not to variables: give a new cluster its first ones with BROKER_BOOTSTRAP_USERS_FILE",
+        reason: "users and passwords are stored in the cluster metadata, not in variables; create a new cluster's initial users with BROKER_BOOTSTRAP_USERS_FILE",
     },
 ];

@@ -11,7 +11,7 @@ use crate::values::{HostPort, ProcessRoles, Value};
 use crate::voters::QuorumVoters;
 
 const ONLY_ONE: &str =
-    "this node is its only controller; others can join it if all have a cluster.secret.file";
+    "this node is the only controller; to let other nodes join, set cluster.secret.file on all of them";
 
 /// Named addresses without those of some listeners.
 pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
@@ -69,13 +69,13 @@ impl FromKafka {
         }
         if let Some(given) = self.value("controller_quorum_bootstrap_servers").cloned() {
             if !config.controller_quorum_voters.is_empty() {
-                self.unused.push(unused(&given, "controller.quorum.voters names the controllers"));
+                self.unused.push(unused(&given, "controller.quorum.voters takes precedence"));
             } else if has_both_roles && self.is_own_address(&given.value) {
                 self.unused.push(unused(&given, ONLY_ONE));
             } else {
                 return Err(refused(
                     &given,
-                    "it speaks of other controllers: name all of them as controller.quorum.voters (ID@HOST:PORT,…), and give all nodes a \
+                    "it refers to other controllers; list all of them in controller.quorum.voters (ID@HOST:PORT,…), and give all nodes the same \
                      cluster.secret.file",
                 ));
             }

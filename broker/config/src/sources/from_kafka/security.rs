@@ -107,7 +107,7 @@ pub(crate) fn check_conflicts(variables: &[Given]) -> Result<(), ConfigError> {
     for (index, given) in variables.iter().enumerate().filter(|(_, given)| is_security_setting(&given.name)) {
         let conflicts = |other: &&Given| other.name == given.name && !has_same_value(other, given);
         if let Some(other) = variables[..index].iter().find(conflicts) {
-            return Err(refused(given, &format!("{} has another value: remove one of them", other.origin)));
+            return Err(refused(given, &format!("it conflicts with {}; remove one of them", other.origin)));
         }
     }
     Ok(())
@@ -142,7 +142,7 @@ pub(crate) fn check_beside_own_file(variables: &[Given], merged: &Merged) -> Res
     let skipped = variables.iter().filter(is_for_broker).find(differs);
     let Some(given) = skipped.or_else(|| of_missing_protocol(variables, merged)) else { return Ok(()) };
     let reason = format!(
-        "KAFKA_ variables are not used beside a broker.toml, and this is a security setting: set {} in the file, or unset the variable",
+        "it is a security setting, and KAFKA_ variables do not apply when a broker.toml is used; set {} in the file, or unset the variable",
         given.name
     );
     Err(refused(given, &reason))
@@ -183,7 +183,7 @@ impl FromKafka {
         for Given { origin, written, .. } in variables.iter().filter(|given| is_security_setting(&given.name))
         {
             self.warnings.push(format!(
-                "{origin} is ignored, because it may be a client's: for this broker, set KAFKA_CFG_{written}"
+                "{origin} is ignored because it may be meant for a client; to apply it to the broker, set KAFKA_CFG_{written}"
             ));
         }
     }
@@ -202,7 +202,7 @@ impl FromKafka {
             }
             merged.apply("Kafka's default for SASL_SSL", &format!("listener_name_{key}"), "none")?;
             self.warnings.push(format!(
-                "ssl.client.auth does not apply to the SASL_SSL listener {} (KIP-684): for client certificates there, set \
+                "ssl.client.auth does not apply to the SASL_SSL listener {} (KIP-684); to use client certificates on it, set \
                  listener.name.{}.ssl.client.auth={}",
                 listener.name,
                 listener.name.to_ascii_lowercase(),

@@ -49,8 +49,8 @@ fn a_file_of_zookeepers_time_is_a_broker_by_itself_on_all_addresses() {
     let [note] = loaded.from_kafka.notes().try_into().expect("one line");
     assert_eq!(
         note,
-        "settings of Kafka that have no meaning here: num.io.threads, num.network.threads, num.recovery.threads.per.data.dir, \
-         socket.receive.buffer.bytes, socket.send.buffer.bytes, zookeeper.connection.timeout.ms (--print-config says why)"
+        "ignoring Kafka settings that do not apply to this broker: num.io.threads, num.network.threads, num.recovery.threads.per.data.dir, \
+         socket.receive.buffer.bytes, socket.send.buffer.bytes, zookeeper.connection.timeout.ms (--print-config shows why)"
     );
 }
 
@@ -87,14 +87,14 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
     let config = node(2, "cluster.secret.file=/etc/broker/secret").unwrap().merged.config;
     assert_eq!(config.cluster_listen, Some(HostPort { host: "0.0.0.0".into(), port: 9093 }));
     assert_eq!(config.controller_quorum_voters.0.len(), 2);
-    assert!(refusal(node(1, "")).contains("needs cluster_secret_file"));
+    assert!(refusal(node(1, "")).contains("requires cluster_secret_file"));
     // Nothing else than a cluster, either.
     for other in [
         "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@a:9093",
         "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@a:9093",
     ] {
         let error = refusal(from_file(other));
-        assert!(error.contains("needs cluster_secret_file"), "{error}");
+        assert!(error.contains("requires cluster_secret_file"), "{error}");
     }
     for servers in ["a:9093,b:9093", "elsewhere:9093", "localhost:9095"] {
         let text = format!(
@@ -103,7 +103,7 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
         );
         let error = refusal(from_file(&text));
         assert!(
-            error.contains("controller.quorum.bootstrap.servers is refused: it speaks of other"),
+            error.contains("controller.quorum.bootstrap.servers is rejected: it refers to other"),
             "{error}"
         );
     }
@@ -120,7 +120,7 @@ fn an_id_that_is_not_given_is_chosen_and_kept() {
     std::fs::write(dir.path().join("meta.properties"), "version=1\ncluster.id=x\nnode.id=7\n")
         .expect("written");
     assert_eq!([id("broker.id=-1"), id(""), id("node.id=5")], [7, 7, 5]);
-    assert!(refusal(from_file("broker.id=1\nnode.id=2")).contains("not the same as node.id = 2"));
+    assert!(refusal(from_file("broker.id=1\nnode.id=2")).contains("conflicts with its synonym node.id = 2"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
         from_file("delete.topic.enble=false\n \nlisteners=PLAINTEXT://a:1\nlisteners=PLAINTEXT://b:2\n")
             .unwrap();
     let [note] = loaded.from_kafka.notes().try_into().expect("one line");
-    assert!(note.ends_with("server.properties: delete.topic.enble is ignored: there is no such setting; did you mean delete.topic.enable?"), "{note}");
+    assert!(note.ends_with("server.properties: delete.topic.enble is ignored: unknown setting; did you mean delete.topic.enable?"), "{note}");
     assert!(loaded.merged.config.delete_topic_enable);
     assert_eq!(listeners(&loaded.merged.config), ["PLAINTEXT PLAINTEXT b:2 -"]);
 }
@@ -138,34 +138,37 @@ fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
 fn what_would_be_dangerous_to_ignore_is_refused() {
     let sasl = "listeners=SASL_SSL://:9092\n";
     for (text, told) in [
-        ("log.dirs=/a,/b".to_owned(), "log.dirs is refused: there is one folder for all data here"),
-        ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a folder of Windows"),
-        ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a folder of Windows"),
-        ("log.dirs=${env:DATA}".to_owned(), "nothing is put in for ${…} here"),
+        ("log.dirs=/a,/b".to_owned(), "log.dirs is rejected: only one data directory is supported"),
+        ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a Windows path"),
+        ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a Windows path"),
+        ("log.dirs=${env:DATA}".to_owned(), "${…} placeholders are not supported"),
         (
             "authorizer.class.name=org.example.Mine".to_owned(),
-            "authorizer.class.name = \"org.example.Mine\" is not allowed",
+            "authorizer.class.name = \"org.example.Mine\" is invalid",
         ),
-        ("create.topic.policy.class.name=org.example.Mine".to_owned(), "clients could do what it forbids"),
-        ("principal.builder.class=org.example.Mine".to_owned(), "users would have other names"),
-        ("remote.log.storage.system.enable=True".to_owned(), "there is no tiered storage"),
-        ("max.connections.per.ip=0".to_owned(), "0 shuts all of them out"),
-        ("max.connections.per.ip.overrides=1.2.3.4:0".to_owned(), "may shut some out"),
-        (format!("{sasl}ssl.keystore.type=JKS"), "read from PEM files"),
-        (format!("{sasl}ssl.keystore.location=/a/server.keystore.jks"), "this is a keystore of Java"),
-        (format!("{sasl}listener.name.sasl_ssl.ssl.keystore.location=/a.p12"), "this is a keystore of Java"),
-        (format!("{sasl}sasl.enabled.mechanisms=GSSAPI"), "a list of some of: SCRAM-SHA-256"),
+        ("create.topic.policy.class.name=org.example.Mine".to_owned(), "would lift the restrictions"),
+        ("principal.builder.class=org.example.Mine".to_owned(), "would change principal names"),
+        ("remote.log.storage.system.enable=True".to_owned(), "tiered storage is not supported"),
+        ("max.connections.per.ip=0".to_owned(), "a limit of 0 would admit blocked addresses"),
+        ("max.connections.per.ip.overrides=1.2.3.4:0".to_owned(), "could admit blocked addresses"),
+        (format!("{sasl}ssl.keystore.type=JKS"), "must be PEM files"),
+        (format!("{sasl}ssl.keystore.location=/a/server.keystore.jks"), "Java keystores are not supported"),
+        (
+            format!("{sasl}listener.name.sasl_ssl.ssl.keystore.location=/a.p12"),
+            "Java keystores are not supported",
+        ),
+        (format!("{sasl}sasl.enabled.mechanisms=GSSAPI"), "a list of one or more of: SCRAM-SHA-256"),
         (
             format!(
                 "{sasl}listener.name.sasl_ssl.plain.sasl.jaas.config=a.PlainLoginModule required \\\n username=\"b\" user_alice=\"s3cret\";"
             ),
-            "users and their passwords belong to the cluster",
+            "users and passwords are stored in the cluster metadata",
         ),
         (
             format!(
                 "{sasl}listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class=org.example.Mine"
             ),
-            "others could log in",
+            "would change who can authenticate",
         ),
     ] {
         let error = refusal(from_file(&text));
@@ -235,7 +238,10 @@ fn variables_of_kafkas_images_mean_what_they_mean_there() {
     );
 
     let with_users = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092\nKAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf";
-    assert!(refusal(from_variables(with_users)).contains("users and their passwords belong to the cluster"));
+    assert!(
+        refusal(from_variables(with_users))
+            .contains("users and passwords are stored in the cluster metadata")
+    );
 }
 
 #[test]
