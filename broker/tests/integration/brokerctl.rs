@@ -224,7 +224,7 @@ fn a_group_with_members_is_not_moved_from_under_them() {
         wait_until(|| members() == Some(1));
         let reset = "group reset billing --topic orders --to-earliest";
         let (code, message) = try_brokerctl(&broker, &format!("{reset} --execute"), "").expect_err("active");
-        assert!(code == 1 && message.contains("has 1 member (brokerctl at 127.0.0.1)"), "{message}");
+        assert!(code == 1 && message.contains("has 1 active member (brokerctl at 127.0.0.1)"), "{message}");
         let plan = brokerctl(&broker, reset, "");
         assert!(plan.contains("stop them before --execute"), "{plan}");
         let (code, message) = try_brokerctl(&broker, "group delete billing", "").expect_err("active");

@@ -59,6 +59,18 @@ impl<T: Transport> Client<T> {
         Ok(id)
     }
 
+    /// A connection to a coordinator for the caller to keep. Also resets the client, so that no other connection stays open and the
+    /// next call looks the coordinator up again.
+    pub async fn dedicated_connection(
+        &self,
+        kind: CoordinatorType,
+        key: &str,
+    ) -> Result<Connection<T::Stream>, ClientError> {
+        let connection = async { Ok(self.broker(self.coordinator(kind, key).await?).await?.detach()) }.await;
+        self.reset();
+        connection
+    }
+
     /// Discards a cached coordinator, so that the next request looks it up again.
     pub fn forget_coordinator(&self, kind: CoordinatorType, key: &str) {
         self.cache().coordinators.remove(&(kind, key.to_owned()));

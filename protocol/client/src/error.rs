@@ -139,11 +139,6 @@ impl ClientError {
         }
     }
 
-    /// The former name of [`ClientError::is_retriable`].
-    pub fn is_passing(&self) -> bool {
-        self.is_retriable()
-    }
-
     /// Whether a coordinator is loading, has moved or is unavailable.
     pub fn is_coordinator_error(&self) -> bool {
         self.code().is_some_and(is_coordinator_code)

@@ -1,6 +1,6 @@
 //! `brokerctl`, the operator's command line.
 //!
-//! - [`client`]: a small blocking Kafka client;
+//! - [`client`]: the Kafka client on blocking sockets;
 //! - [`ctl`]: the subcommands;
 //! - [`log_dump`]: `brokerctl log dump`, segments and indexes shown and checked offline;
 //! - [`zookeeper`]: a small blocking client for ZooKeeper's protocol.

@@ -70,7 +70,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// Deletes a user's credentials for these mechanisms.
-    pub async fn remove_user(&self, user: &str, mechanisms: &[Mechanism]) -> Result<(), ClientError> {
+    async fn remove_user(&self, user: &str, mechanisms: &[Mechanism]) -> Result<(), ClientError> {
         let deletions = mechanisms.iter().map(|mechanism| ScramCredentialDeletion {
             name: user.into(),
             mechanism: mechanism.wire(),

@@ -5,7 +5,7 @@ use std::io;
 use client_security::SettingsError;
 use protocol::error::ErrorCode;
 
-use crate::client::ClientError;
+use crate::client::{AbortError, ClientError};
 use crate::log_dump::LogDumpError;
 
 const STDOUT: &str = "standard output";
@@ -58,6 +58,18 @@ impl From<SettingsError> for CtlError {
     }
 }
 
+impl From<AbortError> for CtlError {
+    fn from(error: AbortError) -> CtlError {
+        match error {
+            AbortError::NotOpen { .. } | AbortError::Ended(_) => CtlError::NotFound(error.to_string()),
+            AbortError::Unsafe(..) => CtlError::Refused(format!(
+                "{error}. Aborting a live transaction in one partition lets the other partitions commit; use --force to abort anyway"
+            )),
+            AbortError::Coordinators(error) | AbortError::Client(error) => CtlError::Client(error),
+        }
+    }
+}
+
 impl CtlError {
     /// Standard output could not be written.
     pub fn stdout(source: io::Error) -> CtlError {
@@ -81,6 +93,7 @@ impl CtlError {
             CtlError::Client(error) => match error {
                 ClientError::Connect { .. }
                 | ClientError::Connection { .. }
+                | ClientError::Tls { .. }
                 | ClientError::NoBootstrap
                 | ClientError::NoLeader { .. }
                 | ClientError::UnknownBroker { .. } => 3,
@@ -93,7 +106,9 @@ impl CtlError {
                     | ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => 4,
                     _ => 1,
                 },
-                ClientError::Protocol { .. } | ClientError::Unsupported { .. } => 1,
+                ClientError::Protocol { .. }
+                | ClientError::Unsupported { .. }
+                | ClientError::GroupActive { .. } => 1,
             },
         }
     }
@@ -106,16 +121,23 @@ impl CtlError {
             _ => return None,
         };
         match error {
-            ClientError::Protocol { .. } => {
-                Some("is this the port for Kafka clients, and without TLS? The broker's log says which it is")
+            ClientError::NoBootstrap => Some("use --bootstrap HOST:PORT"),
+            ClientError::Connect { .. } => {
+                Some("check that a broker is listening at this address (--bootstrap, BOOTSTRAP_SERVERS)")
             }
-            ClientError::NoSuchTopic { .. } => {
-                Some("'brokerctl topic list' shows all topics, 'brokerctl topic create NAME' makes one")
-            }
-            ClientError::NoLeader { .. } => Some(
-                "'brokerctl cluster' shows which brokers are down; other partitions can be chosen by their numbers",
+            ClientError::Protocol { .. } => Some(
+                "check that this port is a Kafka listener and whether it requires TLS; the broker logs its listeners",
             ),
-            ClientError::NoSuchGroup { .. } => Some("'brokerctl group list' shows all groups"),
+            ClientError::NoSuchTopic { .. } => Some(
+                "list topics with 'brokerctl topic list', or create one with 'brokerctl topic create NAME'",
+            ),
+            ClientError::NoLeader { .. } => Some(
+                "'brokerctl cluster' shows which brokers are down; you can still select other partitions by number",
+            ),
+            ClientError::NoSuchGroup { .. } => Some("list groups with 'brokerctl group list'"),
+            ClientError::GroupActive { .. } => Some(
+                "stop the members first; a crashed member is removed after its session timeout. 'brokerctl group describe NAME' lists them",
+            ),
             ClientError::Refused { code, .. } => code_advice(*code),
             _ => None,
         }

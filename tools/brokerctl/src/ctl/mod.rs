@@ -51,8 +51,6 @@ mod txn;
 mod znodes;
 
 #[cfg(test)]
-pub(crate) mod fake_broker;
-#[cfg(test)]
 mod tests;
 
 use std::io::{self, IsTerminal, Write};

@@ -183,8 +183,8 @@ mod tests {
         assert_eq!(listed.as_array().map(Vec::len), Some(1));
         assert_eq!((&listed[0]["name"], &listed[0]["in_use"]), (&"local".into(), &false.into()));
         for (line, told) in [
-            ("use staging", "there are local"),
-            ("remove staging", "there are local"),
+            ("use staging", "available profiles: local"),
+            ("remove staging", "available profiles: local"),
             ("set other", "specify --bootstrap"),
             ("set other --command-config /does/not/exist", "/does/not/exist"),
             ("use", "NAME"),

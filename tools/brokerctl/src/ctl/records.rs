@@ -9,7 +9,7 @@ use serde_json::json;
 use super::consume::From;
 use super::table::write_table;
 use super::{CtlError, GlobalArgs};
-use crate::client::{OffsetSpec, TopicPartition, choose};
+use crate::client::{OffsetSpec, TopicPartition, select_partitions};
 
 /// What to do with records.
 #[derive(Debug, Subcommand)]
@@ -39,11 +39,11 @@ pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -
     let RecordsCommand::Delete(args) = command;
     let mut client = global.client()?;
     let topic = client.topic(&args.topic, false)?;
-    let partitions = choose(&topic, &args.partition)?;
+    let partitions = select_partitions(&topic, &args.partition)?;
     let start = client.offsets([&topic], &partitions, OffsetSpec::Earliest)?;
     let end = client.offsets([&topic], &partitions, OffsetSpec::Latest)?;
     // Whoever deletes records wants them to be gone, not those that are within reach.
-    client.check_led([&topic], &partitions, &end)?;
+    client.require_leaders([&topic], &partitions)?;
     let before = args.before.resolve(&mut client, [&topic], &partitions, &end)?;
     let mut plan: BTreeMap<TopicPartition, i64> = BTreeMap::new();
     for (partition, offset) in before {

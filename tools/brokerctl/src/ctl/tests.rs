@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 
-use super::fake_broker::FakeBroker;
+use fake_broker::FakeBroker;
+
 use super::{Cli, run};
 
 const NOT_LEADER: i16 = 6;
@@ -144,9 +145,9 @@ fn failures_have_their_own_exit_codes() {
 fn an_unknown_topic_is_answered_with_the_one_that_was_probably_meant() {
     let broker = FakeBroker::start().with_topic("orders", 1).with_topic("payments", 1);
     let (code, message) = brokerctl(&broker, "consume ordres", "").expect_err("misspelt");
-    assert_eq!((code, message.as_str()), (4, "there is no topic 'ordres'; did you mean 'orders'?"));
+    assert_eq!((code, message.as_str()), (4, "topic 'ordres' does not exist; did you mean 'orders'?"));
     let (_, message) = brokerctl(&broker, "topic delete greetings", "").expect_err("not there");
-    assert_eq!(message, "there is no topic 'greetings'");
+    assert_eq!(message, "topic 'greetings' does not exist");
 }
 
 #[test]
@@ -211,7 +212,7 @@ fn a_topic_that_writing_has_made_is_told_and_can_be_forbidden() {
     let broker = FakeBroker::start().with_topic("orders", 1);
     broker.create_topics();
     let (code, message) = brokerctl(&broker, "produce ordres --no-create", "x\n").expect_err("misspelt");
-    assert_eq!((code, message.as_str()), (4, "there is no topic 'ordres'; did you mean 'orders'?"));
+    assert_eq!((code, message.as_str()), (4, "topic 'ordres' does not exist; did you mean 'orders'?"));
     let made = |topic: &str| {
         let told = brokerctl(&broker, &format!("--json produce {topic}"), "x\n").expect("written");
         serde_json::from_str::<serde_json::Value>(&told).expect("JSON")["created"].clone()

@@ -119,7 +119,7 @@ fn ends_or_none(
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
     match client.replica_ends(broker, partitions) {
-        Err(error) if error.is_passing() || matches!(error, ClientError::Unsupported { .. }) => {
+        Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {
             Ok(BTreeMap::new())
         }
         outcome => outcome,

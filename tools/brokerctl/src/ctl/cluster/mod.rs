@@ -14,15 +14,15 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use protocol::messages::{ApiVersionsRequest, DescribeConfigsRequest, DescribeLogDirsRequest};
+use protocol::messages::{DescribeConfigsRequest, DescribeLogDirsRequest};
 use protocol::uuid_text;
 use serde_json::json;
 
 use super::table::{bytes_text, cell, count_text, list_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{
-    Client, ClientError, ClusterBroker, ConfigResource, LogDir, Quorum, QuorumMember, Reassignment,
-    ResourceKind, Topic, Uncoordinated,
+    Client, ClientError, ClusterBroker, ConfigResource, Feature, LogDir, Quorum, QuorumMember, Reassignment,
+    ResourceKind, Topic, UnavailableCoordinator,
 };
 use health::PartitionHealth;
 use problems::Complaints;
@@ -88,14 +88,6 @@ struct Broker {
     replicas: usize,
 }
 
-struct Feature {
-    name: String,
-    /// The level that the cluster has agreed on; `None`: none.
-    level: Option<i16>,
-    min: i16,
-    max: i16,
-}
-
 pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let cluster = look_until_well(args, global)?;
     match global.json {
@@ -125,7 +117,7 @@ fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, C
         let looked = look(args, attempt.client()?);
         let is_settled = match &looked {
             Ok(cluster) => cluster.problems().is_empty(),
-            Err(error) => !error.is_passing(),
+            Err(error) => !error.is_retriable(),
         };
         if is_settled || Instant::now() + WAIT_PAUSE >= deadline {
             return Ok(looked?);
@@ -150,7 +142,7 @@ fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> 
             Broker { known, leads, replicas }
         })
         .collect();
-    let reassignments = client.reassignments_if_served()?;
+    let reassignments = client.reassignments_if_supported()?;
     let min_insync_replicas = min_insync_replicas(&mut client, &topics, &reassignments)?;
     let judged = health::judge(&topics, &reassignments, &min_insync_replicas);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
@@ -164,7 +156,7 @@ fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> 
         quorum,
         complaints: Complaints::ask(&mut client, &brokers, &topics)?,
         partitions: shown,
-        features: features(&mut client)?,
+        features: client.features()?,
         log_dirs: log_dirs(&mut client, &brokers)?,
         brokers,
         shows_all: args.verbose,
@@ -219,7 +211,7 @@ fn log_dirs(client: &mut Client, brokers: &[Broker]) -> Result<Vec<LogDir>, Clie
             Ok(Some(_)) => log_dirs.extend(client.log_dirs(id, None)?),
             Ok(None) => {}
             // One that has just stopped does not hide the others.
-            Err(error) if error.is_passing() => {}
+            Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),
         }
     }
@@ -231,34 +223,6 @@ fn duties(topics: &[Topic], broker: i32) -> (usize, usize) {
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let leads = partitions().filter(|partition| partition.leader == broker).count();
     (leads, partitions().filter(|partition| partition.replicas.contains(&broker)).count())
-}
-
-fn features(client: &mut Client) -> Result<Vec<Feature>, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "brokerctl".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        ..Default::default()
-    };
-    let response = client.any()?.call(&request)?;
-    let level = |name: &str| {
-        response
-            .finalized_features
-            .iter()
-            .find(|known| known.name == name)
-            .map(|known| known.max_version_level)
-    };
-    let mut features: Vec<Feature> = response
-        .supported_features
-        .iter()
-        .map(|feature| Feature {
-            name: feature.name.to_string(),
-            level: level(&feature.name),
-            min: feature.min_version,
-            max: feature.max_version,
-        })
-        .collect();
-    features.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(features)
 }
 
 impl Cluster {
@@ -279,7 +243,7 @@ impl Cluster {
             })
         };
         let refusal = |(broker, cause): &(i32, String)| json!({ "broker": broker, "cause": cause });
-        let uncoordinated = |found: &Uncoordinated| json!({ "partition": found.partition, "broker": found.broker, "error": found.code.name() });
+        let uncoordinated = |found: &UnavailableCoordinator| json!({ "partition": found.partition, "broker": found.broker, "error": found.code.name() });
         let feature = |feature: &Feature| json!({ "name": feature.name, "level": feature.level, "min": feature.min, "max": feature.max });
         let dir = |dir: &LogDir| {
             json!({

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::{Client, ClientError, OFFSETS_TOPIC, Topic, Uncoordinated, code_text};
+use crate::client::{Client, ClientError, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text};
 use protocol::error::ErrorCode;
 
 use super::super::table::{count_text, list_text};
@@ -14,7 +14,7 @@ pub struct Complaints {
     /// Brokers that refuse produce, and why.
     pub produce_refusals: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
-    pub uncoordinated: Vec<Uncoordinated>,
+    pub uncoordinated: Vec<UnavailableCoordinator>,
 }
 
 impl Complaints {
@@ -27,7 +27,7 @@ impl Complaints {
             complaints.produce_refusals.extend(refusal.map(|cause| (id, cause)));
         }
         if let Some(offsets) = topics.iter().find(|topic| topic.name == OFFSETS_TOPIC) {
-            complaints.uncoordinated = client.uncoordinated(offsets)?;
+            complaints.uncoordinated = client.unavailable_coordinators(offsets)?;
         }
         Ok(complaints)
     }
@@ -39,7 +39,7 @@ impl Complaints {
             .map(|(broker, cause)| format!("broker {broker} is rejecting produce requests: {cause}"))
             .collect();
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
-        for Uncoordinated { partition, broker, code } in &self.uncoordinated {
+        for UnavailableCoordinator { partition, broker, code } in &self.uncoordinated {
             by_cause.entry((*broker, code.code())).or_default().push(*partition);
         }
         for ((broker, code), partitions) in by_cause {
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn what_brokers_refuse_is_said_once_for_each_of_them() {
-        let gone = |partition, broker, code| Uncoordinated { partition, broker, code };
+        let gone = |partition, broker, code| UnavailableCoordinator { partition, broker, code };
         let complaints = Complaints {
             produce_refusals: vec![(1, "the disk is full".to_owned())],
             uncoordinated: vec![

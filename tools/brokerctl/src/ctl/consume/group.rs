@@ -62,7 +62,7 @@ pub fn read(
         Ok(()) => session.commit(client),
         Err(_) => Ok(()),
     };
-    let left = session.member.leave(client);
+    let left = client.leave(&mut session.member);
     outcome.and(commit).and(left.map_err(CtlError::from))
 }
 
@@ -81,8 +81,8 @@ struct Session<'a> {
 impl Session<'_> {
     fn run(&mut self, client: &mut Client, stop: &AtomicBool, out: &mut dyn Write) -> Result<(), CtlError> {
         while !stop.load(Ordering::Relaxed) {
-            if self.member.is_due() {
-                match self.member.heartbeat(client)? {
+            if client.is_heartbeat_due(&self.member) {
+                match client.heartbeat(&mut self.member)? {
                     Heartbeat::Unchanged => {}
                     Heartbeat::Assigned(partitions) => self.take(client, partitions)?,
                     Heartbeat::Lost => {
@@ -137,7 +137,7 @@ impl Session<'_> {
             (true, since) => since.or_else(|| Some(Instant::now())),
             (false, _) => None,
         };
-        self.member.own(partitions);
+        self.member.set_owned(partitions);
         Ok(())
     }
 
@@ -163,7 +163,7 @@ impl Session<'_> {
         match client.commit(self.group, Some(self.member.identity()), &moved) {
             // The member's epoch has moved on: a heartbeat tells the new one.
             Err(error) if error.code() == Some(ErrorCode::STALE_MEMBER_EPOCH) => {
-                let heartbeat = self.member.heartbeat(client)?;
+                let heartbeat = client.heartbeat(&mut self.member)?;
                 if heartbeat == Heartbeat::Lost {
                     self.forget();
                     return Ok(());

@@ -65,7 +65,7 @@ impl Reader<'_> {
         let mut failure = self.search.failed_look.take();
         for partitions in by_leader.into_values() {
             match self.place_at_leader(client, &partitions) {
-                Err(error) if error.is_passing() => failure = Some(error),
+                Err(error) if error.is_retriable() => failure = Some(error),
                 outcome => outcome?,
             }
         }
@@ -127,14 +127,14 @@ impl Reader<'_> {
         if gives_up
             && is_idle
             && !self.args.follow
-            && let Some(error) = client.no_leaders(self.topics.values(), &missing)
+            && let Err(error) = client.require_leaders(self.topics.values(), &missing)
         {
             return Err(error.into());
         }
         let is_worth_a_line = has_lasted(self.search.leaderless_since, SILENCE);
         if is_worth_a_line
             && !self.search.was_told
-            && let Some(error) = client.no_leaders(self.topics.values(), &missing)
+            && let Err(error) = client.require_leaders(self.topics.values(), &missing)
         {
             eprintln!("brokerctl: {}. Waiting for one", printable(&error.to_string()));
         }

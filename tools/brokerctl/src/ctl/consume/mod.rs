@@ -27,7 +27,7 @@ use self::reader::Reader;
 use super::encoding::Encoding;
 use super::format::{Format, VERBS, unescape};
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, OffsetSpec, choose};
+use crate::client::{Client, OffsetSpec, select_partitions};
 
 /// Options of `consume`.
 #[derive(Debug, clap::Args)]
@@ -132,7 +132,7 @@ fn read(
 ) -> Result<(), CtlError> {
     let mut partitions = Vec::new();
     for topic in reader.topics.values() {
-        partitions.extend(choose(topic, &args.partition)?);
+        partitions.extend(select_partitions(topic, &args.partition)?);
     }
     partitions.into_iter().for_each(|partition| reader.begin(partition, None));
     while !reader.is_finished() {

@@ -5,15 +5,13 @@ use std::io::Write;
 
 use protocol::client::isolation::AbortedTransactions;
 use protocol::error::ErrorCode;
-use protocol::messages::FetchRequest;
-use protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use protocol::messages::fetch::PartitionData;
 use protocol::records::{RecordIter, decompress, iter_batches};
-use protocol::wire::Few;
 
 use super::ConsumeArgs;
 use super::leaders::Search;
 use super::printer::Printer;
-use crate::client::{Client, Topic, TopicPartition, check};
+use crate::client::{Client, FetchLimits, Topic, TopicPartition, check};
 use crate::ctl::CtlError;
 use crate::ctl::progress::Progress;
 
@@ -107,7 +105,7 @@ impl<'a> Reader<'a> {
         let is_idle = groups.is_empty();
         for (leader, partitions) in groups {
             match self.fetch(client, leader, &partitions, max_wait_ms, out) {
-                Err(CtlError::Client(error)) if error.is_passing() => failure = Some(error),
+                Err(CtlError::Client(error)) if error.is_retriable() => failure = Some(error),
                 outcome => outcome?,
             }
             if self.is_sated() {
@@ -138,65 +136,37 @@ impl<'a> Reader<'a> {
         max_wait_ms: i32,
         out: &mut dyn Write,
     ) -> Result<(), CtlError> {
-        if leader < 0
-            && let Some(partition) = partitions.first()
-            && let Some(topic) = self.topics.get(&partition.topic)
-        {
-            return Err(client.no_leader(topic, partition.partition).into());
-        }
-        let mut topics: Few<FetchTopic<'_>> = Few::new();
-        for partition in partitions {
-            let asked = FetchPartition {
-                partition: partition.partition,
-                fetch_offset: self.positions[partition].next,
-                partition_max_bytes: PARTITION_MAX_BYTES,
-                ..Default::default()
-            };
-            match topics.last_mut() {
-                Some(topic) if topic.topic == partition.topic.as_str() => topic.partitions.push(asked),
-                _ => topics.push(FetchTopic {
-                    topic: partition.topic.clone().into(),
-                    topic_id: self.topics.get(&partition.topic).map(|topic| topic.id).unwrap_or_default(),
-                    partitions: Few::one(asked),
-                    ..Default::default()
-                }),
-            }
-        }
-        let isolation_level = self.args.isolation.level();
-        let request = FetchRequest {
-            max_wait_ms,
-            min_bytes: 1,
-            max_bytes: MAX_BYTES,
-            isolation_level,
-            topics,
-            ..Default::default()
-        };
-        let mut gone = Vec::new();
-        let response = client.broker(leader)?.call(&request)?;
-        check(|| "fetch".to_owned(), response.error_code, None)?;
-        for answer in &response.responses {
-            // Answers name topics by their ids since version 13.
-            let named = (!answer.topic.is_empty()).then_some(answer.topic.as_ref());
-            let by_id = || {
-                self.topics
-                    .values()
-                    .find(|topic| topic.id == answer.topic_id)
-                    .map(|topic| topic.name.as_str())
-            };
-            let Some(name) = named.or_else(by_id).map(str::to_owned) else { continue };
-            for data in &answer.partitions {
-                let partition = TopicPartition::new(&name, data.partition_index);
-                let Some(position) = self.positions.get(&partition) else { continue };
-                // Retention may have passed what a group has committed.
+        let positions: Vec<_> =
+            partitions.iter().map(|partition| (partition.clone(), self.positions[partition].next)).collect();
+        let limits =
+            FetchLimits { partition_max_bytes: PARTITION_MAX_BYTES, max_bytes: MAX_BYTES, max_wait_ms };
+        let mut out_of_range = Vec::new();
+        let mut printed = Ok(());
+        // Moved out for the call, because the callback borrows all of `self`.
+        let topics = std::mem::take(&mut self.topics);
+        let fetched = client.fetch(
+            leader,
+            &topics,
+            &positions,
+            limits,
+            self.args.isolation.level(),
+            |partition, data| {
+                let Some(Position { next, .. }) = self.positions.get(partition).copied() else { return };
+                // Retention may have deleted the records at a group's committed offset.
                 if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE && self.args.group.is_some() {
-                    gone.push(partition);
-                    continue;
+                    out_of_range.push(partition.clone());
+                } else if printed.is_ok() {
+                    printed =
+                        check(|| format!("fetching {partition} at offset {next}"), data.error_code, None)
+                            .map_err(CtlError::from)
+                            .and_then(|()| self.print(partition, data, out));
                 }
-                check(|| format!("reading {partition} at offset {}", position.next), data.error_code, None)?;
-                self.print(&partition, data, out)?;
-            }
-        }
-        self.reset(client, &gone)
+            },
+        );
+        self.topics = topics;
+        fetched?;
+        printed?;
+        self.reset(client, &out_of_range)
     }
 
     /// Goes on elsewhere in partitions whose records are gone.

@@ -12,12 +12,14 @@ mod offsets_file;
 mod reset;
 mod show;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::str::FromStr;
 
 use clap::Subcommand;
 
 use super::{CtlError, GlobalArgs};
+use crate::client::{Client, ClientError, Topic, TopicPartition, select_partitions};
 
 /// What to do with groups.
 #[derive(Debug, Subcommand)]
@@ -49,6 +51,25 @@ pub struct TopicChoice {
     pub topic: String,
     /// Its partitions; none: all.
     pub partitions: Vec<i32>,
+}
+
+impl TopicChoice {
+    /// The selected topics and partitions, without duplicates. All must exist.
+    pub fn resolve(
+        client: &mut Client,
+        choices: &[TopicChoice],
+    ) -> Result<(Vec<Topic>, Vec<TopicPartition>), ClientError> {
+        let mut topics: Vec<Topic> = Vec::new();
+        let mut partitions = BTreeSet::new();
+        for choice in choices {
+            let topic = client.topic(&choice.topic, false)?;
+            partitions.extend(select_partitions(&topic, &choice.partitions)?);
+            if !topics.iter().any(|known| known.name == topic.name) {
+                topics.push(topic);
+            }
+        }
+        Ok((topics, partitions.into_iter().collect()))
+    }
 }
 
 impl FromStr for TopicChoice {

@@ -5,13 +5,15 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
-use protocol::client::reset::{Known, Step, Target, step};
 use protocol::client::text::{decode, printable};
 use serde_json::{Value, json};
 
 use super::TopicChoice;
 use super::offsets_file::parse_offsets;
-use crate::client::{Client, ClientError, GroupDescription, OffsetSpec, Topic, TopicPartition, choose};
+use crate::client::{
+    Client, GroupDescription, PartitionsByBroker, ResetPlan, ResetTarget, Topic, TopicPartition,
+    select_partitions,
+};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, count_text, write_table};
 use crate::ctl::time::moment;
@@ -77,49 +79,30 @@ struct TargetArgs {
     from_file: Option<PathBuf>,
 }
 
-/// A reset, partition by partition.
-struct Plan {
-    steps: BTreeMap<TopicPartition, (Known, Step)>,
-}
-
 /// Runs `group reset`.
 pub fn run(client: &mut Client, args: &ResetArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let group = match client.describe_group(&args.group) {
-        Ok(group) => Some(group),
-        // A group begins to exist with what is committed for it; what it has committed already can only be moved if it exists.
-        Err(ClientError::NoSuchGroup { .. }) if !args.all_topics => None,
-        Err(error) => return Err(error.into()),
+    // Committing offsets creates a group, but --all-topics needs an existing one.
+    let group = match args.all_topics {
+        true => Some(client.describe_group(&args.group)?),
+        false => client.find_group(&args.group)?,
     };
-    let members = group.as_ref().map_or(0, |group| group.members.len());
-    if let Some(group) = group.as_ref().filter(|_| args.execute && members > 0) {
-        return Err(CtlError::Refused(active_text(group)));
+    // Fail before planning; `reset_offsets` checks again.
+    if let Some(group) = group.as_ref().filter(|_| args.execute) {
+        group.require_inactive()?;
     }
     let plan = plan(client, args)?;
     let changes = plan.changes();
-    if args.execute && !changes.is_empty() {
-        client.commit(&args.group, None, &changes)?;
+    if args.execute {
+        client.reset_offsets(&args.group, &changes)?;
     }
     match (json, args.export) {
-        (true, _) => writeln!(out, "{}", plan.json(args)),
-        (false, true) => plan.export(out),
+        (true, _) => writeln!(out, "{}", plan_json(&plan, args)),
+        (false, true) => write_export(&plan, out),
         (false, false) => {
-            plan.write(out).and_then(|()| write_outcome(args, group.as_ref(), changes.len(), out))
+            write_plan(&plan, out).and_then(|()| write_outcome(args, group.as_ref(), changes.len(), out))
         }
     }
     .map_err(CtlError::stdout)
-}
-
-fn active_text(group: &GroupDescription) -> String {
-    let clients: BTreeSet<String> =
-        group.members.iter().map(|member| format!("{} at {}", member.client_id, member.host)).collect();
-    format!(
-        "group '{}' has {} ({}): they would go on where they are and commit that. Stop them first; one that has died \
-         is forgotten after its session's time-out. 'brokerctl group describe {}' shows who is there",
-        group.id,
-        count_text(group.members.len(), "member"),
-        clients.into_iter().collect::<Vec<_>>().join(", "),
-        group.id
-    )
 }
 
 fn write_outcome(
@@ -145,7 +128,7 @@ fn write_outcome(
     writeln!(out, "Nothing has been changed. To do it, add --execute.")
 }
 
-fn plan(client: &mut Client, args: &ResetArgs) -> Result<Plan, CtlError> {
+fn plan(client: &mut Client, args: &ResetArgs) -> Result<ResetPlan, CtlError> {
     let committed = client.committed(&args.group)?;
     let from_file = args.target.from_file.as_ref().map(|path| read_offsets(path, &args.group)).transpose()?;
     let (topics, partitions) = match &from_file {
@@ -153,32 +136,17 @@ fn plan(client: &mut Client, args: &ResetArgs) -> Result<Plan, CtlError> {
         None if args.all_topics => with_topics(client, committed.keys().cloned().collect())?,
         None => chosen(client, args)?,
     };
-    let start = client.offsets(&topics, &partitions, OffsetSpec::Earliest)?;
-    let end = client.offsets(&topics, &partitions, OffsetSpec::Latest)?;
-    let at_time = match args.target.to_datetime {
-        Some(at) => client.offsets(&topics, &partitions, OffsetSpec::Timestamp(at))?,
-        None => BTreeMap::new(),
+    let target = match (from_file, &args.target) {
+        (Some(offsets), _) => ResetTarget::Offsets(offsets),
+        (_, TargetArgs { to_offset: Some(offset), .. }) => ResetTarget::Offset(*offset),
+        (_, TargetArgs { shift_by: Some(by), .. }) => ResetTarget::Shift(*by),
+        (_, TargetArgs { to_datetime: Some(ms), .. }) => ResetTarget::Timestamp(*ms),
+        (_, TargetArgs { to_earliest: true, .. }) => ResetTarget::Earliest,
+        _ => ResetTarget::Latest,
     };
-    client.check_led(&topics, &partitions, &end)?;
-    let mut steps = BTreeMap::new();
-    for partition in partitions {
-        let (Some(start), Some(end)) = (start.get(&partition), end.get(&partition)) else { continue };
-        let committed = committed.get(&partition).map(|committed| committed.offset);
-        let known = Known { committed, start: *start, end: *end };
-        let target = match (&from_file, args.target.to_offset, args.target.shift_by, args.target.to_datetime)
-        {
-            (Some(offsets), ..) => Target::Offset(offsets[&partition]),
-            (_, Some(offset), ..) => Target::Offset(offset),
-            (_, _, Some(by), _) => Target::Shift(by),
-            (_, _, _, Some(_)) => {
-                Target::Time(at_time.get(&partition).copied().filter(|offset| *offset >= 0))
-            }
-            _ if args.target.to_earliest => Target::Offset(*start),
-            _ => Target::Offset(*end),
-        };
-        steps.insert(partition, (known, step(target, known)));
-    }
-    Ok(Plan { steps })
+    client.require_leaders(&topics, &partitions)?;
+    let leaders = PartitionsByBroker::leaders(&topics, &partitions);
+    Ok(client.plan_reset(&leaders, &partitions, &committed, &target).complete()?)
 }
 
 fn read_offsets(path: &std::path::Path, group: &str) -> Result<BTreeMap<TopicPartition, i64>, CtlError> {
@@ -199,7 +167,7 @@ fn with_topics(
         let topic = client.topic(name, false)?;
         let of_topic = partitions.iter().filter(|partition| partition.topic == name);
         let indexes: Vec<i32> = of_topic.map(|partition| partition.partition).collect();
-        choose(&topic, &indexes)?;
+        select_partitions(&topic, &indexes)?;
         topics.push(topic);
     }
     Ok((topics, partitions))
@@ -212,63 +180,43 @@ fn chosen(client: &mut Client, args: &ResetArgs) -> Result<(Vec<Topic>, Vec<Topi
                 .to_owned(),
         ));
     }
-    let mut topics: Vec<Topic> = Vec::new();
-    let mut partitions = BTreeSet::new();
-    for choice in &args.topic {
-        let topic = client.topic(&choice.topic, false)?;
-        partitions.extend(choose(&topic, &choice.partitions)?);
-        if !topics.iter().any(|known| known.name == topic.name) {
-            topics.push(topic);
-        }
-    }
-    Ok((topics, partitions.into_iter().collect()))
+    Ok(TopicChoice::resolve(client, &args.topic)?)
 }
 
-impl Plan {
-    /// The offsets that are not what is committed already.
-    fn changes(&self) -> BTreeMap<TopicPartition, i64> {
-        let changed = |(partition, (known, step)): (&TopicPartition, &(Known, Step))| {
-            step.new.filter(|new| known.committed != Some(*new)).map(|new| (partition.clone(), new))
-        };
-        self.steps.iter().filter_map(changed).collect()
-    }
-
-    fn json(&self, args: &ResetArgs) -> Value {
-        let row = |(partition, (known, step)): (&TopicPartition, &(Known, Step))| {
-            json!({
-                "topic": partition.topic, "partition": partition.partition, "committed": known.committed,
-                "new": step.new, "log_start_offset": known.start, "log_end_offset": known.end,
-                "note": step.note,
-            })
-        };
-        let rows: Vec<Value> = self.steps.iter().map(row).collect();
+fn plan_json(plan: &ResetPlan, args: &ResetArgs) -> Value {
+    let rows = plan.partitions.iter().map(|(partition, reset)| {
         json!({
-            "group": args.group, "executed": args.execute, "changes": self.changes().len(), "partitions": rows,
+            "topic": partition.topic, "partition": partition.partition, "committed": reset.committed,
+            "new": reset.new, "log_start_offset": reset.log.map(|log| log.start),
+            "log_end_offset": reset.log.map(|log| log.end), "note": reset.note,
         })
-    }
+    });
+    json!({
+        "group": args.group, "executed": args.execute, "changes": plan.changes().len(),
+        "partitions": Value::from_iter(rows),
+    })
+}
 
-    fn export(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        for (partition, (_, step)) in &self.steps {
-            if let Some(new) = step.new {
-                writeln!(out, "{},{},{new}", partition.topic, partition.partition)?;
-            }
+fn write_export(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
+    for (partition, reset) in &plan.partitions {
+        if let Some(new) = reset.new {
+            writeln!(out, "{},{},{new}", partition.topic, partition.partition)?;
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        let row = |(partition, (known, step)): (&TopicPartition, &(Known, Step))| {
-            let lag = step.new.or(known.committed).map(|at| (known.end - at).max(0));
-            vec![
-                partition.topic.clone(),
-                partition.partition.to_string(),
-                cell(known.committed),
-                cell(step.new),
-                cell(lag),
-                step.note.to_owned(),
-            ]
-        };
-        let rows: Vec<Vec<String>> = self.steps.iter().map(row).collect();
-        write_table(out, &["TOPIC", "PARTITION", "COMMITTED", "NEW", "NEW LAG", "NOTE"], &rows)
-    }
+fn write_plan(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
+    let rows = plan.partitions.iter().map(|(partition, reset)| {
+        vec![
+            partition.topic.clone(),
+            partition.partition.to_string(),
+            cell(reset.committed),
+            cell(reset.new),
+            cell(reset.new_lag().or(reset.lag())),
+            reset.note.to_owned(),
+        ]
+    });
+    let header = ["TOPIC", "PARTITION", "COMMITTED", "NEW", "NEW LAG", "NOTE"];
+    write_table(out, &header, &rows.collect::<Vec<_>>())
 }

@@ -7,7 +7,9 @@ use clap::Args;
 use protocol::client::text::printable;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Committed, GroupDescription, GroupMember, OffsetSpec, TopicPartition};
+use crate::client::{
+    Client, Committed, GroupDescription, GroupMember, LogRange, PartitionsByBroker, TopicPartition,
+};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, count_text, list_text, write_table};
 
@@ -88,7 +90,7 @@ struct Report {
     committed: BTreeMap<TopicPartition, Committed>,
     /// Partitions that the group has committed or that a member has, with the first and the next offset of their logs. A partition
     /// that does not exist any more has none.
-    logs: BTreeMap<TopicPartition, Option<(i64, i64)>>,
+    logs: BTreeMap<TopicPartition, Option<LogRange>>,
     /// How many of them exist and have no leader, so that nobody knows their lag.
     leaderless: usize,
 }
@@ -106,15 +108,15 @@ impl Report {
         let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
         let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;
-        let start = client.offsets(topics.values(), &partitions, OffsetSpec::Earliest)?;
-        let end = client.offsets(topics.values(), &partitions, OffsetSpec::Latest)?;
+        let ranges =
+            client.log_ranges(&PartitionsByBroker::leaders(topics.values(), &partitions)).complete()?;
         let is_leaderless = |partition: &&TopicPartition| {
             let found = topics.get(&partition.topic).and_then(|topic| topic.partition(partition.partition));
             found.is_some_and(|found| found.leader < 0)
         };
         let leaderless = partitions.iter().filter(is_leaderless).count();
         let logs = partitions.into_iter().map(|partition| {
-            let log = start.get(&partition).copied().zip(end.get(&partition).copied());
+            let log = ranges.get(&partition).copied();
             (partition, log)
         });
         Ok(Report { group, committed, logs: logs.collect(), leaderless })
@@ -123,37 +125,28 @@ impl Report {
     /// How many offsets a partition has after what is committed; `None` if nothing is committed or the partition is gone.
     fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let committed = self.committed.get(partition)?.offset;
-        let (start, end) = self.logs.get(partition).copied().flatten()?;
-        // What retention has removed cannot be read any more.
-        Some((end - committed.max(start)).max(0))
+        Some(self.logs.get(partition).copied().flatten()?.lag(committed))
     }
 
     fn total_lag(&self) -> i64 {
         self.logs.keys().filter_map(|partition| self.lag(partition)).sum()
     }
 
-    fn reader(&self, partition: &TopicPartition) -> Option<&GroupMember> {
-        self.group.members.iter().find(|member| {
-            let assigned = member.assignment.get(&partition.topic);
-            assigned.is_some_and(|partitions| partitions.contains(&partition.partition))
-        })
-    }
-
     fn json(&self) -> Value {
-        let partition = |(partition, log): (&TopicPartition, &Option<(i64, i64)>)| {
+        let partition = |(partition, log): (&TopicPartition, &Option<LogRange>)| {
             let committed = self.committed.get(partition);
             json!({
                 "topic": partition.topic, "partition": partition.partition,
                 "committed": committed.map(|committed| committed.offset),
                 "metadata": committed.map(|committed| &committed.metadata),
-                "log_start_offset": log.map(|(start, _)| start), "log_end_offset": log.map(|(_, end)| end),
-                "lag": self.lag(partition), "member": self.reader(partition).map(|member| &member.id),
+                "log_start_offset": log.map(|log| log.start), "log_end_offset": log.map(|log| log.end),
+                "lag": self.lag(partition), "member": self.group.owner(partition).map(|member| &member.id),
             })
         };
         let member = |member: &GroupMember| {
             json!({
                 "id": member.id, "instance_id": member.instance_id, "client_id": member.client_id,
-                "host": member.host, "epoch": member.epoch, "subscription": member.subscription,
+                "host": member.host(), "epoch": member.epoch, "subscription": member.subscription,
                 "assignment": member.assignment, "target": member.target,
             })
         };
@@ -195,15 +188,15 @@ impl Report {
     }
 
     fn write_partitions(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        let row = |(partition, log): (&TopicPartition, &Option<(i64, i64)>)| {
+        let row = |(partition, log): (&TopicPartition, &Option<LogRange>)| {
             vec![
                 partition.topic.clone(),
                 partition.partition.to_string(),
                 cell(self.committed.get(partition).map(|committed| committed.offset)),
-                cell(log.map(|(_, end)| end)),
+                cell(log.map(|log| log.end)),
                 cell(self.lag(partition)),
-                cell(self.reader(partition).map(|member| &member.client_id)),
-                cell(self.reader(partition).map(|member| &member.host)),
+                cell(self.group.owner(partition).map(|member| &member.client_id)),
+                cell(self.group.owner(partition).map(GroupMember::host)),
             ]
         };
         let rows: Vec<Vec<String>> = self.logs.iter().map(row).collect();
@@ -214,14 +207,14 @@ impl Report {
         let row = |member: &GroupMember| {
             let name = member.instance_id.clone();
             let mut assignment = assignment_text(&member.assignment);
-            if let Some(target) = member.target.as_ref().filter(|target| **target != member.assignment) {
+            if let Some(target) = member.pending_assignment() {
                 assignment = format!("{assignment} (to become {})", assignment_text(target));
             }
             vec![
                 member.id.clone(),
                 cell(name),
                 member.client_id.clone(),
-                member.host.clone(),
+                member.host().to_owned(),
                 member.subscription.join(","),
                 assignment,
             ]
@@ -249,7 +242,7 @@ mod tests {
             id: "m-1".to_owned(),
             instance_id: None,
             client_id: "app".to_owned(),
-            host: "10.0.0.1".to_owned(),
+            client_host: "/10.0.0.1".to_owned(),
             epoch: Some(3),
             subscription: vec!["t".to_owned()],
             assignment: BTreeMap::from([("t".to_owned(), vec![0, 1])]),
@@ -270,9 +263,9 @@ mod tests {
             group,
             committed: BTreeMap::from([(at(0), committed(10)), (at(2), committed(3)), (at(3), committed(7))]),
             logs: BTreeMap::from([
-                (at(0), Some((0, 15))),
-                (at(1), Some((0, 5))),
-                (at(2), Some((5, 9))),
+                (at(0), Some(LogRange { start: 0, end: 15 })),
+                (at(1), Some(LogRange { start: 0, end: 5 })),
+                (at(2), Some(LogRange { start: 5, end: 9 })),
                 (at(3), None),
             ]),
             leaderless: 0,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use protocol::client::isolation::AbortedTransactions;
+use protocol::client::isolation::{AbortedTransactions, READ_COMMITTED};
 use protocol::error::ErrorCode;
 use protocol::messages::fetch::PartitionData;
 
@@ -14,10 +14,11 @@ use super::board::{Board, Copying, Ended};
 use super::compare::{Answers, compare};
 use super::sides::Side;
 use crate::client::{
-    Client, ClientError, FetchSize, OffsetSpec, Piece, PieceOutcome, Topic, TopicPartition, code_text,
+    Client, ClientError, CopyBatches, CopyResult, FetchLimits, OffsetSpec, Topic, TopicPartition, code_text,
 };
 
-const FETCH: FetchSize = FetchSize { partition_max_bytes: 4 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
+const FETCH: FetchLimits =
+    FetchLimits { partition_max_bytes: 4 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
 /// With several leaders, none may keep the others waiting for long.
 const MAX_WAIT_AMONG_LEADERS_MS: i32 = 50;
 /// After a failure, and while there is nothing to do.
@@ -112,7 +113,7 @@ impl<'a> Worker<'a> {
         let is_asked = |copying: &Copying| copying.copied.is_none() || is_time;
         let questions = own.iter().filter(|(_, copying)| is_asked(copying));
         let questions = questions.map(|(partition, copying)| piece(partition, copying, Converted::default()));
-        let questions: Vec<Piece> = questions.collect();
+        let questions: Vec<CopyBatches> = questions.collect();
         if !questions.is_empty() {
             self.asked = Some(Instant::now());
             return self.send(questions);
@@ -140,7 +141,7 @@ impl<'a> Worker<'a> {
                 (false, true) => MAX_WAIT_AMONG_LEADERS_MS,
                 (false, false) => FETCH.max_wait_ms,
             };
-            let pieces = self.read(own, leader, &wanted, FetchSize { max_wait_ms, ..FETCH })?;
+            let pieces = self.read(own, leader, &wanted, FetchLimits { max_wait_ms, ..FETCH })?;
             self.send(pieces)?;
         }
         self.read_alone(own)
@@ -152,12 +153,12 @@ impl<'a> Worker<'a> {
         own: &Partitions,
         leader: i32,
         wanted: &[(TopicPartition, i64)],
-        size: FetchSize,
-    ) -> Result<Vec<Piece>, ClientError> {
+        size: FetchLimits,
+    ) -> Result<Vec<CopyBatches>, ClientError> {
         let mut pieces = Vec::new();
         let mut gone = Vec::new();
         let (board, empty, is_stale) = (self.board, &mut self.empty, &mut self.is_stale);
-        self.old.fetch_batches(leader, &self.old_topics, wanted, size, |partition, data| {
+        self.old.fetch(leader, &self.old_topics, wanted, size, READ_COMMITTED, |partition, data| {
             let Some(copying) = own.get(partition) else { return };
             match ErrorCode(data.error_code) {
                 ErrorCode::NONE => {}
@@ -201,12 +202,13 @@ impl<'a> Worker<'a> {
         };
         let wanted = [(partition.clone(), copying.position())];
         let mut stable = None;
-        let throttled_ms = self.old.fetch_batches(leader, &self.old_topics, &wanted, FETCH, |_, data| {
-            let is_empty = data.records.as_ref().is_none_or(|records| records.is_empty());
-            if data.error_code == 0 && is_empty {
-                stable = Some(data.last_stable_offset);
-            }
-        })?;
+        let throttled_ms =
+            self.old.fetch(leader, &self.old_topics, &wanted, FETCH, READ_COMMITTED, |_, data| {
+                let is_empty = data.records.as_ref().is_none_or(|records| records.is_empty());
+                if data.error_code == 0 && is_empty {
+                    stable = Some(data.last_stable_offset);
+                }
+            })?;
         match stable.filter(|_| throttled_ms == 0) {
             Some(stable) if stable > copying.position() => {
                 let copied = copying.copied.unwrap_or(0);
@@ -241,8 +243,8 @@ impl<'a> Worker<'a> {
     }
 
     /// Has pieces appended by the leaders of the copies.
-    fn send(&mut self, pieces: Vec<Piece>) -> Result<(), ClientError> {
-        let mut by_leader: BTreeMap<i32, Vec<Piece>> = BTreeMap::new();
+    fn send(&mut self, pieces: Vec<CopyBatches>) -> Result<(), ClientError> {
+        let mut by_leader: BTreeMap<i32, Vec<CopyBatches>> = BTreeMap::new();
         for piece in pieces {
             match leader(&self.new_topics, &piece.partition) {
                 Some(leader) => by_leader.entry(leader).or_default().push(piece),
@@ -265,8 +267,8 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    fn sent(&mut self, partition: &TopicPartition, (bytes, start): (usize, i64), outcome: PieceOutcome) {
-        let PieceOutcome { code, message, log_end_offset } = outcome;
+    fn sent(&mut self, partition: &TopicPartition, (bytes, start): (usize, i64), outcome: CopyResult) {
+        let CopyResult { code, message, log_end_offset } = outcome;
         match code {
             ErrorCode::NONE => {
                 self.board.counts().bytes += bytes as u64;
@@ -314,19 +316,20 @@ impl<'a> Worker<'a> {
             return Ok(());
         }
         let wanted = [(partition.clone(), from)];
-        let size = FetchSize { partition_max_bytes: FETCH.max_bytes, ..FETCH };
+        let size = FetchLimits { partition_max_bytes: FETCH.max_bytes, ..FETCH };
         let (mut original, mut aborted, mut copy) = (None, AbortedTransactions::default(), None);
         let mut throttled_ms = 0;
         let bytes = |data: &PartitionData<'_>| {
             let records = data.records.as_ref().map(|records| records.contiguous().into_owned());
             (data.error_code == 0).then(|| records.unwrap_or_default())
         };
-        throttled_ms += self.old.fetch_batches(old, &self.old_topics, &wanted, size, |_, data| {
+        throttled_ms += self.old.fetch(old, &self.old_topics, &wanted, size, READ_COMMITTED, |_, data| {
             aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());
             original = bytes(data);
         })?;
-        throttled_ms +=
-            self.new.fetch_batches(new, &self.new_topics, &wanted, size, |_, data| copy = bytes(data))?;
+        throttled_ms += self
+            .new
+            .fetch(new, &self.new_topics, &wanted, size, READ_COMMITTED, |_, data| copy = bytes(data))?;
         let (Some(original), Some(copy)) = (original, copy) else {
             // Retention may have passed the place; the next round of copying tells.
             self.is_stale = true;
@@ -373,8 +376,8 @@ fn leader(topics: &BTreeMap<String, Topic>, partition: &TopicPartition) -> Optio
     Some(found.leader).filter(|leader| *leader >= 0)
 }
 
-fn piece(partition: &TopicPartition, copying: &Copying, converted: Converted) -> Piece {
-    Piece {
+fn piece(partition: &TopicPartition, copying: &Copying, converted: Converted) -> CopyBatches {
+    CopyBatches {
         partition: partition.clone(),
         source: copying.source.clone(),
         // The copy cannot begin behind its own end.

@@ -228,7 +228,7 @@ fn check_still_the_same(
     let topics = || copies.iter().map(|topic| originals.get(&topic.old.name).unwrap_or(&topic.old));
     let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
     let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
-    migration.old.check_led(topics(), &partitions, &ends)?;
+    migration.old.require_leaders(topics(), &partitions)?;
     let board = migration.board.partitions();
     let late = ends.iter().filter_map(|(partition, end)| {
         let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;

@@ -423,7 +423,7 @@ impl<'w> Watch<'w> {
                     .try_for_each(|remark| self.telling.event(&remark, "remark", json!({ "text": remark })))
             }
             // It is tried again.
-            Err(CtlError::Client(error)) if error.is_passing() => {
+            Err(CtlError::Client(error)) if error.is_retriable() => {
                 migration.old.reset();
                 migration.new.reset();
                 Ok(())

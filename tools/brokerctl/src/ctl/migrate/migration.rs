@@ -15,7 +15,6 @@ use super::plan::{self, Planned, TopicState};
 use super::selection::SelectionArgs;
 use super::sides::{Side, SideArgs};
 use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition};
-use crate::ctl::topic::create_partitions;
 use crate::ctl::{CtlError, GlobalArgs};
 
 /// Both clusters, and what is moved.
@@ -115,7 +114,7 @@ impl<'a> Migration<'a> {
                     }
                     if topic.new_partitions < topic.old.partitions.len() {
                         let count = i32::try_from(topic.old.partitions.len()).unwrap_or(i32::MAX);
-                        create_partitions(&mut self.new, name, count, false)?;
+                        self.new.create_partitions(name, count, false)?;
                     }
                 }
                 TopicState::Own => {
@@ -146,7 +145,7 @@ impl<'a> Migration<'a> {
         let partitions: Vec<TopicPartition> = olds().flat_map(Topic::topic_partitions).collect();
         let mut offsets = |spec| -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
             let offsets = self.old.offsets(olds(), &partitions, spec)?;
-            self.old.check_led(olds(), &partitions, &offsets)?;
+            self.old.require_leaders(olds(), &partitions)?;
             Ok(offsets)
         };
         let starts = offsets(OffsetSpec::Earliest)?;

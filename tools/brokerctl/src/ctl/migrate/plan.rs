@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
-use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreatableTopicResult};
-use protocol::messages::{CopyRecordsRequest, CreateTopicsRequest};
+use protocol::messages::CopyRecordsRequest;
 use protocol::uuid_text;
 
 use super::configs::{self, CarriedConfig, Current};
 use super::selection::SelectionArgs;
 use crate::client::{
-    Client, ClientError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, OffsetSpec,
+    Client, ClientError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, NewTopic, OffsetSpec,
     ResourceKind, Topic,
 };
 use crate::ctl::CtlError;
@@ -59,7 +58,7 @@ pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
             }
             Ok(_) => {}
             // One that is down is asked when it leads something.
-            Err(error) if error.is_passing() => {}
+            Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -146,7 +145,7 @@ fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, 
     }
     let partitions: Vec<_> = copy.topic_partitions().collect();
     let ends = new.offsets([copy], &partitions, OffsetSpec::Latest)?;
-    new.check_led([copy], &partitions, &ends)?;
+    new.require_leaders([copy], &partitions)?;
     Ok(if ends.values().all(|end| *end == 0) { TopicState::Empty } else { TopicState::Own })
 }
 
@@ -258,30 +257,16 @@ fn create_topic(
     configs: &[(String, String)],
     validate_only: bool,
 ) -> Result<BTreeMap<String, String>, ClientError> {
-    let config = |(name, value): &(String, String)| CreatableTopicConfig {
-        name: name.clone().into(),
-        value: Some(value.clone().into()),
-        ..Default::default()
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(num_partitions),
+        replication_factor: Some(replication_factor),
+        configs: configs.to_vec(),
     };
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: name.into(),
-            num_partitions,
-            replication_factor,
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
-        }],
-        timeout_ms: client.timeout_ms(),
-        validate_only,
-        ..Default::default()
-    };
-    let response = client.any()?.call(&request)?;
-    let empty = CreatableTopicResult::default();
-    let result = response.topics.first().unwrap_or(&empty);
-    let what = || format!("creating topic '{name}' in the target cluster");
-    crate::client::check(what, result.error_code, result.error_message.as_deref())?;
-    let configs = result.configs.iter().flatten();
-    Ok(configs
-        .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())))
-        .collect())
+    match client.create_topic(&topic, validate_only) {
+        Err(ClientError::Refused { what, code, message }) => {
+            Err(ClientError::Refused { what: format!("{what} in the target cluster"), code, message })
+        }
+        created => Ok(created?.configs),
+    }
 }

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::group::TopicChoice;
 use super::table::{list_text, write_table};
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, Reassignment, TopicPartition, choose};
+use crate::client::{Client, Reassignment, TopicPartition, select_partitions};
 use moves::{MoveOptions, Moves};
 
 const MOVE_EXAMPLES: &str = "\
@@ -100,7 +100,7 @@ fn chosen(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<Vec<TopicP
     let mut partitions = Vec::new();
     for choice in choices {
         let topic = client.topic(&choice.topic, false)?;
-        partitions.push(choose(&topic, &choice.partitions)?);
+        partitions.push(select_partitions(&topic, &choice.partitions)?);
     }
     Ok(partitions)
 }

@@ -152,7 +152,7 @@ fn persist<T>(
             }
         })
     };
-    client.persist(attempt, ClientError::is_passing)
+    client.retry(attempt, ClientError::is_retriable)
 }
 
 fn tell(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::Result<()> {

@@ -34,7 +34,7 @@ use super::progress::Progress;
 use super::table::count_text;
 use super::topic::parse_entry;
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, ClientError, RETRY_PAUSE, Topic};
+use crate::client::{Client, ClientError, RETRY_BACKOFF, Topic};
 
 /// How much is read from a file or pipe at once.
 const INPUT_BYTES: usize = 256 << 10;
@@ -184,7 +184,7 @@ fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), Clien
     let topic = loop {
         tries += 1;
         match client.topic(&args.topic, nearest.is_some()) {
-            Err(error) if tries < CREATION_TRIES && is_being_made(&error) => sleep(RETRY_PAUSE),
+            Err(error) if tries < CREATION_TRIES && is_being_made(&error) => sleep(RETRY_BACKOFF),
             outcome => break outcome?,
         }
     };

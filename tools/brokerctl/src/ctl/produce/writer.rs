@@ -1,19 +1,14 @@
 //! Records to batches, batches to leaders, again while an error passes.
 
 use std::collections::BTreeMap;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use protocol::error::ErrorCode;
-use protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use protocol::partitioner::partition_for_key;
 use protocol::records::{BatchBuilder, BatchOptions, NO_SEQUENCE, RecordHeader, sequence_after};
-use protocol::wire::Few;
 
 use super::ProduceArgs;
 use super::input::Input;
-use crate::client::{Client, ClientError, Connection, RETRY_PAUSE, Topic, check, choose};
+use crate::client::{Client, ClientError, ProduceBatch, Topic, select_partitions};
 use crate::ctl::CtlError;
 use crate::ctl::time::now_ms;
 
@@ -22,7 +17,7 @@ const ALL_REPLICAS: i16 = -1;
 /// Id and epoch of a producer that is not idempotent.
 const NO_PRODUCER: (i64, i16) = (-1, -1);
 /// How long a producer id is waited for that nobody insists on.
-const PRODUCER_ID_PATIENCE: Duration = Duration::from_secs(3);
+const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(3);
 /// Gathered bytes at which a partition's batch is written.
 const BATCH_BYTES: usize = 512 << 10;
 
@@ -53,7 +48,7 @@ struct Gathered {
 
 impl<'a> Writer<'a> {
     pub fn new(args: &'a ProduceArgs, mut client: Client, topic: Topic) -> Result<Writer<'a>, CtlError> {
-        choose(&topic, args.partition.as_slice())?;
+        select_partitions(&topic, args.partition.as_slice())?;
         if topic.partitions.is_empty() {
             return Err(CtlError::Data(format!("the broker knows no partition of topic '{}'", topic.name)));
         }
@@ -121,7 +116,7 @@ impl<'a> Writer<'a> {
         let known = |at: usize| self.topic.partitions[at].index;
         match (self.args.partition.or(input.partition), input.key.as_deref()) {
             (Some(partition), _) => {
-                choose(&self.topic, &[partition])?;
+                select_partitions(&self.topic, &[partition])?;
                 Ok(partition)
             }
             (None, Some(key)) => Ok(known(partition_for_key(key, count as u32) as usize)),
@@ -143,8 +138,12 @@ impl<'a> Writer<'a> {
                 CtlError::Data(format!("partition {partition}: cannot build a batch: {error}"))
             });
             // After one failure the others are tried once, not waited for.
-            let patience = if failure.is_none() { self.client.timeout() } else { Duration::ZERO };
-            match built.and_then(|built| self.write(partition, built, patience)) {
+            let retry_timeout = if failure.is_none() { self.client.timeout() } else { Duration::ZERO };
+            let written = built.and_then(|records| {
+                let batch = ProduceBatch { partition, records, acks: self.args.acks };
+                Ok(self.client.produce(&mut self.topic, &batch, retry_timeout)?)
+            });
+            match written {
                 Ok(offset) => {
                     self.places.push((partition, offset, count));
                     let sequence = self.sequences.entry(partition).or_insert(0);
@@ -167,65 +166,6 @@ impl<'a> Writer<'a> {
         }
         failure.map_or(Ok(()), Err)
     }
-
-    /// Writes one batch, again and again while the error is one that passes and `patience` is not used up. Answers its first offset, if the broker tells.
-    fn write(
-        &mut self,
-        partition: i32,
-        batch: bytes::Bytes,
-        patience: Duration,
-    ) -> Result<Option<i64>, CtlError> {
-        let deadline = Instant::now() + patience;
-        loop {
-            match self.try_write(partition, batch.clone()) {
-                Err(error) if error.is_passing() && Instant::now() < deadline => {
-                    sleep(RETRY_PAUSE);
-                    self.client.reset();
-                    if let Ok(topic) = self.client.topic(&self.args.topic, false) {
-                        self.topic = topic;
-                    }
-                }
-                outcome => return Ok(outcome?),
-            }
-        }
-    }
-
-    fn try_write(&mut self, partition: i32, batch: bytes::Bytes) -> Result<Option<i64>, ClientError> {
-        let request = ProduceRequest {
-            acks: self.args.acks,
-            timeout_ms: self.client.timeout_ms(),
-            topic_data: Few::one(TopicProduceData {
-                name: self.topic.name.as_str().into(),
-                topic_id: self.topic.id,
-                partition_data: Few::one(PartitionProduceData {
-                    index: partition,
-                    records: Some(batch.into()),
-                    ..Default::default()
-                }),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
-        let connection = self.client.leader(&self.topic, partition)?;
-        if self.args.acks == 0 {
-            return connection.tell(&request).map(|()| None);
-        }
-        let response = connection.call(&request)?;
-        let mut offset = None;
-        for answer in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
-            let code = ErrorCode(answer.error_code);
-            // The broker has this batch already: an earlier try got through.
-            if code.is_err() && code != ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
-                return Err(ClientError::Refused {
-                    what: format!("writing to {}-{partition}", self.args.topic),
-                    code,
-                    message: answer.error_message.as_deref().map(str::to_owned),
-                });
-            }
-            offset = Some(answer.base_offset).filter(|offset| *offset >= 0);
-        }
-        Ok(offset)
-    }
 }
 
 /// Where records without key go in their `turn`: to one of the partitions that somebody leads, as long as there are any.
@@ -238,27 +178,11 @@ fn keyless_partition(topic: &Topic, turn: usize) -> i32 {
     }
 }
 
-/// The id of an idempotent producer: a batch that is sent again, because its acknowledgement was lost, is not written twice. Unless somebody insists on
-/// that, records are written also where there is no such id: old brokers have none, some give them to few, and none comes without an active controller.
+/// The producer id and epoch. Without `--idempotent` they are optional: old brokers have none, ACLs may deny them, and they
+/// require an active controller.
 fn producer(client: &mut Client, args: &ProduceArgs) -> Result<(i64, i16), ClientError> {
     if args.idempotent {
-        let is_passing = |error: &ClientError| error.code().is_some_and(ErrorCode::is_retriable);
-        return client.persist(|client| init_producer(client.any()?), is_passing);
+        return client.init_producer_id();
     }
-    let address = client.any()?.address().to_owned();
-    let asked = client
-        .connect(&address, PRODUCER_ID_PATIENCE.min(client.timeout()))
-        .and_then(|mut connection| init_producer(&mut connection));
-    Ok(asked.unwrap_or(NO_PRODUCER))
-}
-
-fn init_producer(connection: &mut Connection) -> Result<(i64, i16), ClientError> {
-    let request = InitProducerIdRequest {
-        transactional_id: None,
-        transaction_timeout_ms: i32::MAX,
-        ..Default::default()
-    };
-    let response = connection.call(&request)?;
-    check(|| "a producer id".to_owned(), response.error_code, None)?;
-    Ok((response.producer_id, response.producer_epoch))
+    Ok(client.try_init_producer_id(PRODUCER_ID_TIMEOUT.min(client.timeout())).unwrap_or(NO_PRODUCER))
 }

@@ -8,7 +8,7 @@ use coord::security::acl::{
 };
 use serde_json::json;
 
-use crate::client::AclQuestion;
+use crate::client::AclFilter;
 use crate::ctl::table::{count_text, write_table};
 use crate::ctl::{CtlError, GlobalArgs};
 
@@ -90,7 +90,7 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
                 (_, Some(group)) => (Some(ResourceType::Group), Some(group.clone())),
                 _ => (None, None),
             };
-            let question = AclQuestion { resource_type, resource_name, principal: args.principal.clone() };
+            let question = AclFilter { resource_type, resource_name, principal: args.principal.clone() };
             return show(&client.acls(&question)?, global, out);
         }
         AclCommand::Add(args) => {
@@ -101,7 +101,7 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
         AclCommand::Remove(args) => {
             let entries = args.entries()?;
             let known = client
-                .acls(&AclQuestion { principal: Some(args.principal.clone()), ..AclQuestion::default() })?;
+                .acls(&AclFilter { principal: Some(args.principal.clone()), ..AclFilter::default() })?;
             if let Some(missing) = entries.iter().find(|entry| !known.contains(entry)) {
                 let text = format!(
                     "ACL not found: {} {} on {} '{}' for {}; 'brokerctl acl list' shows all ACLs",

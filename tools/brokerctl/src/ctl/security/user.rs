@@ -101,12 +101,9 @@ pub fn run(
             told(global, out, &args.name, "password set")
         }
         UserCommand::Remove(RemoveArgs { name }) => {
-            let mut client = global.client()?;
-            let known = client.scram_users()?.into_iter().find(|user| user.name == *name);
-            let known = known.ok_or_else(|| CtlError::NotFound(format!("user '{name}' does not exist")))?;
-            let mechanisms: Vec<_> =
-                known.mechanisms.iter().filter_map(|(name, _)| Mechanism::from_name(name)).collect();
-            client.remove_user(name, &mechanisms)?;
+            if !global.client()?.delete_user(name)? {
+                return Err(CtlError::NotFound(format!("user '{name}' does not exist")));
+            }
             told(global, out, name, "removed")
         }
         UserCommand::Hash(args) => {

@@ -5,15 +5,10 @@ use std::io::Write;
 use clap::Args;
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
-use protocol::messages::create_partitions::CreatePartitionsTopic;
-use protocol::messages::delete_topics::DeleteTopicState;
-use protocol::messages::{CreatePartitionsRequest, DeleteTopicsRequest};
 use serde_json::json;
 
 use super::{chosen, parse_entry};
-use crate::client::{
-    Client, ClientError, ConfigChange, ConfigOperation, ConfigResource, OffsetSpec, ResourceKind, check,
-};
+use crate::client::{Client, ConfigChange, ConfigOperation, ConfigResource, OffsetSpec, ResourceKind};
 use crate::ctl::CtlError;
 use crate::ctl::pattern::Pattern;
 use crate::ctl::table::count_text;
@@ -79,7 +74,7 @@ fn alter_one(
             client.alter_configs(&resource, &changes, *validate_only)?;
         }
         if let Some(count) = args.changes.partitions {
-            create_partitions(client, name, count, *validate_only)?;
+            client.create_partitions(name, count, *validate_only)?;
         }
     }
     if json {
@@ -97,32 +92,6 @@ fn alter_one(
     let verb = if args.check { "would " } else { "" };
     let line = format!("{name}: {verb}{}", done.join(", "));
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
-}
-
-/// Gives a topic so many partitions.
-pub fn create_partitions(
-    client: &mut Client,
-    topic: &str,
-    count: i32,
-    validate_only: bool,
-) -> Result<(), ClientError> {
-    let request = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic {
-            name: topic.into(),
-            count,
-            assignments: None,
-            ..Default::default()
-        }],
-        timeout_ms: client.timeout_ms(),
-        validate_only,
-        ..Default::default()
-    };
-    let response = client.any()?.call(&request)?;
-    for result in &response.results {
-        let what = || format!("increasing the partition count of topic '{topic}' to {count}");
-        check(what, result.error_code, result.error_message.as_deref())?;
-    }
-    Ok(())
 }
 
 /// What somebody is asked before topics go.
@@ -148,42 +117,26 @@ pub fn delete(
     json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let timeout_ms = client.timeout_ms();
-    let connection = client.any()?;
-    // Topics are named in another field since topics can be deleted by id (KIP-516).
-    let by_state = connection.version::<DeleteTopicsRequest<'_>>().is_some_and(|version| version >= 6);
-    let mut request = DeleteTopicsRequest { timeout_ms, ..Default::default() };
-    for name in names {
-        match by_state {
-            true => {
-                let name = Some(name.as_str().into());
-                request.topics.push(DeleteTopicState { name, ..Default::default() });
-            }
-            false => request.topic_names.push(name.as_str().into()),
-        }
-    }
-    let response = connection.call(&request)?;
-    let mut failures = Vec::new();
-    for result in &response.responses {
-        let name = result.name.as_deref().unwrap_or_default();
-        let code = ErrorCode(result.error_code);
-        let missing = code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        if code.is_err() && !(missing && if_exists) {
-            let message = result.error_message.as_deref().map(str::to_owned);
-            failures.push((name.to_owned(), code, message));
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut failure = None;
+    for (name, result) in client.delete_topics(&names)? {
+        let missing =
+            result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        if let Err(error) = result
+            && !(missing && if_exists)
+        {
+            failure = Some((name, missing, error));
             continue;
         }
         let line = match json {
             true => json!({ "name": name, "deleted": !missing }).to_string(),
-            false => format!("{}: {}", printable(name), if missing { "does not exist" } else { "deleted" }),
+            false => format!("{}: {}", printable(&name), if missing { "does not exist" } else { "deleted" }),
         };
         writeln!(out, "{line}").map_err(CtlError::stdout)?;
     }
-    match failures.pop() {
+    match failure {
         None => Ok(()),
-        Some((name, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _)) => Err(client.no_such_topic(&name).into()),
-        Some((name, code, message)) => {
-            Err(ClientError::Refused { what: format!("deleting topic '{name}'"), code, message }.into())
-        }
+        Some((name, true, _)) => Err(client.no_such_topic(&name).into()),
+        Some((_, false, error)) => Err(error.into()),
     }
 }

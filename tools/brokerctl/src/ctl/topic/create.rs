@@ -5,13 +5,11 @@ use std::io::Write;
 use clap::Args;
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
-use protocol::messages::CreateTopicsRequest;
-use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use protocol::uuid_text;
 use serde_json::json;
 
 use super::parse_entry;
-use crate::client::{Client, ClientError};
+use crate::client::{Client, CreatedTopic, NewTopic};
 use crate::ctl::CtlError;
 
 /// Options of `topic create`.
@@ -38,43 +36,22 @@ pub struct CreateArgs {
 
 /// Runs `topic create`.
 pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let configs = args
-        .config
-        .iter()
-        .map(|(name, value)| CreatableTopicConfig {
-            name: name.as_str().into(),
-            value: Some(value.as_str().into()),
-            ..Default::default()
-        })
-        .collect();
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: args.name.as_str().into(),
-            num_partitions: args.partitions.unwrap_or(-1),
-            replication_factor: args.replication_factor.unwrap_or(-1),
-            configs,
-            ..Default::default()
-        }],
-        timeout_ms: client.timeout_ms(),
-        validate_only: args.check,
-        ..Default::default()
+    let topic = NewTopic {
+        name: args.name.clone(),
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        configs: args.config.clone(),
     };
-    let response = client.any()?.call(&request)?;
-    let Some(result) = response.topics.first() else {
-        return Err(CtlError::Data("the CreateTopics response contains no topic".to_owned()));
+    let (result, existed) = match client.create_topic(&topic, args.check) {
+        Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
+            (CreatedTopic::default(), true)
+        }
+        created => (created?, false),
     };
-    let code = ErrorCode(result.error_code);
-    let existed = code == ErrorCode::TOPIC_ALREADY_EXISTS;
-    if code.is_err() && !(existed && args.if_not_exists) {
-        let message = result.error_message.as_deref().map(str::to_owned);
-        return Err(
-            ClientError::Refused { what: format!("creating topic '{}'", args.name), code, message }.into()
-        );
-    }
     if json {
         let value = json!({
-            "name": args.name, "id": uuid_text(result.topic_id), "created": !existed && !args.check,
-            "partitions": result.num_partitions, "replication_factor": result.replication_factor,
+            "name": args.name, "id": uuid_text(result.id), "created": !existed && !args.check,
+            "partitions": result.partitions, "replication_factor": result.replication_factor,
         });
         writeln!(out, "{value}").map_err(CtlError::stdout)
     } else {

@@ -88,8 +88,6 @@ fn chosen_or_missing(
     Ok(names)
 }
 
-pub(super) use change::create_partitions;
-
 pub fn run(
     command: &TopicCommand,
     global: &GlobalArgs,

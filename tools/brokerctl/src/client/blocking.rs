@@ -1,0 +1,214 @@
+//! Blocking wrappers around the asynchronous client. They add no logic.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use client_security::Connector;
+use coord::security::acl::AclBinding;
+use kafka_client::*;
+use protocol::messages::fetch::PartitionData;
+use protocol::sasl::scram::Mechanism;
+use protocol::wire::{Message, Request};
+use uuid::Uuid;
+
+use super::transport::{BlockingStream, BlockingTransport};
+
+const CLIENT_ID: &str = "brokerctl";
+
+/// The transport blocks, so a future is pending only when a combinator yields, and can be polled again at once.
+fn block_on<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return output;
+        }
+    }
+}
+
+/// A connection to one broker.
+pub struct Connection(PooledConnection<BlockingStream>);
+
+impl Connection {
+    /// Connects to `host:port`, negotiates versions and authenticates.
+    pub fn open(connector: &Connector, address: &str, timeout: Duration) -> Result<Connection, ClientError> {
+        let client = Client::new(Vec::new(), timeout).connecting_by(connector.clone());
+        block_on(client.0.connect(address)).map(Connection)
+    }
+
+    /// The highest version of `M` that both sides support.
+    pub fn version<'m, M: Message<'m>>(&self) -> Option<i16> {
+        self.0.version::<M>()
+    }
+
+    /// Sends a request and waits for its response.
+    pub fn call<'m, 's, M: Request<'m>>(&'s mut self, request: &M) -> Result<M::Response<'s>, ClientError> {
+        block_on(self.0.call(request))
+    }
+}
+
+/// A blocking [`kafka_client::Client`].
+pub struct Client(kafka_client::Client<BlockingTransport>);
+
+impl Client {
+    /// A plaintext client. `timeout` limits each request, and the retries of each operation.
+    pub fn new(bootstrap: Vec<String>, timeout: Duration) -> Client {
+        let config = Config { suggest_names: true, ..Config::new(CLIENT_ID, bootstrap, timeout) };
+        Client(kafka_client::Client::new(BlockingTransport::new(Connector::default()), config))
+    }
+
+    /// The same client with the TLS and SASL settings of `connector`.
+    #[must_use]
+    pub fn connecting_by(self, connector: Connector) -> Client {
+        let config =
+            Config { credentials: connector.security.credentials.clone(), ..self.0.config().clone() };
+        Client(kafka_client::Client::new(BlockingTransport::new(connector), config))
+    }
+
+    /// The request timeout.
+    pub fn timeout(&self) -> Duration {
+        self.0.config().request_timeout
+    }
+
+    /// See [`kafka_client::Client::any`].
+    pub fn any(&mut self) -> Result<Connection, ClientError> {
+        block_on(self.0.any()).map(Connection)
+    }
+
+    /// See [`kafka_client::Client::broker`].
+    pub fn broker(&mut self, id: i32) -> Result<Connection, ClientError> {
+        block_on(self.0.broker(id)).map(Connection)
+    }
+
+    /// See [`kafka_client::Client::reset`].
+    pub fn reset(&mut self) {
+        self.0.reset();
+    }
+
+    /// See [`kafka_client::Client::retry`].
+    pub fn retry<R>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Client) -> Result<R, ClientError>,
+        should_retry: impl FnMut(&ClientError) -> bool,
+    ) -> Result<R, ClientError> {
+        // `attempt` borrows this client mutably, so an unconnected one keeps the time.
+        let timer = Client::new(Vec::new(), self.timeout());
+        block_on(timer.0.retry(async || attempt(self), should_retry))
+    }
+
+    /// See [`Member::is_due`].
+    pub fn is_heartbeat_due(&self, member: &Member) -> bool {
+        member.is_due(&self.0)
+    }
+
+    /// See [`Member::heartbeat`].
+    pub fn heartbeat(&mut self, member: &mut Member) -> Result<Heartbeat, ClientError> {
+        block_on(member.heartbeat(&self.0))
+    }
+
+    /// See [`Member::leave`].
+    pub fn leave(&mut self, member: &mut Member) -> Result<(), ClientError> {
+        block_on(member.leave(&self.0))
+    }
+}
+
+/// Defines a blocking method for each asynchronous method with the same signature.
+macro_rules! blocking {
+    ($(fn $name:ident$(<$lifetime:lifetime>)?($($argument:ident: $type:ty),*) -> $output:ty;)*) => {
+        impl Client {
+            $(
+                #[doc = concat!("See [`kafka_client::Client::", stringify!($name), "`].")]
+                pub fn $name$(<$lifetime>)?(&mut self, $($argument: $type),*) -> $output {
+                    block_on(self.0.$name($($argument),*))
+                }
+            )*
+        }
+    };
+}
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+type ClientResult<T> = Result<T, ClientError>;
+
+blocking! {
+    fn brokers() -> ClientResult<BTreeMap<i32, String>>;
+    fn topics() -> ClientResult<Vec<Topic>>;
+    fn topic(name: &str, auto_create: bool) -> ClientResult<Topic>;
+    fn topics_named(names: &[&str]) -> ClientResult<BTreeMap<String, Topic>>;
+    fn no_such_topic(name: &str) -> ClientError;
+    fn leader(topic: &Topic, partition: i32) -> ClientResult<i32>;
+    fn require_leaders<'a>(
+        topics: impl IntoIterator<Item = &'a Topic>, partitions: &[TopicPartition]
+    ) -> ClientResult<()>;
+    fn unavailable_coordinators(offsets_topic: &Topic) -> ClientResult<Vec<UnavailableCoordinator>>;
+
+    fn offsets<'a>(
+        topics: impl IntoIterator<Item = &'a Topic>, partitions: &[TopicPartition], spec: OffsetSpec
+    ) -> ClientResult<Offsets>;
+    fn log_ranges(leaders: &PartitionsByBroker) -> Partial<BTreeMap<TopicPartition, LogRange>>;
+    fn replica_ends(broker: i32, partitions: &[TopicPartition]) -> ClientResult<Offsets>;
+    fn produce(topic: &mut Topic, batch: &ProduceBatch, retry_timeout: Duration) -> ClientResult<Option<i64>>;
+    fn init_producer_id() -> ClientResult<(i64, i16)>;
+    fn try_init_producer_id(timeout: Duration) -> ClientResult<(i64, i16)>;
+    fn fetch(
+        leader: i32, topics: &BTreeMap<String, Topic>, positions: &[(TopicPartition, i64)],
+        limits: FetchLimits, isolation_level: i8, visit: impl FnMut(&TopicPartition, &PartitionData<'_>)
+    ) -> ClientResult<i32>;
+    fn copy_batches(leader: i32, copies: Vec<CopyBatches>) -> ClientResult<BTreeMap<TopicPartition, CopyResult>>;
+    fn delete_records(topic: &Topic, before: &Offsets) -> ClientResult<Offsets>;
+    fn log_dirs(broker: i32, topic: Option<&Topic>) -> ClientResult<Vec<LogDir>>;
+
+    fn list_groups(states: &[String], kinds: &[String]) -> ClientResult<Vec<GroupListing>>;
+    fn describe_group(group: &str) -> ClientResult<GroupDescription>;
+    fn find_group(group: &str) -> ClientResult<Option<GroupDescription>>;
+    fn delete_group(group: &str) -> ClientResult<()>;
+    fn committed(group: &str) -> ClientResult<CommittedOffsets>;
+    fn commit(group: &str, member: Option<(&str, i32)>, offsets: &Offsets) -> ClientResult<()>;
+    fn commit_with_metadata(group: &str, member: Option<(&str, i32)>, offsets: &CommittedOffsets) -> ClientResult<()>;
+    fn delete_offsets(group: &str, partitions: &[TopicPartition]) -> ClientResult<()>;
+    fn plan_reset(
+        leaders: &PartitionsByBroker, partitions: &[TopicPartition], committed: &CommittedOffsets,
+        target: &ResetTarget
+    ) -> Partial<ResetPlan>;
+    fn reset_offsets(group: &str, offsets: &Offsets) -> ClientResult<()>;
+
+    fn list_transactions(states: &[String], producer_ids: &[i64]) -> ClientResult<Vec<TransactionListing>>;
+    fn describe_transaction(id: &str) -> ClientResult<TransactionDescription>;
+    fn hanging_transactions(
+        leaders: &PartitionsByBroker, idle_since_ms: i64
+    ) -> ClientResult<Partial<Vec<OpenTransaction>>>;
+    fn plan_abort(
+        leader: i32, partition: &TopicPartition, start_offset: i64, force: bool
+    ) -> Result<AbortPlan, AbortError>;
+    fn abort_transaction(plan: &AbortPlan) -> Result<(), AbortError>;
+
+    fn create_topic(topic: &NewTopic, validate_only: bool) -> ClientResult<CreatedTopic>;
+    fn delete_topics(names: &[&str]) -> ClientResult<Vec<(String, ClientResult<()>)>>;
+    fn create_partitions(topic: &str, count: i32, validate_only: bool) -> ClientResult<()>;
+    fn describe_configs(resource: &ConfigResource, documentation: bool) -> ClientResult<Vec<ConfigEntry>>;
+    fn alter_configs(resource: &ConfigResource, changes: &[ConfigChange], validate_only: bool) -> ClientResult<()>;
+    fn unset_in_topics(topics: &[&str], name: &str) -> ClientResult<()>;
+
+    fn describe_cluster() -> ClientResult<ClusterDescription>;
+    fn features() -> ClientResult<Vec<Feature>>;
+    fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
+    fn unregister_broker(id: i32) -> ClientResult<()>;
+    fn quorum() -> ClientResult<Option<Quorum>>;
+    fn add_voter(id: i32, directory: Uuid, address: &str) -> ClientResult<()>;
+    fn remove_voter(id: i32, directory: Uuid) -> ClientResult<()>;
+    fn reassignments() -> ClientResult<Vec<Reassignment>>;
+    fn reassignments_if_supported() -> ClientResult<Vec<Reassignment>>;
+    fn reassign(moves: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ClientResult<BTreeMap<TopicPartition, ClientResult<()>>>;
+    fn elect(partitions: Option<&[TopicPartition]>, unclean: bool) -> ClientResult<Vec<Election>>;
+
+    fn acls(filter: &AclFilter) -> ClientResult<Vec<AclBinding>>;
+    fn add_acls(entries: &[AclBinding]) -> ClientResult<()>;
+    fn remove_acls(entries: &[AclBinding]) -> ClientResult<usize>;
+    fn scram_users() -> ClientResult<Vec<ScramUser>>;
+    fn set_password(
+        user: &str, password: &str, mechanisms: &[Mechanism], iterations: u32, seed: &[u8]
+    ) -> ClientResult<()>;
+    fn delete_user(user: &str) -> ClientResult<bool>;
+    fn quotas() -> ClientResult<Vec<QuotaEntry>>;
+    fn alter_quotas(entity: &[(String, Option<String>)], changes: &[(String, Option<f64>)]) -> ClientResult<()>;
+}
