@@ -1,10 +1,12 @@
 //! Consumer groups.
 
+mod classic;
 mod describe;
 mod member;
 mod offsets;
 mod reset;
 
+pub use classic::{ClassicMember, Subscription};
 pub use describe::{GroupDescription, GroupListing, GroupMember};
 pub use member::{Heartbeat, Member};
 pub use offsets::{Committed, CommittedOffsets};

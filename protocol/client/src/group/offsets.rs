@@ -17,7 +17,7 @@ const SINGLE_FETCH_VERSIONS: RangeInclusive<i16> = 2..=7;
 /// Versions of OffsetFetch that take several groups and identify topics by name.
 const BATCHED_FETCH_VERSIONS: RangeInclusive<i16> = 8..=9;
 /// Versions of OffsetCommit that identify topics by name.
-const COMMIT_VERSIONS: RangeInclusive<i16> = 2..=9;
+pub(super) const COMMIT_VERSIONS: RangeInclusive<i16> = 2..=9;
 /// The member id and generation of a commit from outside the group.
 const NO_MEMBER: (&str, i32) = ("", -1);
 
