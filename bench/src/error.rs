@@ -3,38 +3,24 @@
 use std::io;
 use std::path::PathBuf;
 
+use kafka_client::ClientError;
+use protocol::error::ErrorCode;
+
+/// The name under which requests without a response are counted in reports.
+pub const CONNECTION_LOST: &str = "CONNECTION_LOST";
+
 /// Why a run could not be done.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// An option does not fit the others or the machine.
     #[error("{0}")]
     Option(String),
-    /// No connection could be made.
-    #[error("cannot reach {address}: {source}")]
-    Connect { address: String, source: io::Error },
-    /// A connection broke.
-    #[error("the connection to {address} broke: {source}")]
-    Connection { address: String, source: io::Error },
-    /// The two sides cannot agree on how to encrypt, or one does not trust the other.
-    #[error("no TLS with {address}: {reason}")]
-    Tls { address: String, reason: String },
-    /// The broker's bytes make no sense.
-    #[error("{address} sent an answer that cannot be read: {reason}")]
-    Protocol {
-        address: String,
-        /// What was wrong.
-        reason: String,
-    },
-    /// The broker refused something that the run cannot do without.
-    #[error("{what}: {code}{message}")]
-    Refused {
-        /// What was asked.
-        what: String,
-        /// Kafka's name of the error.
-        code: String,
-        /// The broker's own words, with a leading separator, or nothing.
-        message: String,
-    },
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The topic to consume does not exist.
+    #[error("topic '{0}' does not exist; create it first, for example with 'bench produce'")]
+    NoSuchTopic(String),
     /// A file that was named cannot be used.
     #[error("cannot read {path}: {reason}")]
     Input {
@@ -64,14 +50,7 @@ pub enum BenchError {
     Failed(String),
 }
 
-impl BenchError {
-    /// Whether it may do better to try once more.
-    pub fn may_pass(&self) -> bool {
-        matches!(self, BenchError::Connect { .. } | BenchError::Connection { .. }) || self.is_leaderless()
-    }
-
-    /// Whether a partition has no leader yet, or its leader does not know of it yet, as is usual right after a topic was made.
-    pub fn is_leaderless(&self) -> bool {
-        matches!(self, BenchError::Refused { code, .. } if ["LEADER_NOT_AVAILABLE", "NOT_LEADER_OR_FOLLOWER"].contains(&code.as_str()))
-    }
+/// The name under which a failed request is counted in reports: that of its error code, if a broker responded.
+pub fn counted_name(error: &ClientError) -> &'static str {
+    error.code().map_or(CONNECTION_LOST, ErrorCode::name)
 }

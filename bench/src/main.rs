@@ -10,9 +10,6 @@ mod crew;
 mod discard;
 mod error;
 mod executor;
-#[cfg(test)]
-#[path = "../../tools/brokerctl/src/ctl/fake_broker.rs"]
-mod fake_broker;
 mod input;
 mod interrupt;
 mod limits;

@@ -1,73 +1,68 @@
-//! Where a run's brokers are, and how to connect to them.
+//! A run's cluster, and clients of it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use client_security::{Cluster, ConnectArgs};
+use kafka_client::{ClientError, Config};
 
-use super::Client;
+use super::transport::GlommioTransport;
+use super::{Client, Connection};
 use crate::error::BenchError;
 
+/// Sent as `client.id`.
+pub const CLIENT_ID: &str = "bench";
+/// Kafka's default `request.timeout.ms`.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's name for connections that are neither encrypted nor authenticated.
 const PLAINTEXT: &str = "PLAINTEXT";
 
-/// Settings of a run that say how its brokers were reached.
+/// The connection settings of a run, by option name.
 pub type Reached = Vec<(&'static str, String)>;
 
-/// The brokers of a run; copies are cheap.
+/// The brokers of a run. Cheap to clone, and can be sent to other threads.
 #[derive(Debug, Clone)]
 pub struct Brokers(Arc<Cluster>);
 
 impl Brokers {
-    /// Those that the options name.
+    /// The brokers that the options name.
     pub fn find(args: &ConnectArgs) -> Result<Brokers, BenchError> {
         let cluster = args.cluster().map_err(|error| BenchError::Option(error.to_string()))?;
         Ok(Brokers(Arc::new(cluster)))
     }
 
-    /// The addresses to start from.
-    pub fn bootstrap(&self) -> &[String] {
-        &self.0.bootstrap
+    /// A new client, which shares no connection with others.
+    pub fn client(&self) -> Client {
+        self.client_with_retry_timeout(REQUEST_TIMEOUT)
     }
 
-    /// Where they are and how they were reached, as a report shows it; `client` is one that has reached them.
-    pub fn settings(&self, client: &Client) -> Reached {
-        let mut settings = vec![("bootstrap", self.bootstrap().join(","))];
+    /// Like [`Brokers::client`], with another retry timeout.
+    pub fn client_with_retry_timeout(&self, retry_timeout: Duration) -> Client {
+        let config = Config {
+            credentials: self.0.connector.security.credentials.clone(),
+            retry_timeout,
+            ..Config::new(CLIENT_ID, self.0.bootstrap.clone(), REQUEST_TIMEOUT)
+        };
+        Client::new(GlommioTransport::new(Arc::clone(&self.0)), config)
+    }
+
+    /// The connection settings for the report, including the cipher that `client` negotiates.
+    pub async fn settings(&self, client: &Client) -> Result<Reached, ClientError> {
+        let mut settings = vec![("bootstrap", self.0.bootstrap.join(","))];
         let protocol = self.0.connector.protocol();
         if protocol != PLAINTEXT {
             settings.push(("security-protocol", protocol.to_owned()));
         }
         // Such as TLS13_AES_256_GCM_SHA384.
-        settings.extend(client.connection.cipher().map(|cipher| ("cipher", format!("{cipher:?}"))));
-        settings
+        let cipher = client.any().await?.stream().socket.cipher();
+        settings.extend(cipher.map(|cipher| ("cipher", format!("{cipher:?}"))));
+        Ok(settings)
     }
+}
 
-    /// Connects to the broker at `address`.
-    pub async fn connect(&self, address: &str) -> Result<Client, BenchError> {
-        Client::connect(&self.0.connector, address).await
-    }
-
-    /// Connects to the first that answers.
-    pub async fn any(&self) -> Result<Client, BenchError> {
-        self.any_of(self.bootstrap()).await
-    }
-
-    /// Connects to the first of `addresses` that answers.
-    pub async fn any_of(
-        &self,
-        addresses: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Result<Client, BenchError> {
-        let mut last = BenchError::Option("--bootstrap is empty".to_owned());
-        for address in addresses {
-            // A list that ends with a comma has an empty piece.
-            let address = address.as_ref();
-            if address.is_empty() {
-                continue;
-            }
-            match self.connect(address).await {
-                Ok(client) => return Ok(client),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    }
+/// Opens a connection for a produce or fetch loop, to the address in the client's latest metadata. It bypasses the client's pool, so
+/// that the client keeps its own connection for metadata refreshes.
+pub async fn connect_to_broker(client: &Client, id: i32) -> Result<Connection, ClientError> {
+    let address = client.cached_brokers().remove(&id).ok_or(ClientError::UnknownBroker { id })?;
+    Connection::open(client.transport(), client.config(), &address).await
 }

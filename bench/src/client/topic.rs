@@ -1,102 +1,82 @@
-//! Where the partitions of a topic are led, and making the topic when it is not there.
+//! Creating a run's topic, and looking up its leaders and offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use glommio::timer::sleep;
-use protocol::client::{self, Partition, broker_addresses};
-use protocol::messages::create_topics::CreatableTopic;
-use protocol::messages::metadata::MetadataRequestTopic;
-use protocol::messages::{CreateTopicsRequest, MetadataRequest};
-use uuid::Uuid;
+use kafka_client::{ClientError, NewTopic, OffsetSpec, PartitionsByBroker, Topic};
+use protocol::error::ErrorCode;
 
-use super::{Client, error_name};
-use crate::error::BenchError;
+use super::{Brokers, Client, Reached};
 
-const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-const LEADER_NOT_AVAILABLE: i16 = 5;
-const TOPIC_ALREADY_EXISTS: i16 = 36;
-/// How long a new topic may take until each of its partitions has a leader.
-const CREATION_TRIES: u32 = 600;
-const CREATION_PAUSE: Duration = Duration::from_millis(100);
+/// How long a new topic may take to elect all its leaders.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A topic as metadata shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Topic {
-    pub name: String,
-    /// Its id; nil from brokers older than Kafka 2.8.
-    pub id: Uuid,
-    /// Its partitions, ascending.
-    pub partitions: Vec<Partition>,
-    /// Addresses of the brokers by id.
-    pub brokers: BTreeMap<i32, String>,
+/// Creates the topic if it does not exist, and waits until every partition has a leader. Also returns the connection settings.
+pub async fn ensure_topic(
+    brokers: &Brokers,
+    name: &str,
+    partitions: u32,
+) -> Result<(Topic, Reached), ClientError> {
+    let client = brokers.client_with_retry_timeout(CREATION_TIMEOUT);
+    let is_missing = |error: &ClientError| matches!(error, ClientError::NoSuchTopic { .. });
+    match client.topic(name, false).await {
+        Err(error) if is_missing(&error) => create_topic(&client, name, partitions).await?,
+        Err(error) if !is_leaderless(&error) => return Err(error),
+        _ => {}
+    }
+    let attempt = async || topic_with_leaders(&client, name).await;
+    let topic = client.retry(attempt, |error| is_missing(error) || is_leaderless(error)).await?;
+    Ok((topic, brokers.settings(&client).await?))
 }
 
-impl Topic {
-    fn is_led(&self) -> bool {
-        !self.partitions.is_empty()
-            && self.partitions.iter().all(|partition| self.brokers.contains_key(&partition.leader))
+async fn create_topic(client: &Client, name: &str, partitions: u32) -> Result<(), ClientError> {
+    let topic =
+        NewTopic { name: name.to_owned(), partitions: Some(partitions as i32), ..NewTopic::default() };
+    match client.create_topic(&topic, false).await {
+        Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error),
+        _ => Ok(()),
     }
 }
 
-/// Looks the topic up; `None` if it does not exist.
-pub async fn describe_topic(client: &mut Client, name: &str) -> Result<Option<Topic>, BenchError> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
-    let response = client.call(&request).await?;
-    let brokers = broker_addresses(&response);
-    let Some(topic) = response.topics.iter().find(|topic| topic.name.as_deref() == Some(name)) else {
-        return Ok(None);
-    };
-    match topic.error_code {
-        0 | LEADER_NOT_AVAILABLE => {}
-        UNKNOWN_TOPIC_OR_PARTITION => return Ok(None),
-        code => {
-            return Err(BenchError::Refused {
-                what: format!("metadata of topic {name}"),
-                code: error_name(code),
-                message: String::new(),
-            });
-        }
+/// Fails unless the topic has partitions, and each has a live leader.
+async fn topic_with_leaders(client: &Client, name: &str) -> Result<Topic, ClientError> {
+    let topic = client.topic(name, false).await?;
+    let live = client.cached_brokers();
+    let offline = topic.partitions.iter().find(|partition| !live.contains_key(&partition.leader));
+    match offline.map(|partition| partition.index).or(topic.partitions.is_empty().then_some(0)) {
+        Some(index) => Err(ClientError::UnknownBroker { id: client.leader(&topic, index).await? }),
+        None => Ok(topic),
     }
-    let client::Topic { name, id, partitions, .. } = client::Topic::from(topic);
-    Ok(Some(Topic { name, id, partitions, brokers }))
 }
 
-/// Looks the topic up, makes it with `partitions` if it is not there, and waits until every partition has a leader.
-pub async fn ensure_topic(client: &mut Client, name: &str, partitions: u32) -> Result<Topic, BenchError> {
-    if describe_topic(client, name).await?.is_none() {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: name.into(),
-                num_partitions: partitions as i32,
-                replication_factor: -1,
-                ..Default::default()
-            }],
-            ..Default::default()
+/// Whether a partition has no leader, or its leader does not know of it yet. Both are normal just after a topic was created.
+pub fn is_leaderless(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
+        || matches!(error.code(), Some(ErrorCode::LEADER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER))
+}
+
+/// The leaders' broker ids by partition index; -1 for an offline partition.
+pub fn leaders(topic: &Topic) -> BTreeMap<i32, i32> {
+    topic.partitions.iter().map(|partition| (partition.index, partition.leader)).collect()
+}
+
+/// An offset of each of `partitions`, by partition index. Fails if one is offline.
+pub async fn list_offsets(
+    client: &Client,
+    topic: &Topic,
+    partitions: &[i32],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    let leaders = leaders(topic);
+    let mut by_leader = PartitionsByBroker::default();
+    for &index in partitions {
+        let leader = match leaders.get(&index) {
+            Some(&leader) if leader >= 0 => leader,
+            // Fails, with the reason why the partition is offline.
+            _ => client.leader(topic, index).await?,
         };
-        let response = client.call(&request).await?;
-        let refused = |code: i16| code != 0 && code != TOPIC_ALREADY_EXISTS;
-        if let Some(topic) = response.topics.iter().find(|topic| refused(topic.error_code)) {
-            return Err(BenchError::Refused {
-                what: format!("creating topic {name}"),
-                code: error_name(topic.error_code),
-                message: topic.error_message.as_ref().map(|text| format!(": {text}")).unwrap_or_default(),
-            });
-        }
+        by_leader.add(leader, &topic.name, index);
     }
-    for _ in 0..CREATION_TRIES {
-        match describe_topic(client, name).await? {
-            Some(topic) if topic.is_led() => return Ok(topic),
-            _ => sleep(CREATION_PAUSE).await,
-        }
-    }
-    Err(BenchError::Refused {
-        what: format!("topic {name}"),
-        code: "LEADER_NOT_AVAILABLE".to_owned(),
-        message: ": some partitions have no leader".to_owned(),
-    })
+    let offsets = client.list_offsets(&by_leader, spec).await.complete()?;
+    Ok(offsets.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use client_security::ConnectArgs;
 
-use crate::client::{Brokers, Reached, Topic, ensure_topic};
+use crate::client::{Brokers, ensure_topic};
 use crate::clock::unix_ms;
 use crate::crew::Crew;
 use crate::error::BenchError;
@@ -103,7 +103,7 @@ pub fn run(args: &CommitsArgs) -> Result<(), BenchError> {
 
 fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.connect)?;
-    let (topic, reached) = executor::run(prepare(args, &brokers))??;
+    let (topic, reached) = executor::run(ensure_topic(&brokers, &args.topic, u32::from(args.members)))??;
     let started_unix_ms = unix_ms();
     let target = args.target();
     let crew = Crew {
@@ -134,11 +134,4 @@ fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
         args.members
     ));
     Ok(report)
-}
-
-/// The topic, and how its brokers were reached.
-async fn prepare(args: &CommitsArgs, brokers: &Brokers) -> Result<(Topic, Reached), BenchError> {
-    let mut client = brokers.any().await?;
-    let topic = ensure_topic(&mut client, &args.topic, u32::from(args.members)).await?;
-    Ok((topic, brokers.settings(&client)))
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use glommio::timer::sleep;
-use protocol::error::ErrorCode;
+use kafka_client::{ClassicMember, ClientError, Subscription};
 
 use super::CommitsArgs;
 use crate::client::Brokers;
 use crate::clock::Clock;
 use crate::crew::{Seconds, Worker};
-use crate::error::BenchError;
-use crate::member::{Member, Subscription};
+use crate::error::{BenchError, CONNECTION_LOST};
+use crate::member::Member;
 use crate::stats::{INTERVAL_NS, Interval};
 
 const TICK: Duration = Duration::from_millis(20);
@@ -64,14 +64,14 @@ impl Tally {
 
     fn count_lost_connection(&self) {
         let mut interval = self.interval.borrow_mut();
-        interval.count_error("CONNECTION_LOST", 1);
+        interval.count_error(CONNECTION_LOST, 1);
         interval.reconnects += 1;
     }
 
     /// The run cannot go on.
-    fn fail(&self, error: BenchError) -> Result<(), BenchError> {
+    fn fail(&self, error: ClientError) -> Result<(), BenchError> {
         self.has_failed.set(true);
-        Err(error)
+        Err(error.into())
     }
 }
 
@@ -84,10 +84,13 @@ impl Worker for WorkerSetup {
         let WorkerSetup { args, brokers, members } = self;
         // Members commit what they are told to, whatever the group assigns them.
         let nothing = || Subscription { topic: args.topic.clone(), partitions: Vec::new() };
-        let connected = members.iter().map(|_| Member::connect(&brokers, &args.group, nothing()));
-        let mut connected = try_join_all(connected).await?;
-        try_join_all(connected.iter_mut().map(Member::join)).await?;
-        try_join_all(connected.iter_mut().map(|member| member.settle(usize::from(args.members)))).await?;
+        let join = async || {
+            let mut member =
+                Member::join(&brokers, &args.group, nothing(), usize::from(args.members)).await?;
+            member.connect().await?;
+            Ok::<_, ClientError>(member)
+        };
+        let connected = try_join_all(members.iter().map(|_| join())).await?;
         Ok(connected.into_iter().zip(members).collect())
     }
 
@@ -127,35 +130,38 @@ async fn commit_until_end(
         offset += 1;
         let took_ns = tally.clock.now_ns() - began_ns;
         match outcome {
-            Ok(code) if code.is_none() => tally.count_commit(took_ns),
-            Ok(code) => {
-                tally.interval.borrow_mut().count_error(code.name(), 1);
-                sleep(RETRY_PAUSE).await;
-                let again = match code {
-                    ErrorCode::UNKNOWN_MEMBER_ID
-                    | ErrorCode::ILLEGAL_GENERATION
-                    | ErrorCode::REBALANCE_IN_PROGRESS => member.join().await,
-                    ErrorCode::NOT_COORDINATOR => member.reconnect().await,
-                    _ => Ok(()),
-                };
-                // A connection that is broken shows at the next commit.
-                again.or_else(|error| if error.may_pass() { Ok(()) } else { tally.fail(error) })?;
-            }
-            Err(error) if error.may_pass() => {
-                tally.count_lost_connection();
-                reconnect(&mut member, tally).await?;
-            }
-            Err(error) => tally.fail(error)?,
+            Ok(()) => tally.count_commit(took_ns),
+            Err(error) => recover(&mut member, tally, error).await?,
         }
     }
 }
 
-/// Connects until that works or the run ends.
+/// Counts a failed commit and prepares the member for the next one.
+async fn recover(member: &mut Member, tally: &Tally, error: ClientError) -> Result<(), BenchError> {
+    match error.code() {
+        Some(code) => {
+            tally.interval.borrow_mut().count_error(code.name(), 1);
+            sleep(RETRY_PAUSE).await;
+        }
+        None if error.is_retriable() => tally.count_lost_connection(),
+        None => return tally.fail(error),
+    }
+    // After a retriable failure, the next commit is rejected and the member rejoins then.
+    if ClassicMember::must_rejoin(&error)
+        && let Err(error) = member.rejoin().await
+        && !error.is_retriable()
+    {
+        return tally.fail(error);
+    }
+    reconnect(member, tally).await
+}
+
+/// Restores the member's connection if it has none, retrying until the run ends.
 async fn reconnect(member: &mut Member, tally: &Tally) -> Result<(), BenchError> {
     while tally.clock.now_ns() < tally.seconds.end_ns() && !tally.has_failed.get() {
-        match member.reconnect().await {
+        match member.connect().await {
             Ok(()) => return Ok(()),
-            Err(error) if error.may_pass() => sleep(RETRY_PAUSE).await,
+            Err(error) if error.is_retriable() => sleep(RETRY_PAUSE).await,
             Err(error) => return tally.fail(error),
         }
     }

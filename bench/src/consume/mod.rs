@@ -19,7 +19,9 @@ mod verification;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::client::{Brokers, Reached, Topic, describe_topic};
+use kafka_client::ClientError;
+
+use crate::client::{Brokers, Reached, Topic};
 use crate::clock::{Clock, unix_ms};
 use crate::crew::{Crew, Seconds, Worker};
 use crate::error::BenchError;
@@ -276,23 +278,22 @@ pub fn reading_report(
 
 /// The topic, and how its brokers were reached.
 async fn find(args: &ConsumeArgs, brokers: &Brokers) -> Result<(Topic, Reached), BenchError> {
-    let mut client = brokers.any().await?;
-    match describe_topic(&mut client, &args.target.topic).await? {
-        Some(topic) if !topic.partitions.is_empty() => Ok((topic, brokers.settings(&client))),
-        _ => Err(BenchError::Refused {
-            what: format!("topic {}", args.target.topic),
-            code: "UNKNOWN_TOPIC_OR_PARTITION".to_owned(),
-            message: ": write to it first, for example with 'bench produce'".to_owned(),
-        }),
+    let client = brokers.client();
+    match client.topic(&args.target.topic, false).await {
+        Ok(topic) if !topic.partitions.is_empty() => Ok((topic, brokers.settings(&client).await?)),
+        Ok(_) | Err(ClientError::NoSuchTopic { .. }) => {
+            Err(BenchError::NoSuchTopic(args.target.topic.clone()))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use clap::Parser;
+    use fake_broker::{FakeBroker, Log};
 
     use super::*;
-    use crate::fake_broker::FakeBroker;
 
     #[derive(Parser)]
     struct Line {
@@ -339,7 +340,7 @@ pub(crate) mod tests {
         broker.hang_up_on_fetch();
         let error = try_consume(&broker.address, "--from beginning --give-up-after 300ms")
             .expect_err("nothing can be read");
-        assert!(matches!(&error, BenchError::Connection { .. }), "{error}");
+        assert!(matches!(&error, BenchError::Client(ClientError::Connection { .. })), "{error}");
     }
 
     #[test]
@@ -373,7 +374,7 @@ pub(crate) mod tests {
     }
 
     /// The log as a broker would have it that does not know of its mistake: offsets follow each other.
-    fn renumbered(mut log: crate::fake_broker::Log) -> crate::fake_broker::Log {
+    fn renumbered(mut log: Log) -> Log {
         log.end = 0;
         for bytes in &mut log.batches {
             protocol::records::assign(bytes, log.end, 0, None);

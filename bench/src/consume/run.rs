@@ -9,22 +9,26 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use glommio::timer::sleep;
-use protocol::client::isolation::READ_UNCOMMITTED;
-use protocol::client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use kafka_client::{ClientError, OffsetSpec, Subscription};
+use protocol::error::ErrorCode;
+use protocol::frame::{decode_response, encode_request};
 use protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
-use protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
-use protocol::wire::Few;
+use protocol::messages::{FetchRequest, FetchResponse};
+use protocol::wire::{Few, Message};
 
 use super::session::Session;
 use super::tally::{Checks, Fetched, PartitionTally, next_offset};
 use super::verification::Verification;
 use super::{FetchArgs, Start};
-use crate::client::{ANSWER_LIMIT, Brokers, Client, Connection, Topic, describe_topic, error_name};
+use crate::client::{
+    Brokers, CLIENT_ID, Client, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker,
+    is_leaderless, leaders, list_offsets,
+};
 use crate::clock::Clock;
 use crate::crew::Seconds;
-use crate::error::BenchError;
+use crate::error::{BenchError, counted_name};
 use crate::load::TargetArgs;
-use crate::member::{Member, Subscription};
+use crate::member::Member;
 use crate::stats::{INTERVAL_NS, Interval};
 
 /// Kafka's error codes that a consumer treats in its own way.
@@ -35,8 +39,6 @@ mod code {
 }
 const TICK: Duration = Duration::from_millis(100);
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
-/// How often a new topic is asked for its offsets until its leaders know of it.
-const LEADER_TRIES: u32 = 300;
 /// As often as Kafka's consumers commit by default (`auto.commit.interval.ms`).
 const COMMIT_PERIOD_NS: u64 = 5_000_000_000;
 /// A stamp that is further in the past is none of a running load.
@@ -117,7 +119,7 @@ impl ConsumerEnd {
 pub struct ReadyConsumer {
     setup: ConsumerSetup,
     topic: Topic,
-    control: Client,
+    client: Client,
     member: Option<Member>,
     positions: BTreeMap<i32, i64>,
     ends: Option<BTreeMap<i32, i64>>,
@@ -126,6 +128,8 @@ pub struct ReadyConsumer {
 /// A consumer at work.
 struct Reader {
     setup: ConsumerSetup,
+    /// For metadata and offsets. Fetches use their own connections.
+    client: Client,
     clock: Clock,
     checks: Checks,
     /// When a broker has last answered, since the start of the run.
@@ -146,56 +150,54 @@ struct Reader {
 impl ConsumerSetup {
     /// Finds out where to begin, and where to end if that is known.
     pub async fn prepare(mut self) -> Result<ReadyConsumer, BenchError> {
-        let mut control = self.brokers.any().await?;
-        let mut topic = find_topic(&mut control, &self.target.topic).await?;
-        let mut member = self.join(&topic).await?;
+        let client = self.brokers.client();
+        let member = self.join(&client).await?;
         if let Some(member) = &member {
             self.partitions = member.assigned().to_vec();
         }
-        let level = self.fetch.isolation_level();
-        let mut tries = 1;
-        let latest = loop {
-            match list_offsets(&self.brokers, &topic, &self.partitions, LATEST_TIMESTAMP, level).await {
-                Err(error) if error.is_leaderless() && tries < LEADER_TRIES => tries += 1,
-                outcome => break outcome?,
-            }
-            sleep(RESTART_PAUSE).await;
-            topic = find_topic(&mut control, &self.target.topic).await?;
-        };
+        let spec =
+            if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest };
+        let (topic, latest) = client.retry(async || self.offsets(&client, spec).await, is_leaderless).await?;
         let (mut positions, ends) = match self.start {
             Start::Tail => (latest, None),
             Start::Beginning => {
                 let ends = matches!(self.until, Until::End { .. }).then_some(latest);
-                (
-                    list_offsets(&self.brokers, &topic, &self.partitions, EARLIEST_TIMESTAMP, level).await?,
-                    ends,
-                )
+                (list_offsets(&client, &topic, &self.partitions, OffsetSpec::Earliest).await?, ends)
             }
         };
-        if let Some(member) = &mut member {
+        if let Some(member) = &member {
             positions.extend(member.committed().await?);
         }
-        Ok(ReadyConsumer { setup: self, topic, control, member, positions, ends })
+        Ok(ReadyConsumer { setup: self, topic, client, member, positions, ends })
     }
 
     /// Enters the group, if there is one, and waits until all the run's consumers are in it.
-    async fn join(&self, topic: &Topic) -> Result<Option<Member>, BenchError> {
+    async fn join(&self, client: &Client) -> Result<Option<Member>, ClientError> {
         let Some(plan) = &self.group else {
             return Ok(None);
         };
+        let topic = client.topic(&self.target.topic, false).await?;
         let partitions = topic.partitions.iter().map(|info| info.index).collect();
-        let subscription = Subscription { topic: topic.name.clone(), partitions };
-        let mut member = Member::connect(&self.brokers, &plan.group, subscription).await?;
-        member.join().await?;
-        member.settle(plan.members).await?;
-        Ok(Some(member))
+        let subscription = Subscription { topic: topic.name, partitions };
+        Member::join(&self.brokers, &plan.group, subscription, plan.members).await.map(Some)
+    }
+
+    /// Fresh metadata of the topic, and an offset of each of this consumer's partitions.
+    async fn offsets(
+        &self,
+        client: &Client,
+        spec: OffsetSpec,
+    ) -> Result<(Topic, BTreeMap<i32, i64>), ClientError> {
+        let topic = client.topic(&self.target.topic, false).await?;
+        let offsets = list_offsets(client, &topic, &self.partitions, spec).await?;
+        Ok((topic, offsets))
     }
 }
 
 impl ReadyConsumer {
     /// Reads until the end.
     pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ConsumerEnd, BenchError> {
-        let ReadyConsumer { setup, topic, control, member, positions, ends } = self;
+        let ReadyConsumer { setup, topic, client, member, positions, ends } = self;
         // What a consumer of the run's own producers reads was meant to be sent in the run; others may be late.
         let counted_from = match setup.until {
             Until::Producers { .. } => clock.unix_ns(setup.warmup_ns),
@@ -219,13 +221,14 @@ impl ReadyConsumer {
             seconds,
             stopped: Cell::new(false),
             restart: Cell::new(false),
+            client,
             setup,
         });
         sleep(clock.until(0)).await;
         glommio::spawn_local(reader.clone().tick()).detach();
         let committing =
             member.map(|member| glommio::spawn_local(reader.clone().commit_while_reading(member)));
-        let outcome = reader.read(topic, control).await;
+        let outcome = reader.read(topic).await;
         reader.stopped.set(true);
         if let Some(committing) = committing {
             committing.await;
@@ -241,17 +244,9 @@ impl ReadyConsumer {
     }
 }
 
-async fn find_topic(client: &mut Client, name: &str) -> Result<Topic, BenchError> {
-    describe_topic(client, name).await?.ok_or_else(|| BenchError::Refused {
-        what: format!("topic {name}"),
-        code: "UNKNOWN_TOPIC_OR_PARTITION".to_owned(),
-        message: String::new(),
-    })
-}
-
 /// The partitions by the broker that leads them, in at most `connections` groups each.
 fn by_connection(topic: &Topic, partitions: &[i32], connections: usize) -> BTreeMap<(i32, usize), Vec<i32>> {
-    let leaders: BTreeMap<i32, i32> = topic.partitions.iter().map(|info| (info.index, info.leader)).collect();
+    let leaders = leaders(topic);
     let mut groups: BTreeMap<(i32, usize), Vec<i32>> = BTreeMap::new();
     for (position, partition) in partitions.iter().enumerate() {
         let leader = leaders.get(partition).copied().unwrap_or(-1);
@@ -260,48 +255,9 @@ fn by_connection(topic: &Topic, partitions: &[i32], connections: usize) -> BTree
     groups
 }
 
-/// Offsets of `partitions` at a timestamp or its special values, asked of their leaders. For readers of committed records a partition ends where its oldest
-/// open transaction begins.
-async fn list_offsets(
-    brokers: &Brokers,
-    topic: &Topic,
-    partitions: &[i32],
-    timestamp: i64,
-    isolation_level: i8,
-) -> Result<BTreeMap<i32, i64>, BenchError> {
-    let mut offsets = BTreeMap::new();
-    for ((leader, _), group) in by_connection(topic, partitions, 1) {
-        let mut client = brokers.connect(address(topic, leader)?).await?;
-        let request = protocol::client::list_offsets([(topic.name.as_str(), group)], timestamp);
-        let request = ListOffsetsRequest { isolation_level, ..request };
-        let response = client.call(&request).await?;
-        for answer in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            if answer.error_code != 0 {
-                return Err(BenchError::Refused {
-                    what: format!("offsets of {}-{}", topic.name, answer.partition_index),
-                    code: error_name(answer.error_code),
-                    message: String::new(),
-                });
-            }
-            offsets.insert(answer.partition_index, answer.offset);
-        }
-    }
-    Ok(offsets)
-}
-
-fn address(topic: &Topic, broker: i32) -> Result<&str, BenchError> {
-    topic.brokers.get(&broker).map(String::as_str).ok_or_else(|| BenchError::Refused {
-        what: format!("topic {}", topic.name),
-        code: "LEADER_NOT_AVAILABLE".to_owned(),
-        message: String::new(),
-    })
-}
-
 impl Reader {
     /// Reads until the end, in rounds: a round lasts until a connection breaks or a leader moves.
-    async fn read(&self, topic: Topic, control: Client) -> Result<(), BenchError> {
-        let mut topic = topic;
-        let mut control = Some(control);
+    async fn read(&self, mut topic: Topic) -> Result<(), ClientError> {
         loop {
             self.restart.set(false);
             let partitions = self.unread();
@@ -312,7 +268,7 @@ impl Reader {
             for outcome in join_all(rounds).await {
                 match outcome {
                     Ok(()) => {}
-                    Err(error) if error.may_pass() => trouble = Some(error),
+                    Err(error) if error.is_retriable() => trouble = Some(error),
                     Err(error) => return Err(error),
                 }
             }
@@ -325,21 +281,13 @@ impl Reader {
             }
             self.current.borrow_mut().reconnects += 1;
             sleep(RESTART_PAUSE).await;
-            if control.is_none() {
-                control = self.setup.brokers.any().await.ok();
-            }
-            match &mut control {
-                None => {}
-                Some(client) => match describe_topic(client, &topic.name).await {
-                    Ok(Some(found)) => topic = found,
-                    Ok(None) => {}
-                    Err(_) => control = None,
-                },
+            if let Ok(refreshed) = self.client.topic(&topic.name, false).await {
+                topic = refreshed;
             }
         }
     }
 
-    async fn read_connection(&self, topic: &Topic, leader: i32, group: Vec<i32>) -> Result<(), BenchError> {
+    async fn read_connection(&self, topic: &Topic, leader: i32, group: Vec<i32>) -> Result<(), ClientError> {
         let outcome = self.fetch_loop(topic, leader, &group).await;
         // Who has come to the end leaves the others alone.
         if !self.are_read(self.positions_of(&group)) {
@@ -358,33 +306,43 @@ impl Reader {
         self.stopped.get() || self.restart.get()
     }
 
-    async fn fetch_loop(&self, topic: &Topic, leader: i32, group: &[i32]) -> Result<(), BenchError> {
-        let client = self.setup.brokers.connect(address(topic, leader)?).await?;
-        let version = client.version::<FetchRequest<'_>>()?;
+    async fn fetch_loop(&self, topic: &Topic, leader: i32, group: &[i32]) -> Result<(), ClientError> {
+        if let (true, Some(partition)) = (leader < 0, group.first()) {
+            // Fails, with the reason why the partition is offline.
+            self.client.leader(topic, *partition).await?;
+        }
+        let connection = connect_to_broker(&self.client, leader).await?;
+        let version = connection.require_version::<FetchRequest<'_>>(FetchRequest::VERSIONS)?;
+        let FramedSocket { socket, mut reader } = connection.into_stream();
         let mut session = Session::new(self.positions_of(group));
-        let (mut sender, connection, mut reader) = client.split();
-        sender.send(&connection, &self.request(topic, &mut session), version).await?;
+        let mut correlation_id = 0i32;
+        let mut next_request = |session: &mut Session| {
+            correlation_id = correlation_id.wrapping_add(1);
+            encode_request(correlation_id, Some(CLIENT_ID), &self.request(topic, session), version)
+                .map_err(|error| socket.protocol_error(error))
+        };
+        socket.write_frame(next_request(&mut session)?).await?;
         loop {
-            let limit = ANSWER_LIMIT + Duration::from_millis(self.setup.fetch.max_wait_ms.into());
-            let frame = connection.within(limit, reader.next(&connection)).await?;
+            let limit = REQUEST_TIMEOUT + Duration::from_millis(self.setup.fetch.max_wait_ms.into());
+            let frame = socket.within(limit, reader.next(&socket)).await?;
             let arrived_ns = self.clock.now_ns();
             self.heard_ns.set(arrived_ns);
-            let (_, response) = protocol::frame::decode_response::<FetchResponse<'_>>(frame, version)
-                .map_err(|error| connection.nonsense(error))?;
+            let (_, response) = decode_response::<FetchResponse<'_>>(frame, version)
+                .map_err(|error| socket.protocol_error(error))?;
             self.roll(arrived_ns);
             self.current.borrow_mut().requests += 1;
             if !self.accept(&mut session, &response) {
                 return Ok(());
             }
             // The next request leaves before this answer is looked at, so that the broker works meanwhile.
-            let before: BTreeMap<i32, i64> = self.advance(&connection, &mut session, &response)?;
+            let before: BTreeMap<i32, i64> = self.advance(&socket, &mut session, &response)?;
             let over = self.is_over() || self.group_is_read(&session);
             if !over {
-                sender.send(&connection, &self.request(topic, &mut session), version).await?;
+                socket.write_frame(next_request(&mut session)?).await?;
             }
             for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 if let Some(position) = before.get(&data.partition_index) {
-                    self.count(&connection, data, *position, arrived_ns)?;
+                    self.count(&socket, data, *position, arrived_ns)?;
                 }
             }
             self.positions.borrow_mut().extend(session.positions());
@@ -433,7 +391,7 @@ impl Reader {
             0 => session.answered(response.session_id),
             code::FETCH_SESSION_ID_NOT_FOUND | code::INVALID_FETCH_SESSION_EPOCH => session.reopen(),
             error_code => {
-                self.current.borrow_mut().count_error(&error_name(error_code), 1);
+                self.current.borrow_mut().count_error(ErrorCode(error_code).name(), 1);
                 return false;
             }
         }
@@ -443,10 +401,10 @@ impl Reader {
     /// Moves the session past what arrived; returns where the partitions with data stood before.
     fn advance(
         &self,
-        connection: &Connection,
+        socket: &Socket,
         session: &mut Session,
         response: &FetchResponse<'_>,
-    ) -> Result<BTreeMap<i32, i64>, BenchError> {
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let mut before = BTreeMap::new();
         for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
             let Some(position) = session.position(data.partition_index) else {
@@ -456,7 +414,8 @@ impl Reader {
                 0 => {
                     let records =
                         data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
-                    let next = next_offset(&records, position).map_err(|error| connection.nonsense(error))?;
+                    let next =
+                        next_offset(&records, position).map_err(|error| socket.protocol_error(error))?;
                     if next > position {
                         before.insert(data.partition_index, position);
                         session.advance(data.partition_index, next);
@@ -464,11 +423,11 @@ impl Reader {
                 }
                 code::OFFSET_OUT_OF_RANGE => {
                     // Retention removed what we wanted to read: go on with what is left.
-                    self.current.borrow_mut().count_error(&error_name(data.error_code), 1);
+                    self.current.borrow_mut().count_error(ErrorCode(data.error_code).name(), 1);
                     session.advance(data.partition_index, data.log_start_offset.max(0));
                 }
                 error_code => {
-                    self.current.borrow_mut().count_error(&error_name(error_code), 1);
+                    self.current.borrow_mut().count_error(ErrorCode(error_code).name(), 1);
                     self.restart.set(true);
                 }
             }
@@ -478,22 +437,22 @@ impl Reader {
 
     fn count(
         &self,
-        connection: &Connection,
+        socket: &Socket,
         data: &PartitionData<'_>,
         position: i64,
         arrived_ns: u64,
-    ) -> Result<(), BenchError> {
+    ) -> Result<(), ClientError> {
         let records = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
         let fetched = Fetched { bytes: &records, position, aborted: data.aborted_transactions.as_deref() };
         let arrived_unix_ns = self.clock.unix_ns(arrived_ns);
         let mut tallies = self.tallies.borrow_mut();
         let Some(tally) = tallies.get_mut(&data.partition_index) else {
-            return Err(connection.nonsense("records of a partition that was not asked for"));
+            return Err(socket.protocol_error("fetch response contains a partition that was not requested"));
         };
         let (mut current, mut end) = (self.current.borrow_mut(), self.end.borrow_mut());
         let tallied = tally
             .count(&fetched, self.checks, arrived_unix_ns, &mut current, &mut end.verification)
-            .map_err(|error| connection.nonsense(error))?;
+            .map_err(|error| socket.protocol_error(error))?;
         end.last_arrival_ns = end.last_arrival_ns.max(arrived_ns);
         end.unstamped += tallied.unstamped;
         Ok(())
@@ -565,13 +524,8 @@ impl Reader {
             }
             let offsets: Vec<(i32, i64)> =
                 self.positions.borrow().iter().map(|(partition, offset)| (*partition, *offset)).collect();
-            let name = match member.commit(&offsets).await {
-                Ok(code) if code.is_none() => None,
-                Ok(code) => Some(code.name()),
-                Err(_) => Some("CONNECTION_LOST"),
-            };
-            if let Some(name) = name {
-                self.current.borrow_mut().count_error(&format!("commit: {name}"), 1);
+            if let Err(error) = member.commit(&offsets).await {
+                self.current.borrow_mut().count_error(&format!("commit: {}", counted_name(&error)), 1);
             }
             if self.stopped.get() {
                 return member.leave().await;
@@ -580,11 +534,8 @@ impl Reader {
     }
 
     /// The end of each partition as it is now. Committed records may come right before it, and their transactions are about to be known as ended.
-    async fn find_ends(&self) -> Result<BTreeMap<i32, i64>, BenchError> {
-        let mut client = self.setup.brokers.any().await?;
-        let topic = find_topic(&mut client, &self.setup.target.topic).await?;
-        list_offsets(&self.setup.brokers, &topic, &self.setup.partitions, LATEST_TIMESTAMP, READ_UNCOMMITTED)
-            .await
+    async fn find_ends(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
+        Ok(self.setup.offsets(&self.client, OffsetSpec::Latest).await?.1)
     }
 
     fn roll(&self, now_ns: u64) {

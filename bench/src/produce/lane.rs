@@ -9,17 +9,16 @@ use std::task::Poll;
 use std::time::Duration;
 
 use glommio::timer::sleep;
+use kafka_client::ClientError;
 use protocol::frame::decode_response;
 use protocol::messages::ProduceResponse;
 
-use super::frame::{Frame, VERSIONS};
+use super::frame::Frame;
 use super::worker::{Sent, Worker};
-use crate::client::{Brokers, Client, Connection, FrameReader};
+use crate::client::{Client, Connection, FrameReader, FramedSocket, Socket, connect_to_broker};
 use crate::error::BenchError;
 use crate::signal::Signal;
 
-/// Kafka's API key of Produce.
-const PRODUCE: i16 = 0;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request whose answer has not come.
@@ -35,9 +34,7 @@ pub struct Lane {
     number: usize,
     /// The broker that it leads to, by id; the address may change.
     pub broker: i32,
-    /// Where that broker is.
-    pub address: RefCell<String>,
-    brokers: Brokers,
+    client: Rc<Client>,
     in_flight: RefCell<VecDeque<InFlight>>,
     /// Raised when there may be something to send that was not there before.
     pub wake: Signal,
@@ -48,12 +45,11 @@ pub struct Lane {
 
 impl Lane {
     /// A lane without connection.
-    pub fn new(number: usize, broker: i32, address: String, brokers: Brokers) -> Lane {
+    pub fn new(number: usize, broker: i32, client: Rc<Client>) -> Lane {
         Lane {
             number,
             broker,
-            address: RefCell::new(address),
-            brokers,
+            client,
             in_flight: RefCell::default(),
             wake: Signal::default(),
             doomed: Signal::default(),
@@ -62,31 +58,21 @@ impl Lane {
         }
     }
 
-    /// Connects, and checks that the broker speaks the version of Produce that the run uses.
-    pub async fn connect(&self) -> Result<Client, BenchError> {
-        let address = self.address.borrow().clone();
-        self.brokers.connect(&address).await
+    /// Connects to the lane's broker.
+    pub async fn connect(&self) -> Result<Connection, ClientError> {
+        connect_to_broker(&self.client, self.broker).await
     }
 
-    /// The version of Produce to use with a broker.
-    pub fn produce_version(client: &Client) -> Result<i16, BenchError> {
-        client.versions.choose(PRODUCE, VERSIONS).ok_or_else(|| BenchError::Refused {
-            what: format!("Produce on {}", client.connection.address),
-            code: "UNSUPPORTED_VERSION".to_owned(),
-            message: format!(": versions {} to {} are needed", VERSIONS.start(), VERSIONS.end()),
-        })
-    }
-
-    /// Serves the connection until the worker stops, making it again whenever it breaks. `client` is the first connection.
-    pub async fn run(&self, worker: Rc<Worker>, client: Option<Client>) {
-        let mut next = client;
+    /// Serves the connection until the worker stops, making it again whenever it breaks. `first` is the initial connection.
+    pub async fn run(&self, worker: Rc<Worker>, first: Option<Connection>) {
+        let mut next = first;
         while !worker.is_stopped() {
-            let client = match next.take() {
-                Some(client) => client,
+            let connection = match next.take() {
+                Some(connection) => connection,
                 None => match self.connect().await {
-                    Ok(client) => {
+                    Ok(connection) => {
                         worker.count_reconnect();
-                        client
+                        connection
                     }
                     Err(_) => {
                         worker.refresh.raise();
@@ -95,11 +81,13 @@ impl Lane {
                     }
                 },
             };
-            let outcome = self.serve(&worker, client).await;
+            let outcome = self.serve(&worker, connection).await;
             if worker.is_stopped() {
                 return;
             }
-            if let Err(error @ (BenchError::Protocol { .. } | BenchError::Option(_))) = outcome {
+            if let Err(error @ (BenchError::Client(ClientError::Protocol { .. }) | BenchError::Option(_))) =
+                outcome
+            {
                 worker.fail(error);
                 return;
             }
@@ -110,10 +98,10 @@ impl Lane {
     }
 
     /// Sends and receives until one of both fails or the lane is told to end.
-    async fn serve(&self, worker: &Worker, client: Client) -> Result<(), BenchError> {
-        let Client { connection, mut reader, .. } = client;
-        let mut sending = pin!(self.send(worker, &connection));
-        let mut receiving = pin!(self.receive(worker, &connection, &mut reader));
+    async fn serve(&self, worker: &Worker, connection: Connection) -> Result<(), BenchError> {
+        let FramedSocket { socket, mut reader } = connection.into_stream();
+        let mut sending = pin!(self.send(worker, &socket));
+        let mut receiving = pin!(self.receive(worker, &socket, &mut reader));
         let mut doomed = pin!(self.doomed.wait(None));
         poll_fn(|cx| {
             if let Poll::Ready(outcome) = receiving.as_mut().poll(cx) {
@@ -127,7 +115,7 @@ impl Lane {
         .await
     }
 
-    async fn send(&self, worker: &Worker, connection: &Connection) -> Result<(), BenchError> {
+    async fn send(&self, worker: &Worker, socket: &Socket) -> Result<(), BenchError> {
         let mut frame = Frame::default();
         loop {
             if self.in_flight.borrow().len() >= worker.plan.max_in_flight {
@@ -148,7 +136,7 @@ impl Lane {
             let bytes = worker.build(&mut frame, correlation_id, &mut sent)?;
             let sent_ns = worker.clock.now_ns();
             self.in_flight.borrow_mut().push_back(InFlight { correlation_id, sent_ns, sent });
-            connection.write_all(bytes).await?;
+            socket.write_all(bytes).await?;
             if worker.plan.request.acks == 0 {
                 if let Some(request) = self.in_flight.borrow_mut().pop_front() {
                     worker.written_without_answer(&request.sent);
@@ -161,20 +149,22 @@ impl Lane {
     async fn receive(
         &self,
         worker: &Worker,
-        connection: &Connection,
+        socket: &Socket,
         reader: &mut FrameReader,
     ) -> Result<(), BenchError> {
         loop {
-            let answer = reader.next(connection).await?;
+            let answer = reader.next(socket).await?;
             let (correlation_id, response) =
                 decode_response::<ProduceResponse<'_>>(answer, worker.plan.request.version)
-                    .map_err(|error| connection.nonsense(error))?;
+                    .map_err(|error| socket.protocol_error(error))?;
             let request = self.in_flight.borrow_mut().pop_front();
             let fits = request.is_some_and(|request| {
                 request.correlation_id == correlation_id && worker.answered(&request.sent, &response)
             });
             if !fits {
-                return Err(connection.nonsense("an answer that fits no request in flight"));
+                return Err(socket
+                    .protocol_error("produce response does not match the oldest in-flight request")
+                    .into());
             }
             self.wake.raise();
         }

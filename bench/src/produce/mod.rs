@@ -30,7 +30,7 @@ use protocol::client::parse_acks;
 use protocol::compression::Compression;
 use uuid::Uuid;
 
-use crate::client::{Brokers, Reached, Topic, ensure_topic};
+use crate::client::{Brokers, Topic, ensure_topic};
 use crate::clock::unix_ms;
 use crate::consume::{ConsumerEnd, ConsumerSetup, FetchArgs, Isolation, Start, Until, reading_report};
 use crate::crew::{Crew, Outcome};
@@ -204,7 +204,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), BenchError> {
 /// Makes the load and returns what came of it.
 fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.target.connect)?;
-    let (topic, reached) = executor::run(prepare(args, &brokers))??;
+    let (topic, reached) = executor::run(ensure_topic(&brokers, &args.target.topic, args.partitions))??;
     let cores = args.target.cores()?;
     let producers = args.producers.unwrap_or(cores.len().min(usize::from(u16::MAX)) as u16);
     let args = &ProduceArgs { producers: Some(producers), ..args.clone() };
@@ -357,11 +357,4 @@ fn transactions_of(producers: &[ProducerEnd], seconds: f64) -> Option<Transactio
         writing: Latency::from(&writing),
         ending: Latency::from(&ending),
     })
-}
-
-/// The topic, and how its brokers were reached.
-async fn prepare(args: &ProduceArgs, brokers: &Brokers) -> Result<(Topic, Reached), BenchError> {
-    let mut client = brokers.any().await?;
-    let topic = ensure_topic(&mut client, &args.target.topic, args.partitions).await?;
-    Ok((topic, brokers.settings(&client)))
 }

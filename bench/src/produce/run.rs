@@ -1,21 +1,19 @@
 //! A producer's life: connect, wait for the start, send, follow the leaders, drain, end.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use glommio::timer::sleep;
-use protocol::error::ErrorCode;
-use protocol::messages::InitProducerIdRequest;
+use protocol::messages::ProduceRequest;
 
 use super::ProduceArgs;
 use super::feed::{Feed, Pace};
-use super::frame::RequestFields;
+use super::frame::{RequestFields, VERSIONS};
 use super::lane::Lane;
-use super::transactions::{Coordinator, Numbering, TransactionsEnd, write_all};
+use super::transactions::{Numbering, TransactionsEnd, write_all};
 use super::worker::{Slot, Worker, WorkerPlan};
-use crate::client::{Brokers, CLIENT_ID, Client, Topic, describe_topic};
+use crate::client::{Brokers, CLIENT_ID, Client, Connection, Topic, TransactionalProducer, leaders};
 use crate::clock::Clock;
 use crate::crew::Seconds;
 use crate::error::BenchError;
@@ -27,8 +25,8 @@ use crate::units::Rate;
 const TICK: Duration = Duration::from_millis(100);
 const DRAIN_TICK: Duration = Duration::from_millis(5);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
-/// A broker that has just started may need a while until it hands out producer ids.
-const INIT_PRODUCER_TRIES: u32 = 300;
+/// Kafka's default `transaction.timeout.ms`: after this long the transaction has been aborted anyway.
+const TRANSACTION_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Room for what a request holds besides batches.
 const REQUEST_OVERHEAD: usize = 1024;
 /// Kafka's default for the largest request of a producer.
@@ -79,40 +77,45 @@ impl ProducerSetup {
     pub async fn prepare(self) -> Result<ReadyProducer, BenchError> {
         let shares = self.shares();
         let ProducerSetup { args, brokers, topic, number, source } = self;
-        let connections = usize::from(args.target.connections);
-        let lanes = Rc::new(Lanes { list: RefCell::default(), connections, brokers });
+        let client = Rc::new(brokers.client());
+        // Lanes connect to the addresses that this caches.
+        client.brokers().await?;
+        let lanes = Rc::new(Lanes {
+            list: RefCell::default(),
+            connections: usize::from(args.target.connections),
+            client,
+        });
         let mut slots = Vec::new();
         for (position, (info, share)) in topic.partitions.iter().zip(shares).enumerate() {
-            let lane = lanes.lane_for(&topic, info.leader, position);
+            let lane = lanes.lane_for(info.leader, position);
             let origin = scramble((info.index as u64) << 32 | number as u64);
             let (feed, numbering) = (Feed::new(share), Numbering::default());
             slots.push((Slot { partition: info.index, origin, feed, round: 0, numbering }, lane));
         }
-        let mut clients = Vec::new();
+        let mut connections = Vec::new();
+        let mut version = i16::MAX;
         let list = lanes.list.borrow().clone();
         for lane in &list {
-            clients.push(lane.connect().await?);
+            let connection = lane.connect().await?;
+            version = version.min(connection.require_version::<ProduceRequest<'_>>(VERSIONS)?);
+            connections.push(connection);
         }
-        let mut version = i16::MAX;
-        for client in &clients {
-            version = version.min(Lane::produce_version(client)?);
-        }
-        let mut control = lanes.brokers.any().await?;
         let mut plan = plan(&args, version, source);
-        let mut coordinator = None;
+        let mut transactional = None;
         if args.transactions.transactional {
             let id = format!("{}-{number}", args.transactions.transactional_id);
-            let known = Coordinator::connect(&lanes.brokers, id.clone()).await?;
-            if !known.leaders_add() {
+            let client = brokers.client_with_retry_timeout(TRANSACTION_RETRY_TIMEOUT);
+            let producer = TransactionalProducer::init(client, &id).await?;
+            if !producer.adds_partitions_implicitly() {
                 plan.request.version = version.min(LAST_VERSION_WITHOUT_ADDING);
             }
             plan.request.transactional_id = Some(id);
-            plan.producer = Some(known.producer());
-            coordinator = Some(known);
+            plan.producer = Some(producer.id_and_epoch());
+            transactional = Some(producer);
         } else if args.idempotent {
-            plan.producer = Some(init_producer(&mut control).await?);
+            plan.producer = Some(lanes.client.init_producer_id().await?);
         }
-        Ok(ReadyProducer { args, number, topic, lanes, slots, clients, control, coordinator, plan })
+        Ok(ReadyProducer { args, number, topic, lanes, slots, connections, transactional, plan })
     }
 }
 
@@ -127,10 +130,9 @@ pub struct ReadyProducer {
     lanes: Rc<Lanes>,
     slots: Vec<(Slot, usize)>,
     /// The first connection of each lane.
-    clients: Vec<Client>,
-    control: Client,
-    /// That of its transactional id, if it has one.
-    coordinator: Option<Coordinator>,
+    connections: Vec<Connection>,
+    /// Present with `--transactional`.
+    transactional: Option<TransactionalProducer>,
     plan: WorkerPlan,
 }
 
@@ -154,22 +156,22 @@ pub struct ProducerEnd {
 struct Lanes {
     list: RefCell<Vec<Rc<Lane>>>,
     connections: usize,
-    brokers: Brokers,
+    /// Refreshes the metadata, and knows the brokers' addresses.
+    client: Rc<Client>,
 }
 
 impl Lanes {
     /// The number of the lane to `broker` for the slot at `position`; new lanes are added to `list` without connection.
-    fn lane_for(&self, topic: &Topic, broker: i32, position: usize) -> usize {
+    fn lane_for(&self, broker: i32, position: usize) -> usize {
         let mut list = self.list.borrow_mut();
         let turn = position % self.connections;
         if let Some((number, _)) = list.iter().enumerate().filter(|(_, lane)| lane.broker == broker).nth(turn)
         {
             return number;
         }
-        let address = topic.brokers.get(&broker).cloned().unwrap_or_default();
         let present = list.iter().filter(|lane| lane.broker == broker).count();
         for _ in present..=turn {
-            let lane = Lane::new(list.len(), broker, address.clone(), self.brokers.clone());
+            let lane = Lane::new(list.len(), broker, Rc::clone(&self.client));
             list.push(Rc::new(lane));
         }
         list.len() - 1
@@ -179,7 +181,7 @@ impl Lanes {
 impl ReadyProducer {
     /// Sends until the end of the schedule, and waits for what is in flight.
     pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ProducerEnd, BenchError> {
-        let ReadyProducer { args, number, topic, lanes, slots, clients, control, coordinator, plan } = self;
+        let ReadyProducer { args, number, topic, lanes, slots, connections, transactional, plan } = self;
         let end_ns = seconds.end_ns();
         let producers = args.producers() as f64;
         let pace = match args.rate {
@@ -194,14 +196,14 @@ impl ReadyProducer {
         let worker = Rc::new(Worker::new(plan, clock, pace, slots, seconds));
         sleep(clock.until(0)).await;
         let list = lanes.list.borrow().clone();
-        for (lane, client) in list.into_iter().zip(clients) {
-            spawn_lane(&worker, lane, Some(client));
+        for (lane, connection) in list.into_iter().zip(connections) {
+            spawn_lane(&worker, lane, Some(connection));
         }
-        glommio::spawn_local(follow_leaders(worker.clone(), lanes.clone(), topic.name, control)).detach();
-        if let Some(coordinator) = coordinator {
+        glommio::spawn_local(follow_leaders(worker.clone(), lanes.clone(), topic.name)).detach();
+        if let Some(producer) = transactional {
             let (worker, lanes) = (worker.clone(), lanes.clone());
             let wake = move || lanes.list.borrow().iter().for_each(|lane| lane.wake.raise());
-            glommio::spawn_local(write_all(worker, coordinator, args.transactions.clone(), wake)).detach();
+            glommio::spawn_local(write_all(worker, producer, args.transactions.clone(), wake)).detach();
         }
         tick_until_done(&worker, &lanes, &args).await;
         worker.stop();
@@ -250,34 +252,9 @@ fn plan(args: &ProduceArgs, version: i16, source: u32) -> WorkerPlan {
     }
 }
 
-async fn init_producer(client: &mut Client) -> Result<(i64, i16), BenchError> {
-    let request = InitProducerIdRequest {
-        transactional_id: None,
-        transaction_timeout_ms: i32::MAX,
-        ..Default::default()
-    };
-    let mut tries = 0;
-    loop {
-        let response = client.call(&request).await?;
-        let code = ErrorCode(response.error_code);
-        tries += 1;
-        if code.is_none() {
-            return Ok((response.producer_id, response.producer_epoch));
-        }
-        if !code.is_retriable() || tries == INIT_PRODUCER_TRIES {
-            return Err(BenchError::Refused {
-                what: "a producer id for --idempotent".to_owned(),
-                code: code.name().to_owned(),
-                message: String::new(),
-            });
-        }
-        sleep(REFRESH_PAUSE).await;
-    }
-}
-
-fn spawn_lane(worker: &Rc<Worker>, lane: Rc<Lane>, client: Option<Client>) {
+fn spawn_lane(worker: &Rc<Worker>, lane: Rc<Lane>, connection: Option<Connection>) {
     let worker = worker.clone();
-    glommio::spawn_local(async move { lane.run(worker, client).await }).detach();
+    glommio::spawn_local(async move { lane.run(worker, connection).await }).detach();
 }
 
 /// Hands over seconds and ends connections without answer, until everything has completed or the drain time is over.
@@ -305,31 +282,15 @@ async fn tick_until_done(worker: &Worker, lanes: &Lanes, args: &ProduceArgs) {
 }
 
 /// Looks leaders up whenever a connection finds that it has to, and moves partitions to the connections of their new leaders.
-async fn follow_leaders(worker: Rc<Worker>, lanes: Rc<Lanes>, name: String, control: Client) {
-    let mut control = Some(control);
-    let mut known: BTreeSet<String> = lanes.brokers.bootstrap().iter().cloned().collect();
+async fn follow_leaders(worker: Rc<Worker>, lanes: Rc<Lanes>, name: String) {
     loop {
         worker.refresh.wait(None).await;
         if worker.is_stopped() {
             return;
         }
-        if control.is_none() {
-            control = lanes.brokers.any_of(&known).await.ok();
-        }
-        let found = match &mut control {
-            Some(client) => describe_topic(client, &name).await,
-            None => Ok(None),
-        };
-        match found {
-            Ok(Some(topic)) => {
-                known.extend(topic.brokers.values().cloned());
-                move_partitions(&worker, &lanes, &topic);
-            }
-            Ok(None) => worker.refresh.raise(),
-            Err(_) => {
-                control = None;
-                worker.refresh.raise();
-            }
+        match lanes.client.topic(&name, false).await {
+            Ok(topic) => move_partitions(&worker, &lanes, &topic),
+            Err(_) => worker.refresh.raise(),
         }
         sleep(REFRESH_PAUSE).await;
     }
@@ -338,16 +299,13 @@ async fn follow_leaders(worker: Rc<Worker>, lanes: Rc<Lanes>, name: String, cont
 fn move_partitions(worker: &Rc<Worker>, lanes: &Lanes, topic: &Topic) {
     let before = lanes.list.borrow().len();
     let mut leaderless = false;
-    let leaders: BTreeMap<i32, i32> = topic.partitions.iter().map(|info| (info.index, info.leader)).collect();
+    let (leaders, live) = (leaders(topic), lanes.client.cached_brokers());
     worker.choose_lanes(|position, partition| {
-        let leader = leaders.get(&partition).copied().filter(|leader| topic.brokers.contains_key(leader));
+        let leader = leaders.get(&partition).copied().filter(|leader| live.contains_key(leader));
         leaderless |= leader.is_none();
-        leader.map(|leader| lanes.lane_for(topic, leader, position))
+        leader.map(|leader| lanes.lane_for(leader, position))
     });
     for lane in lanes.list.borrow().iter() {
-        if let Some(address) = topic.brokers.get(&lane.broker) {
-            lane.address.replace(address.clone());
-        }
         lane.wake.raise();
     }
     let new = lanes.list.borrow()[before..].to_vec();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Parser;
+use fake_broker::FakeBroker;
 use protocol::frame::decode_request_header;
 use protocol::messages::ProduceRequest;
 use protocol::records::{BatchView, RecordIter, decompress};
@@ -12,7 +13,6 @@ use super::frame::{Frame, RequestFields, VERSIONS};
 use super::run::ProducerEnd;
 use super::{ProduceArgs, acknowledged_and_not_read, measure};
 use crate::consume::tests::consume_from;
-use crate::fake_broker::FakeBroker;
 use crate::payload::{BatchFields, Filling, Payload, PayloadPlan, Stamp, finish, stamp};
 use crate::report::Report;
 

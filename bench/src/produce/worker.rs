@@ -5,16 +5,17 @@
 
 use std::cell::{Cell, RefCell};
 
+use kafka_client::code_text;
 use protocol::compression::{Compression, compress};
+use protocol::error::ErrorCode;
 use protocol::messages::ProduceResponse;
 
 use super::feed::{Batch, Feed, Next, Pace};
 use super::frame::{BATCH_OVERHEAD, Frame, RequestFields};
 use super::transactions::{Ledger, Numbering, TRANSACTIONAL};
-use crate::client::error_name;
 use crate::clock::Clock;
 use crate::crew::Seconds;
-use crate::error::BenchError;
+use crate::error::{BenchError, CONNECTION_LOST};
 use crate::payload::{BATCH_HEADER_BYTES, BatchFields, Extent, Payload, PayloadPlan, Stamp, finish};
 use crate::signal::Signal;
 use crate::stats::{INTERVAL_NS, Interval};
@@ -338,15 +339,15 @@ impl Worker {
         match error_code {
             code::NONE | code::DUPLICATE_SEQUENCE_NUMBER => self.complete(entry),
             error_code => {
-                let error = protocol::error::ErrorCode(error_code);
-                self.current.borrow_mut().count_error(&error_name(error_code), u64::from(entry.batch.count));
+                let error = ErrorCode(error_code);
+                self.current.borrow_mut().count_error(error.name(), u64::from(entry.batch.count));
                 // Behind a batch that failed, an idempotent producer's later ones are out of order until it is sent again.
                 let order = error_code == code::OUT_OF_ORDER_SEQUENCE_NUMBER && self.plan.producer.is_some();
                 if error.is_retriable() || order {
                     self.refresh.raise();
                     self.send_again(entry);
                 } else {
-                    self.give_up(entry, &error_name(error_code), message);
+                    self.give_up(entry, &code_text(error, message));
                 }
             }
         }
@@ -355,7 +356,7 @@ impl Worker {
     /// The connection is gone: what was in flight on it must be sent again.
     pub fn connection_lost(&self, sent: &[Sent]) {
         for entry in sent {
-            self.current.borrow_mut().count_error("CONNECTION_LOST", u64::from(entry.batch.count));
+            self.current.borrow_mut().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
             self.send_again(entry);
         }
         self.refresh.raise();
@@ -380,7 +381,7 @@ impl Worker {
     fn send_again(&self, entry: &Sent) {
         let failures = self.slots.borrow()[entry.slot].feed.failures_in_a_row();
         if failures >= MOST_RETRIES {
-            return self.give_up(entry, "too many retries", None);
+            return self.give_up(entry, "too many retries");
         }
         self.current.borrow_mut().retried += u64::from(entry.batch.count);
         let not_before = self.clock.now_ns() + RETRY_BACKOFF_NS;
@@ -389,17 +390,14 @@ impl Worker {
         *place = Place::new(place.lane);
     }
 
-    fn give_up(&self, entry: &Sent, why: &str, message: Option<&str>) {
+    fn give_up(&self, entry: &Sent, why: &str) {
         let mut slots = self.slots.borrow_mut();
         slots[entry.slot].feed.give_up();
         self.gave_up.set(self.gave_up.get() + u64::from(entry.batch.count));
         if self.plan.producer.is_some() {
             // The sequence has a gap now: whatever follows would be refused.
-            self.fatal.borrow_mut().get_or_insert(BenchError::Refused {
-                what: format!("idempotent produce to partition {}", slots[entry.slot].partition),
-                code: why.to_owned(),
-                message: message.map(|text| format!(": {text}")).unwrap_or_default(),
-            });
+            let partition = slots[entry.slot].partition;
+            self.fail(BenchError::Failed(format!("idempotent produce to partition {partition}: {why}")));
         }
     }
 

@@ -6,17 +6,14 @@
 //! - [`settings`]: from a file to [`ClientSecurity`];
 //! - [`connector`]: what all connections of a program have in common;
 //! - [`tls`]: what the client agrees on with a broker;
-//! - [`login`]: the client's side of a SASL exchange.
 
 pub mod args;
 pub mod connector;
-pub mod login;
 pub mod profiles;
 pub mod settings;
 pub mod tls;
 
 pub use args::{Cluster, ConnectArgs};
 pub use connector::Connector;
-pub use login::Login;
 pub use profiles::{Profile, Profiles};
 pub use settings::{ClientSecurity, Settings, SettingsError};

@@ -2,12 +2,10 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `coordinator` | requests to the coordinator of the transactional id |
 //! | `ledger` | when each transaction is due, what it has written, how it ended |
 //! | `numbering` | what records are called, so that readers can tell that they get exactly the committed ones |
 //! | `write` | a transaction's way from its beginning to its end |
 
-mod coordinator;
 mod ledger;
 mod numbering;
 mod write;
@@ -16,7 +14,6 @@ use std::time::Duration;
 
 use crate::units;
 
-pub use coordinator::Coordinator;
 pub use ledger::{Ledger, TransactionsEnd};
 pub use numbering::Numbering;
 pub use write::write_all;

@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kafka_client::ClientError;
+
 use super::super::feed::{Batch, Next};
 use super::super::worker::{Place, Slot, Worker};
-use super::coordinator::Coordinator;
 use super::ledger::Ledger;
 use super::{TransactionArgs, is_aborted};
-use crate::error::BenchError;
+use crate::client::TransactionalProducer;
+use crate::error::{BenchError, counted_name};
 use crate::signal::Signal;
 use crate::stats::INTERVAL_NS;
 
@@ -30,7 +32,7 @@ struct Steps {
 /// Writes transactions until none is due any more. `wake` has the worker's connections look for what they can send.
 pub async fn write_all(
     worker: Rc<Worker>,
-    mut coordinator: Coordinator,
+    mut producer: TransactionalProducer,
     args: TransactionArgs,
     wake: impl Fn(),
 ) {
@@ -39,7 +41,7 @@ pub async fn write_all(
     while !worker.is_stopped() {
         match ledger.next(&worker.pace.get(), worker.clock.now_ns()) {
             Next::Ready(transaction) => {
-                let written = write_one(&worker, ledger, &mut coordinator, &transaction, &args, &wake).await;
+                let written = write_one(&worker, ledger, &mut producer, &transaction, &args, &wake).await;
                 if let Err(error) = written {
                     return worker.fail(error);
                 }
@@ -53,7 +55,7 @@ pub async fn write_all(
 async fn write_one(
     worker: &Worker,
     ledger: &Ledger,
-    coordinator: &mut Coordinator,
+    producer: &mut TransactionalProducer,
     transaction: &Batch,
     args: &TransactionArgs,
     wake: impl Fn(),
@@ -61,9 +63,8 @@ async fn write_one(
     let began_ns = worker.clock.now_ns();
     let is_aborted = is_aborted(transaction.first, args.abort_percent);
     let grants = worker.deal(ledger.records_of(transaction));
-    let outcome = coordinator.begin(&worker.plan.request.topic, &worker.partitions_of(&grants)).await;
-    worker.count_troubles(coordinator);
-    outcome?;
+    let count_retry = |error: &ClientError| worker.current.borrow_mut().count_error(counted_name(error), 1);
+    producer.add_partitions(&worker.plan.request.topic, &worker.partitions_of(&grants), count_retry).await?;
     worker.grant(&grants, is_aborted);
     wake();
     ledger.is_written.wait(None).await;
@@ -73,11 +74,9 @@ async fn write_one(
         Signal::default().wait(Some(open)).await;
     }
     let steps = Steps { is_aborted, began_ns, written_ns, ending_ns: worker.clock.now_ns() };
-    let outcome = coordinator.end(!is_aborted).await;
-    worker.count_troubles(coordinator);
-    outcome?;
+    producer.end(!is_aborted, count_retry).await?;
     worker.settle(ledger, transaction, &grants, &steps);
-    worker.begin_epoch(coordinator.producer());
+    worker.begin_epoch(producer.id_and_epoch());
     Ok(())
 }
 
@@ -103,12 +102,6 @@ impl Worker {
             slot.numbering.is_aborted = is_aborted;
             slot.feed.grant(*records);
             places[*number] = Place::new(places[*number].lane);
-        }
-    }
-
-    fn count_troubles(&self, coordinator: &mut Coordinator) {
-        for (name, count) in coordinator.take_troubles() {
-            self.current.borrow_mut().count_error(&name, count);
         }
     }
 

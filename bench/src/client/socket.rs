@@ -1,6 +1,6 @@
-//! One connection to a broker on the glommio executor: whole frames in, whole frames out.
+//! A TCP or TLS connection to a broker on the glommio executor, carrying whole frames.
 //!
-//! Reading and writing may go on at the same time from two futures of one executor. With TLS each costs a copy more; without, nothing.
+//! Two futures of one executor may read and write concurrently. TLS costs one extra copy in each direction.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -12,55 +12,64 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use broker_tls::session::Broken;
+use bytes::Bytes;
 use client_security::{Connector, tls};
 use futures::io::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
+use kafka_client::ClientError;
+use protocol::wire::Few;
 use rustls::CipherSuite;
 
 use super::tls::{SEAL_BYTES, Tls};
-use crate::error::BenchError;
 use crate::{executor, sys};
 
-/// The largest answer that we take; a fetch asks for less. No length prefix below it begins like a record of TLS.
+/// The response size limit; fetches request less. No smaller length prefix starts like a TLS record.
 const MAX_RESPONSE_BYTES: usize = (TLS_ALERT as usize) << 24;
-/// The first byte of what a listener with TLS answers to somebody without.
+/// The first byte that a TLS listener sends to a plaintext client.
 const TLS_ALERT: u8 = 0x15;
-/// Size of the receive buffer before a larger answer makes it grow.
+/// The initial size of the receive buffer.
 const RECEIVE_BYTES: usize = 64 << 10;
+/// Limits the TCP and the TLS handshake each, so that an unreachable broker does not delay a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An open connection.
-pub struct Connection {
-    /// Where it leads, for messages.
-    pub address: String,
+/// An open socket.
+pub struct Socket {
+    /// The broker's `host:port`, for error messages.
+    address: String,
     stream: RefCell<TcpStream>,
     tls: Option<Box<Tls>>,
 }
 
-impl Connection {
-    /// Connects to `address`, a host name or number with a port.
-    pub async fn connect(connector: &Connector, address: &str) -> Result<Connection, BenchError> {
-        let mut connection = Self::connect_plain(address).await?;
-        let refused = |reason: String| BenchError::Tls { address: address.to_owned(), reason };
+impl Socket {
+    /// Connects to `host:port`, and performs the TLS handshake if `connector` requires one.
+    pub async fn connect(
+        connector: &Connector,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Socket, ClientError> {
+        let timeout = timeout.min(CONNECT_TIMEOUT);
+        let mut socket = Self::connect_plain(address, timeout).await?;
+        let refused = |reason: String| ClientError::Tls { address: address.to_owned(), reason };
         if let Some((config, name)) =
             connector.tls_with(address).map_err(|error| refused(error.to_string()))?
         {
             let session = Tls::new(config, name).map_err(|error| refused(error.to_string()))?;
-            connection.within(CONNECT_TIMEOUT, connection.agree(&session)).await?;
-            connection.tls = Some(Box::new(session));
+            socket.within(timeout, socket.handshake(&session)).await?;
+            socket.tls = Some(Box::new(session));
         }
-        Ok(connection)
+        Ok(socket)
     }
 
-    async fn connect_plain(address: &str) -> Result<Connection, BenchError> {
-        let failed = |source| BenchError::Connect { address: address.to_owned(), source };
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    async fn connect_plain(address: &str, timeout: Duration) -> Result<Socket, ClientError> {
+        let failed = |source| ClientError::Connect { address: address.to_owned(), source };
+        let mut last =
+            io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to any address");
         // The resolver blocks; nothing else of the run is under way when connections are made.
         for target in address.to_socket_addrs().map_err(failed)? {
-            match TcpStream::connect_timeout(target, CONNECT_TIMEOUT).await {
+            match TcpStream::connect_timeout(target, timeout).await {
                 Ok(stream) => {
                     stream.set_nodelay(true).map_err(|error| failed(error.into()))?;
-                    return Ok(Connection {
+                    return Ok(Socket {
                         address: address.to_owned(),
                         stream: RefCell::new(stream),
                         tls: None,
@@ -72,40 +81,40 @@ impl Connection {
         Err(failed(last))
     }
 
-    /// Says that the connection broke.
-    pub fn broken(&self, source: io::Error) -> BenchError {
-        BenchError::Connection { address: self.address.clone(), source }
+    /// The error for a lost connection.
+    fn io_error(&self, source: io::Error) -> ClientError {
+        ClientError::Connection { address: self.address.clone(), source }
     }
 
-    /// Says that the broker's bytes make no sense.
-    pub fn nonsense(&self, reason: impl ToString) -> BenchError {
-        BenchError::Protocol { address: self.address.clone(), reason: reason.to_string() }
+    /// The error for a malformed response.
+    pub fn protocol_error(&self, reason: impl ToString) -> ClientError {
+        ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 
-    /// Waits for an answer of the broker's, but not longer than `limit`: after that the connection counts as broken.
+    /// Waits up to `limit` for a response. After a timeout the socket must not be used again.
     pub async fn within<T>(
         &self,
         limit: Duration,
-        answer: impl Future<Output = Result<T, BenchError>>,
-    ) -> Result<T, BenchError> {
-        executor::within(limit, answer).await.unwrap_or_else(|| {
-            let waited = format!("no answer for {limit:?}");
-            Err(self.broken(io::Error::new(io::ErrorKind::TimedOut, waited)))
+        response: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        executor::within(limit, response).await.unwrap_or_else(|| {
+            let waited = format!("no response within {limit:?}");
+            Err(self.io_error(io::Error::new(io::ErrorKind::TimedOut, waited)))
         })
     }
 
-    /// What encrypts the connection, if anything does.
+    /// The negotiated cipher suite, if the connection uses TLS.
     pub fn cipher(&self) -> Option<CipherSuite> {
         self.tls.as_ref()?.cipher()
     }
 
-    /// Begins the session.
-    async fn agree(&self, session: &Tls) -> Result<(), BenchError> {
+    /// Performs the TLS handshake.
+    async fn handshake(&self, session: &Tls) -> Result<(), ClientError> {
         let mut received = 0;
         let mut memory = session.memory();
         loop {
             if let Err(broken) = session.open(memory, received, &mut []) {
-                return Err(self.session_broken(broken).await);
+                return Err(self.fail_session(broken).await);
             }
             self.send_all(&session.take_reply()).await?;
             if !session.is_handshaking() {
@@ -113,28 +122,37 @@ impl Connection {
             }
             memory = session.memory();
             received = match self.receive_some(&mut memory).await {
-                Err(BenchError::Connection { source, .. })
+                Err(ClientError::Connection { source, .. })
                     if source.kind() == io::ErrorKind::UnexpectedEof =>
                 {
-                    let reason = "it has hung up: is this a listener with TLS?".to_owned();
-                    return Err(BenchError::Tls { address: self.address.clone(), reason });
+                    let reason = "the broker closed the connection during the handshake; check that this is a TLS listener".to_owned();
+                    return Err(ClientError::Tls { address: self.address.clone(), reason });
                 }
                 outcome => outcome?,
             };
         }
     }
 
-    /// Tells the broker why the session ends, and the caller too.
-    async fn session_broken(&self, Broken { error, alert }: Broken) -> BenchError {
-        // It may be gone already.
+    /// Sends the TLS alert to the broker and returns the error.
+    async fn fail_session(&self, Broken { error, alert }: Broken) -> ClientError {
+        // The broker may have closed the connection already.
         let _ = self.send_all(&alert).await;
-        BenchError::Tls { address: self.address.clone(), reason: tls::explained(&error) }
+        ClientError::Tls { address: self.address.clone(), reason: tls::explained(&error) }
     }
 
-    pub async fn write_all(&self, bytes: &[u8]) -> Result<(), BenchError> {
+    /// Writes an encoded request.
+    pub async fn write_frame(&self, frame: Few<Bytes>) -> Result<(), ClientError> {
+        for segment in frame {
+            self.write_all(&segment).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes all of `bytes`, encrypted if the connection uses TLS.
+    pub async fn write_all(&self, bytes: &[u8]) -> Result<(), ClientError> {
         let Some(tls) = &self.tls else { return self.send_all(bytes).await };
         for piece in bytes.chunks(SEAL_BYTES) {
-            let used_up = || self.broken(io::Error::other("the TLS session is used up"));
+            let used_up = || self.io_error(io::Error::other("the TLS session cannot encrypt more data"));
             let (memory, filled) = tls.seal(piece).ok_or_else(used_up)?;
             self.send_all(&memory[..filled]).await?;
             tls.give_back(memory);
@@ -142,41 +160,41 @@ impl Connection {
         Ok(())
     }
 
-    async fn send_all(&self, bytes: &[u8]) -> Result<(), BenchError> {
+    async fn send_all(&self, bytes: &[u8]) -> Result<(), ClientError> {
         let mut rest = bytes;
         while !rest.is_empty() {
             match poll_fn(|cx| self.poll_write(cx, rest)).await {
-                Ok(0) => return Err(self.broken(io::ErrorKind::WriteZero.into())),
+                Ok(0) => return Err(self.io_error(io::ErrorKind::WriteZero.into())),
                 Ok(written) => rest = &rest[written..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.broken(error)),
+                Err(error) => return Err(self.io_error(error)),
             }
         }
         Ok(())
     }
 
-    async fn read_some(&self, into: &mut [u8]) -> Result<usize, BenchError> {
+    async fn read_some(&self, into: &mut [u8]) -> Result<usize, ClientError> {
         let Some(tls) = &self.tls else { return self.receive_some(into).await };
         let mut read = tls.take(into);
-        // A record of the session itself has no content.
+        // TLS control records carry no application data.
         while read == 0 {
             let mut memory = tls.memory();
             let received = self.receive_some(&mut memory).await?;
             read = match tls.open(memory, received, into) {
                 Ok(read) => read,
-                Err(broken) => return Err(self.session_broken(broken).await),
+                Err(broken) => return Err(self.fail_session(broken).await),
             };
         }
         Ok(read)
     }
 
-    async fn receive_some(&self, into: &mut [u8]) -> Result<usize, BenchError> {
+    async fn receive_some(&self, into: &mut [u8]) -> Result<usize, ClientError> {
         loop {
             match poll_fn(|cx| self.poll_read(cx, into)).await {
-                Ok(0) => return Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(self.io_error(io::ErrorKind::UnexpectedEof.into())),
                 Ok(read) => return Ok(read),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.broken(error)),
+                Err(error) => return Err(self.io_error(error)),
             }
         }
     }
@@ -214,24 +232,26 @@ impl FrameReader {
     }
 
     /// Waits for the next whole frame and returns its bytes, without the length prefix. They stay until the next call.
-    pub async fn next(&mut self, connection: &Connection) -> Result<&[u8], BenchError> {
-        self.fill(connection, 4).await?;
+    pub async fn next(&mut self, socket: &Socket) -> Result<&[u8], ClientError> {
+        self.fill(socket, 4).await?;
         let prefix = &self.buffer[self.start..self.start + 4];
         let len = i32::from_be_bytes([prefix[0], prefix[1], prefix[2], prefix[3]]);
         let len = usize::try_from(len).ok().filter(|len| *len < MAX_RESPONSE_BYTES).ok_or_else(|| {
-            connection.nonsense(match prefix[0] {
-                TLS_ALERT => "this is TLS: --command-config names a file with security.protocol".to_owned(),
-                _ => format!("length prefix of {len}"),
+            socket.protocol_error(match prefix[0] {
+                TLS_ALERT => {
+                    "the listener requires TLS; set security.protocol in the --command-config file".to_owned()
+                }
+                _ => format!("invalid response size {len}"),
             })
         })?;
-        self.fill(connection, 4 + len).await?;
+        self.fill(socket, 4 + len).await?;
         let frame = self.start + 4..self.start + 4 + len;
         self.start = frame.end;
         Ok(&self.buffer[frame])
     }
 
     /// Receives until `wanted` bytes lie at the start.
-    async fn fill(&mut self, connection: &Connection, wanted: usize) -> Result<(), BenchError> {
+    async fn fill(&mut self, socket: &Socket, wanted: usize) -> Result<(), ClientError> {
         while self.end - self.start < wanted {
             if self.start + wanted > self.buffer.len() || self.start == self.end {
                 self.buffer.copy_within(self.start..self.end, 0);
@@ -241,7 +261,7 @@ impl FrameReader {
             if self.buffer.len() < wanted {
                 self.buffer.resize(wanted.next_power_of_two(), 0);
             }
-            self.end += connection.read_some(&mut self.buffer[self.end..]).await?;
+            self.end += socket.read_some(&mut self.buffer[self.end..]).await?;
         }
         Ok(())
     }
@@ -254,23 +274,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_says_nothing_is_not_waited_for_for_ever() {
+    fn a_read_from_a_silent_broker_times_out() {
         let mute = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
         let address = mute.local_addr().expect("bound").to_string();
         for spins in [false, true] {
             let address = address.clone();
             let waiting =
                 executor::spawn(executor::choose_cores(None).expect("a core")[0], spins, || async move {
-                    let connection = Connection::connect(&Connector::default(), &address).await?;
+                    let socket = Socket::connect(&Connector::default(), &address, CONNECT_TIMEOUT).await?;
                     let mut reader = FrameReader::new();
-                    connection
-                        .within(Duration::from_millis(50), reader.next(&connection))
-                        .await
-                        .map(<[u8]>::len)
+                    socket.within(Duration::from_millis(50), reader.next(&socket)).await.map(<[u8]>::len)
                 });
             let outcome = waiting.expect("an executor").join().expect("no panic");
-            let error = outcome.expect_err("no answer").to_string();
-            assert!(error.contains("no answer for 50ms"), "{error}");
+            let error = outcome.expect_err("a timeout").to_string();
+            assert!(error.contains("no response within 50ms"), "{error}");
         }
     }
 }
