@@ -29,6 +29,8 @@ mod offsets;
 mod pool;
 mod produce;
 mod sasl;
+#[cfg(test)]
+mod tests;
 mod transaction;
 mod transport;
 

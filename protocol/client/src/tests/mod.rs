@@ -1,0 +1,8 @@
+//! Tests of whole operations, against scripted brokers on an in-memory transport with virtual time.
+
+mod connection;
+mod groups;
+mod mock;
+mod routing;
+#[cfg(feature = "acls")]
+mod transactions;
