@@ -47,7 +47,7 @@ struct Logging {
 /// Sets up logging for the whole process; the error says what is wrong with the filter.
 pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
     let filter = EnvFilter::try_new(aliases::resolved(directives)).map_err(|error| {
-        format!("log filter {:?} is not allowed ({error}); allowed: levels such as info, and info,broker::net=debug", directives)
+        format!("invalid log filter {:?} ({error}); expected a level such as info, or a list such as info,broker::net=debug", directives)
     })?;
     // journald adds the time itself.
     let under_journald = std::env::var_os("JOURNAL_STREAM").is_some();
@@ -130,7 +130,7 @@ pub enum LevelError {
     #[error("Removing the log level of the root logger is not allowed")]
     RootRemoved,
     /// The logging of this process cannot be changed.
-    #[error("the log levels cannot be changed: {0}")]
+    #[error("cannot change the log levels: {0}")]
     Fixed(String),
 }
 

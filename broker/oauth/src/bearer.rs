@@ -104,7 +104,9 @@ impl TokenKeys {
         if let Some(issuer) = &self.issuer
             && claims["iss"].as_str().ok_or_else(|| missing("iss"))? != issuer
         {
-            return Err(BearerError::InvalidClaim("is not from sasl.oauthbearer.expected.issuer"));
+            return Err(BearerError::InvalidClaim(
+                "has an issuer other than sasl.oauthbearer.expected.issuer",
+            ));
         }
         if !self.audience.is_empty() {
             let audience = match &claims["aud"] {
@@ -113,7 +115,9 @@ impl TokenKeys {
                 _ => return Err(missing("aud")),
             };
             if !audience.iter().any(|one| self.audience.iter().any(|expected| one == expected)) {
-                return Err(BearerError::InvalidClaim("is not for sasl.oauthbearer.expected.audience"));
+                return Err(BearerError::InvalidClaim(
+                    "has no audience in sasl.oauthbearer.expected.audience",
+                ));
             }
         }
         // Kafka trims the name with Java's `String.trim`.
@@ -135,7 +139,7 @@ impl TokenKeys {
         }
         let (payload, signature) = (decode(payload)?, decode(signature)?);
         if signature.is_empty() {
-            return Err(Malformed("it is not signed"));
+            return Err(Malformed("missing signature"));
         }
         let keys = self.keys.candidates(&header.alg, header.kid.as_deref());
         if !keys.iter().any(|key| key.verifies(&header.alg, signed.as_bytes(), &signature)) {
@@ -154,7 +158,7 @@ impl TokenKeys {
             .is_some_and(|kind| ["jwt", "application/jwt"].contains(&kind.to_ascii_lowercase().as_str()));
         match std::str::from_utf8(&payload) {
             Ok(inner) if is_nested && levels_left > 1 => self.verified_claims(inner, levels_left - 1),
-            _ => Err(Malformed("the payload is no JSON object")),
+            _ => Err(Malformed("the payload is not a JSON object")),
         }
     }
 }

@@ -96,7 +96,7 @@ impl Background {
     /// Changes the number of idle-priority threads; one that is too many ends behind the jobs that wait now.
     pub fn set_threads(&self, threads: usize) {
         if let Err(error) = self.try_set_threads(threads) {
-            broker_log::warn!(%error, threads, "a background thread could not be started");
+            broker_log::warn!(%error, threads, "cannot start a background thread");
         }
     }
 
@@ -162,14 +162,14 @@ fn become_idle_priority() {
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: thread 0 is the calling one, and the pointer is to a valid sched_param.
     if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &parameters) } != 0 {
-        broker_log::warn!(error = %io::Error::last_os_error(), "background thread keeps its normal priority");
+        broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of a background thread");
     }
 }
 
 fn become_low_priority() {
     // SAFETY: a plain call; process 0 is the calling thread on Linux.
     if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, RELIEF_NICE) } != 0 {
-        broker_log::warn!(error = %io::Error::last_os_error(), "background thread keeps its normal priority");
+        broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of a background thread");
     }
 }
 

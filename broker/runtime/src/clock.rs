@@ -55,7 +55,7 @@ impl DeletionClock {
             broker_log::info!(
                 away_ms,
                 proving_ms = guard.proving_ms(),
-                "this broker has not written for long, or the wall clock is wrong: nothing is deleted by it before it has gone on for a while"
+                "the last write was long ago, or the wall clock is wrong; delaying time-based deletion until the clock has run steadily"
             );
         }
         let clock = DeletionClock {
@@ -79,12 +79,14 @@ impl DeletionClock {
                 broker_log::warn!(
                     ahead_ms,
                     proving_ms = guard.proving_ms(),
-                    "the wall clock has jumped: nothing is deleted by its new time before it has gone on from there for a while"
+                    "the wall clock has jumped; time-based deletion ignores the new time until the clock has run steadily"
                 );
             }
-            Some(ClockEvent::Returned) => broker_log::info!("the wall clock is back where it was"),
+            Some(ClockEvent::Returned) => {
+                broker_log::info!("the wall clock has returned to its previous time")
+            }
             Some(ClockEvent::Proven) => {
-                broker_log::info!("the wall clock has gone on: data is deleted by it again");
+                broker_log::info!("the wall clock has run steadily; resuming time-based deletion");
             }
         }
         proven_ms
@@ -109,13 +111,13 @@ impl DeletionClock {
     pub fn collect(&self, samples: &mut Samples) {
         samples.counter(
             "broker_clock_jumps_total",
-            "How often the wall clock was set by more than two seconds.",
+            "Wall clock jumps of more than two seconds.",
             &[],
             self.jumps.load(Ordering::Relaxed),
         );
         samples.gauge(
             "broker_clock_doubted_seconds",
-            "By how much the wall clock has jumped, while nothing is deleted by it for that reason; else 0.",
+            "Size in seconds of a wall clock jump that time-based deletion does not follow yet; otherwise 0.",
             &[],
             self.doubted_ms() as f64 / 1_000.0,
         );

@@ -62,8 +62,8 @@ impl Descriptors {
         let least = fixed + needs.shards * LEAST_OF_SHARD + ADMIN_RESERVED as u64 + CLIENTS_MIN;
         if limit < least {
             return Err(format!(
-                "The limit on open files is {limit}; with {} shards the broker needs {least}, and one more for each further client. Raise it: \
-                 LimitNOFILE=1048576 in the systemd unit, --ulimit nofile=1048576 for a container, `ulimit -n` in the shell; or use fewer cores",
+                "the open file limit is {limit}, but with {} shards the broker needs {least}, plus one per additional client; raise it \
+                 with LimitNOFILE=1048576 in the systemd unit, --ulimit nofile=1048576 for a container or `ulimit -n` in the shell, or use fewer cores",
                 needs.shards
             ));
         }

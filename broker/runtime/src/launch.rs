@@ -24,7 +24,7 @@ pub struct ExecutorThread<T>(JoinHandle<io::Result<T>>);
 impl<T> ExecutorThread<T> {
     /// Waits for its end: what its future came to, or why there is nothing of the kind.
     pub fn join(self) -> io::Result<T> {
-        self.0.join().unwrap_or_else(|_| Err(io::Error::other("the executor's thread panicked")))
+        self.0.join().unwrap_or_else(|_| Err(io::Error::other("the executor thread panicked")))
     }
 }
 
@@ -48,7 +48,7 @@ where
         Ok(()) => Ok(ExecutorThread(thread)),
         Err(mpsc::RecvError) => {
             let ended = ExecutorThread(thread).join();
-            Err(ended.err().unwrap_or_else(|| io::Error::other("the executor has not run")))
+            Err(ended.err().unwrap_or_else(|| io::Error::other("the executor did not start")))
         }
     }
 }

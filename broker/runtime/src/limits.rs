@@ -35,8 +35,8 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
     let needed = journal_file_bytes.max(SEGMENT_BYTES_MAX);
     match raise(libc::RLIMIT_FSIZE) {
         Ok(bytes) if bytes < needed => Err(format!(
-            "The limit on the size of files is {bytes} bytes; segments and journal files may have {needed}. Raise it: LimitFSIZE=infinity in the systemd \
-             unit, or `ulimit -f unlimited` in the shell."
+            "the file size limit is {bytes} bytes, but segments and journal files can reach {needed}; raise it with LimitFSIZE=infinity in the \
+             systemd unit or `ulimit -f unlimited` in the shell"
         )),
         _ => Ok(()),
     }

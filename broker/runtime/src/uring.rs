@@ -19,8 +19,8 @@ pub fn check() -> Result<(), String> {
 fn check_memlock() -> Result<(), String> {
     match limits::raise(libc::RLIMIT_MEMLOCK) {
         Ok(bytes) if bytes < MEMLOCK_BYTES_MIN => Err(format!(
-            "The limit on locked memory is {bytes} bytes; io_uring needs at least {MEMLOCK_BYTES_MIN}. \
-             Raise it: LimitMEMLOCK=infinity in the systemd unit, or `ulimit -l 8192` in the shell (memlock in /etc/security/limits.conf)."
+            "the locked memory limit is {bytes} bytes, but io_uring needs at least {MEMLOCK_BYTES_MIN}; \
+             raise it with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l 8192` in the shell (memlock in /etc/security/limits.conf)"
         )),
         _ => Ok(()),
     }
@@ -47,20 +47,20 @@ fn disabled_setting() -> Option<String> {
 fn explain(error: &io::Error, disabled: Option<&str>) -> String {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), Some(level @ ("1" | "2"))) => format!(
-            "The broker needs io_uring, which this system has switched off (kernel.io_uring_disabled = {level}). \
-             Allow it: `sysctl kernel.io_uring_disabled=0`, and the same line in /etc/sysctl.d/ to keep it."
+            "the broker needs io_uring, which is disabled on this system (kernel.io_uring_disabled = {level}); \
+             enable it with `sysctl kernel.io_uring_disabled=0`, and add that setting to /etc/sysctl.d/ to make it permanent"
         ),
-        (Some(libc::EPERM | libc::EACCES), _) => "The broker needs io_uring, but io_uring_setup is refused, most likely by a seccomp \
-             filter of the container or service. Allow io_uring_setup, io_uring_enter and io_uring_register: with Docker or Podman \
-             `--security-opt seccomp=profile.json` (or seccomp=unconfined), under systemd take them out of SystemCallFilter=."
+        (Some(libc::EPERM | libc::EACCES), _) => "the broker needs io_uring, but io_uring_setup is not permitted, probably by the seccomp \
+             filter of the container or service; allow io_uring_setup, io_uring_enter and io_uring_register: with Docker or Podman, use \
+             `--security-opt seccomp=profile.json` (or seccomp=unconfined); with systemd, allow them in SystemCallFilter="
             .into(),
         (Some(libc::ENOSYS), _) => {
-            "The broker needs io_uring, which this kernel does not have. Use Linux 5.19 or later, with CONFIG_IO_URING.".into()
+            "the broker needs io_uring, which this kernel does not support; use Linux 5.19 or later with CONFIG_IO_URING".into()
         }
-        (Some(libc::ENOMEM), _) => "The broker needs io_uring, but the kernel has no locked memory left for a ring. \
-             Raise the limit: LimitMEMLOCK=infinity in the systemd unit, or `ulimit -l` in the shell."
+        (Some(libc::ENOMEM), _) => "the broker needs io_uring, but there is not enough locked memory for a ring; \
+             raise the limit with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l` in the shell"
             .into(),
-        _ => format!("The broker needs io_uring, but io_uring_setup fails: {error}."),
+        _ => format!("the broker needs io_uring, but io_uring_setup failed: {error}"),
     }
 }
 

@@ -45,7 +45,7 @@ fn a_port_that_another_broker_uses_is_refused() {
         .expect("it runs");
     let text = String::from_utf8(output.stderr).expect("text");
     assert_eq!(output.status.code(), Some(1));
-    assert!(text.contains("Another process uses the port"), "{text}");
+    assert!(text.contains("another process is using the port"), "{text}");
     first.terminate();
 }
 
@@ -77,7 +77,7 @@ fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
         let output = ended.wait_with_output().expect("it has ended");
         let text = String::from_utf8(output.stderr).expect("text");
         assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains("Another process uses the port"), "{text}");
+        assert!(text.contains("another process is using the port"), "{text}");
         running.kill().expect("killed");
         running.wait().expect("gone");
     }
@@ -108,9 +108,7 @@ fn a_broker_that_was_killed_or_stopped_is_started_again_on_its_ports() {
 #[test]
 fn limits_that_a_broker_cannot_work_with_are_told_at_the_start() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    for (limit, told) in
-        [("-n 64", "The limit on open files is 64"), ("-f 1000", "The limit on the size of files")]
-    {
+    for (limit, told) in [("-n 64", "the open file limit is 64"), ("-f 1000", "the file size limit is")] {
         let output = with_limit(&broker_command(dir.path()), limit).output().expect("it runs");
         let text = String::from_utf8(output.stderr).expect("text");
         assert_eq!(output.status.code(), Some(1), "{text}");
@@ -175,7 +173,7 @@ fn idle_connections_do_not_take_the_files_that_data_needs() {
         assert_eq!(errors, vec![0; PARTITIONS as usize]);
     }
     let told = std::fs::read_to_string(&log_name).expect("readable");
-    let lines = told.matches("connections are closed at once").count();
+    let lines = told.matches("rejecting new connections").count();
     assert!((1..5).contains(&lines), "{told}");
 
     drop(idle);

@@ -78,8 +78,11 @@ fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() 
     connect(Some(certificate(dir.path(), "carol", &known, 4000))).expect("let in");
     assert_eq!(refused(&broker), 0.0);
     let causes = [
-        (None, "the client shows no certificate"),
-        (Some(certificate(dir.path(), "eve", &stranger, 4000)), "no authority in ssl.truststore.location"),
+        (None, "the client sent no certificate"),
+        (
+            Some(certificate(dir.path(), "eve", &stranger, 4000)),
+            "not signed by a CA in ssl.truststore.location",
+        ),
         (Some(certificate(dir.path(), "old", &known, 2001)), "it has expired"),
     ];
     for (place, (shown, cause)) in causes.into_iter().enumerate() {

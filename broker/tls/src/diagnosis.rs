@@ -21,16 +21,16 @@ fn explained(error: &Error) -> String {
     match error {
         Error::InvalidMessage(
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
-        ) => "this is no TLS, and the listener has TLS: the client needs security.protocol=SSL or SASL_SSL"
+        ) => "received plaintext on a TLS listener; the client needs security.protocol=SSL or SASL_SSL"
             .to_owned(),
         Error::AlertReceived(alert) => {
-            format!("the client does not like this broker's certificate or TLS version ({alert:?})")
+            format!("the client rejected this broker's certificate or TLS version ({alert:?})")
         }
         Error::NoCertificatesPresented => {
-            "the client shows no certificate, and ssl.client.auth is required".to_owned()
+            "the client sent no certificate, but ssl.client.auth is required".to_owned()
         }
         Error::InvalidCertificate(problem) => {
-            format!("the client's certificate is not accepted: {}", problem_of(problem))
+            format!("client certificate rejected: {}", problem_of(problem))
         }
         other => format!("TLS: {other}"),
     }
@@ -39,19 +39,19 @@ fn explained(error: &Error) -> String {
 /// What is wrong with a client's certificate.
 fn problem_of(problem: &CertificateError) -> String {
     let words = match problem {
-        CertificateError::UnknownIssuer => "no authority in ssl.truststore.location has signed it",
+        CertificateError::UnknownIssuer => "it is not signed by a CA in ssl.truststore.location",
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "it is not valid yet; are the clocks right?"
+            "it is not valid yet; check the clocks"
         }
-        CertificateError::Revoked => "it is in the list of revoked ones (ssl.crl.location)",
+        CertificateError::Revoked => "it is revoked (ssl.crl.location)",
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "it is not for clients (extendedKeyUsage=clientAuth)"
+            "it is not valid for client authentication (needs extendedKeyUsage=clientAuth)"
         }
         other => {
             let problem = format!("{other:?}");
             let advice = if problem.contains("UnsupportedCertVersion") {
-                "; it is of X.509 version 1: openssl x509 -req makes version 3 with -extfile"
+                "; it is an X.509 version 1 certificate: pass -extfile to openssl x509 -req to create version 3"
             } else if problem.contains("CaUsedAsEndEntity") {
                 "; it has CA:TRUE, so it is trusted only if it is itself in ssl.truststore.location"
             } else {

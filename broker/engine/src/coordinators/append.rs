@@ -49,7 +49,7 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
             topic = C::TOPIC,
             partition = partition.index,
             bytes = builder.uncompressed_size(),
-            "what a coordinator has to keep is larger than max.message.bytes of its topic"
+            "coordinator records exceed max.message.bytes of their topic"
         );
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
@@ -73,7 +73,7 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     let context = AppendContext { leader_epoch, now_ms, origin: Origin::Coordinator, transaction_version: 0 };
     let appended = partition.log.append(host, &batch, &validated, context, true);
     let appended = appended.map_err(|error| {
-        broker_log::warn!(topic = C::TOPIC, partition = partition.index, %error, "a coordinator's decision cannot be appended");
+        broker_log::warn!(topic = C::TOPIC, partition = partition.index, %error, "cannot append coordinator records");
         match error.code() {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::NOT_LEADER_OR_FOLLOWER => {
                 ErrorCode::NOT_COORDINATOR
@@ -98,7 +98,7 @@ fn gather<'a, R: CoordinatorRecord<'a>>(
     let mut builder = BatchBuilder::with_capacity(options, (256 * records.len()).min(max_bytes));
     for record in records {
         let (key, value) = record.encode().map_err(|error| {
-            broker_log::error!(%error, "a coordinator's record cannot be encoded");
+            broker_log::error!(%error, "cannot encode a coordinator record");
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
         let bytes = key.len() + RECORD_OVERHEAD_BYTES;

@@ -33,11 +33,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// Why a partition cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
-    #[error("it cannot be read: {0}")]
+    #[error("read failed: {0}")]
     Read(#[from] ReadError),
-    #[error("a batch is damaged: {0}")]
+    #[error("corrupt record batch: {0}")]
     Batch(#[from] BatchError),
-    #[error("offset {offset}: {error}. A newer version of the broker may have written it")]
+    #[error("offset {offset}: {error}; the record may have been written by a newer broker version")]
     Record { offset: i64, error: String },
 }
 
@@ -103,7 +103,7 @@ async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitio
                 broker_log::info!(
                     topic = C::TOPIC,
                     partition = partition.index,
-                    "a coordinator is loaded after all"
+                    "coordinator loaded after an earlier failure"
                 );
                 return;
             }
@@ -125,7 +125,7 @@ async fn try_to_load<H: CoordinatorHost<C>, C: Coordinator>(
             topic = C::TOPIC,
             partition = partition.index,
             %error,
-            "the coordinator of a partition cannot be loaded; its clients are told COORDINATOR_NOT_AVAILABLE"
+            "cannot load coordinator; its clients get COORDINATOR_NOT_AVAILABLE"
         );
         *partition.state.borrow_mut() = PartitionState::Failed;
     }

@@ -50,7 +50,7 @@ impl CopyOutcome {
 
 /// The topic takes records from producers, and so from nobody else.
 pub fn no_mirror() -> AppendFailure {
-    let message = "the topic is no copy of a topic in another cluster (any more)";
+    let message = "The topic is not, or is no longer, a mirror of a topic in another cluster.";
     AppendFailure::explained(ErrorCode::POLICY_VIOLATION, message)
 }
 
@@ -126,11 +126,14 @@ fn append<H: AppendHost>(
 /// Whether a batch may stand at the end of a copy.
 fn check_place(batch: &BatchView<'_>, log_end: Offset) -> Result<(), AppendFailure> {
     if batch.has_producer_id() || batch.is_transactional() || batch.is_control() {
-        let message = "a copied batch belongs to no producer and to no transaction";
+        let message = "A copied batch must not have a producer id, be transactional or be a control batch.";
         return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
     }
     if batch.base_offset() != log_end.0 {
-        let message = format!("the batch begins at {}, and the log ends at {log_end}", batch.base_offset());
+        let message = format!(
+            "The batch has base offset {}, but the log end offset is {log_end}.",
+            batch.base_offset()
+        );
         return Err(AppendFailure::explained(ErrorCode::OFFSET_OUT_OF_RANGE, message));
     }
     Ok(())

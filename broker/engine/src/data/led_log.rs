@@ -120,13 +120,13 @@ pub enum NotAcknowledged {
     #[error(transparent)]
     Lost(StorageError),
     /// This broker leads no more; the next leader may have it or not.
-    #[error("this broker does not lead the partition any more")]
+    #[error("this broker is no longer the leader of the partition")]
     NotLeader,
     /// The other replicas need longer.
-    #[error("the in-sync replicas do not have it yet")]
+    #[error("timed out waiting for the in-sync replicas")]
     Late,
     /// So many replicas have fallen out of sync that it is not committed.
-    #[error("there are not enough in-sync replicas")]
+    #[error("not enough in-sync replicas")]
     NotEnoughReplicas,
 }
 

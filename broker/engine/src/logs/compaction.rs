@@ -44,7 +44,7 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
                 Ok(Some(report)) => tell(&shard, &report, began.elapsed()),
                 Ok(None) => break,
                 Err(error) => {
-                    broker_log::warn!(shard = shard.shard_id().0, %error, "compaction was interrupted; it will be tried again");
+                    broker_log::warn!(shard = shard.shard_id().0, %error, "compaction was interrupted and will be retried");
                     break;
                 }
             }

@@ -29,14 +29,14 @@ const TICK: Duration = Duration::from_secs(1);
 /// Opens the logs of all partitions that the metadata gives to this shard, and starts the store's loops.
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
     let unusable = |error: StorageError| {
-        Error::Unsuitable(format!("shard {}: the logs cannot be opened: {error}", shard.shard_id()))
+        Error::Unsuitable(format!("shard {}: cannot open logs: {error}", shard.shard_id()))
     };
     let config = store_config(shard);
     let wanted = table::wanted(shard, &shard.image());
     let began = std::time::Instant::now();
     let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;
     for (partition, why) in &report.offline {
-        broker_log::error!(%partition, why, "a partition is damaged and stays offline");
+        broker_log::error!(%partition, why, "partition is corrupt and stays offline");
     }
     broker_log::info!(
         shard = shard.shard_id().0,
@@ -64,7 +64,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         runtime::sleep(TICK).await;
         let (now_ms, proven_ms) = (monotonic_ms(), shard.info().clock.look());
         if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
-            broker_log::warn!(shard = shard.shard_id().0, %error, "the store's state cannot be looked at");
+            broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
         shard.store().check_producers(producer_check_interval_ms);
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
@@ -74,7 +74,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         if now_ms >= next_retention_ms {
             next_retention_ms = now_ms + interval_ms;
             if let Err(error) = shard.store().enforce_retention(proven_ms).await {
-                broker_log::warn!(shard = shard.shard_id().0, %error, "old segments cannot be removed");
+                broker_log::warn!(shard = shard.shard_id().0, %error, "cannot delete old segments");
             }
             replicas::log_starts_moved(&shard);
         }

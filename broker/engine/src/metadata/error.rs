@@ -11,13 +11,13 @@ pub enum ControllerError {
     #[error(transparent)]
     Refused(#[from] CoordError),
     /// The metadata log, or a shard's disk, failed: the broker is about to stop.
-    #[error("the metadata could not be made durable: {0}")]
+    #[error("cannot write the metadata log: {0}")]
     Failed(String),
     /// Another node is the active controller, or none: whether the command is carried out is not known.
-    #[error("this node is not the active controller, or is not any more")]
+    #[error("this node is not, or is no longer, the active controller")]
     NotActive,
     /// Too much waits for a majority.
-    #[error("the metadata quorum takes no further changes at the moment")]
+    #[error("the metadata quorum is temporarily not accepting changes")]
     Busy,
     /// The controller has stopped.
     #[error("the controller has stopped")]

@@ -75,7 +75,7 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) {
         if !replicas.all().is_empty() {
             // What its replicas have said in the name of this process does not count any more, and nothing tells them so.
             return host.fail(
-                "another process has registered under this broker's id, or this one again: it has to start anew"
+                "this broker's registration was replaced, by another process with the same id or by a new registration of this one; the broker must restart"
                     .to_owned(),
             );
         }

@@ -29,10 +29,10 @@ pub async fn remove_deleted(
     let status = |topic_id| topic_status(image, topic_id);
     let found = storage::store::remove_gone_partitions(disk, data_dir, is_wanted, status).await?;
     for directory in found.removed {
-        broker_log::info!(directory, "removed what a deletion had left");
+        broker_log::info!(directory, "removed the directory of a deleted partition");
     }
     for directory in found.unknown {
-        broker_log::warn!(directory, "left alone: it names no topic that it belongs to");
+        broker_log::warn!(directory, "ignoring a directory that belongs to no known topic");
     }
     Ok(())
 }
@@ -48,7 +48,7 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
         let host_of_work = Rc::clone(host);
         let watched = async move {
             if let Err(error) = work.await {
-                host_of_work.fail(format!("data cannot be made durable: {error}"));
+                host_of_work.fail(format!("cannot write data to disk: {error}"));
             }
         };
         host.spawn(watched.boxed_local());

@@ -38,7 +38,7 @@ impl CommitMetrics {
     pub fn collect(&self, shard: &str, samples: &mut Samples) {
         samples.summary(
             "broker_journal_commit_time_ms",
-            "Milliseconds that a commit of the journal took to be written, and synced unless its topics ask for less.",
+            "Time to write a journal commit, including fsync unless its topics do not require it, in ms.",
             &[("shard", shard)],
             &self.took.borrow(),
             1e-3,

@@ -60,44 +60,44 @@ impl ShardMetrics {
         self.commits.collect(shard, samples);
         let counters = [
             ("bytesin", "Record bytes appended by producers.", &self.bytes_in),
-            ("bytesout", "Record bytes handed to consumers.", &self.bytes_out),
+            ("bytesout", "Record bytes sent to consumers.", &self.bytes_out),
             ("messagesin", "Records appended by producers.", &self.messages_in),
             (
                 "failedproducerequests",
-                "Partitions of produce requests that were refused.",
+                "Failed produce requests, counted per partition.",
                 &self.failed_produce_requests,
             ),
             (
                 "failedfetchrequests",
-                "Partitions of fetch requests that were refused.",
+                "Failed fetch requests, counted per partition.",
                 &self.failed_fetch_requests,
             ),
             (
                 "producemessageconversions",
-                "Records of producers before Kafka 0.11, which had to be converted.",
+                "Records converted from the message formats of producers older than Kafka 0.11.",
                 &self.produce_conversions,
             ),
             (
                 "fetchmessageconversions",
-                "Records that were converted for consumers before Kafka 0.11.",
+                "Records converted for consumers older than Kafka 0.11.",
                 &self.fetch_conversions,
             ),
         ];
         let of_followers = [
             (
                 "follower_fetch_bytes",
-                "Record bytes handed to consumers by partitions that this broker follows.",
+                "Record bytes sent to consumers from follower replicas.",
                 &self.follower_bytes_out,
             ),
             (
                 "preferred_read_replicas",
-                "Times that consumers were sent to a follower in their rack.",
+                "Times a consumer was redirected to a follower in its rack.",
                 &self.preferred_read_replicas,
             ),
         ];
         let logins = [
-            ("successful_authentication", "Clients that have said who they are.", &self.logins),
-            ("failed_authentication", "Clients that were not let in.", &self.failed_logins),
+            ("successful_authentication", "Successful authentications.", &self.logins),
+            ("failed_authentication", "Failed authentications.", &self.failed_logins),
         ];
         for (name, help, counter) in logins {
             let name = format!("kafka_server_socket_server_metrics_{name}_total");
@@ -105,7 +105,7 @@ impl ShardMetrics {
         }
         samples.counter(
             "broker_certificates_refused_total",
-            "Changed certificates that could not be used.",
+            "Certificate reloads that failed.",
             &[],
             self.failed_certificates.get(),
         );

@@ -56,7 +56,7 @@ impl RequestMetrics {
             );
             samples.summary(
                 "kafka_network_requestmetrics_totaltimems",
-                "Milliseconds from a request's receipt until its answer's turn to be sent.",
+                "Time from receiving a request until its response is next to be sent, in ms.",
                 &labels,
                 histogram,
                 1e-3,

@@ -8,48 +8,64 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
     let labels = [("shard", shard)];
     let gauges = [
         ("log_partitions", "Partitions.", stats.partitions as f64),
-        ("log_offline_partitions", "Damaged partitions.", stats.offline_partitions as f64),
-        ("log_bytes", "Size of all partitions.", stats.log_bytes as f64),
-        ("cache_bytes", "Recent batches in memory.", stats.cache_bytes as f64),
-        ("cache_pinned_bytes", "Those that segments do not have yet.", stats.pinned_bytes as f64),
-        ("read_ahead_bytes", "Old data in memory or on its way there.", stats.read_ahead_bytes as f64),
-        ("log_heap_bytes", "Memory of the partitions without the cache.", stats.partition_heap_bytes as f64),
-        ("log_producers", "Producer entries: one per producer and partition.", stats.producers as f64),
+        (
+            "log_offline_partitions",
+            "Partitions that are offline because of corruption.",
+            stats.offline_partitions as f64,
+        ),
+        ("log_bytes", "Total size of all partitions, in bytes.", stats.log_bytes as f64),
+        ("cache_bytes", "Size of the cache of recent batches, in bytes.", stats.cache_bytes as f64),
+        ("cache_pinned_bytes", "Cached bytes not yet flushed to segments.", stats.pinned_bytes as f64),
+        ("read_ahead_bytes", "Read-ahead bytes in memory or being read.", stats.read_ahead_bytes as f64),
+        (
+            "log_heap_bytes",
+            "Memory used by partitions, excluding the cache, in bytes.",
+            stats.partition_heap_bytes as f64,
+        ),
+        ("log_producers", "Producer state entries, one per producer and partition.", stats.producers as f64),
         (
             "log_producers_max",
-            "Producer entries from which on new producers are refused.",
+            "Number of producer state entries at which new producers are rejected.",
             stats.max_producers as f64,
         ),
         ("log_open_files", "Open segment files.", stats.open_files as f64),
         (
             "journal_used_ratio",
-            "Share of the full journal that holds data which segments do not have yet.",
+            "Fraction of the journal's maximum size that holds data not yet flushed to segments.",
             stats.journal_used_ratio,
         ),
-        ("appends_waiting", "Appends that wait for the flusher.", appends_waiting as f64),
-        ("disk_low_space", "1 while produce is refused for want of space.", f64::from(stats.is_low_on_space)),
-        ("disk_free_bytes", "Free space of the data directory's file system.", stats.free_bytes as f64),
+        ("appends_waiting", "Appends waiting for the flusher.", appends_waiting as f64),
+        (
+            "disk_low_space",
+            "1 while produce requests are rejected because of low disk space.",
+            f64::from(stats.is_low_on_space),
+        ),
+        (
+            "disk_free_bytes",
+            "Free space on the data directory's file system, in bytes.",
+            stats.free_bytes as f64,
+        ),
     ];
     samples.gauge(
         "kafka_server_replicamanager_offline_replica_count",
-        "Replicas here that are out of service: damaged.",
+        "Replicas on this broker that are offline because of corruption.",
         &[],
         stats.offline_partitions as f64,
     );
     let cleaner = [
         (
             "max_dirty_percent",
-            "The dirty share of the compacted log where it is largest, in percent.",
+            "Highest dirty ratio of any compacted log, in percent.",
             100.0 * stats.max_dirty_ratio,
         ),
         (
             "uncleanable_partitions_count",
-            "Damaged logs that compaction leaves alone.",
+            "Logs that compaction skips because of corruption.",
             stats.uncleanable_partitions as f64,
         ),
         (
             "time_since_last_run_ms",
-            "Time since compaction last looked for work, in ms.",
+            "Time since compaction last checked for work, in ms.",
             stats.ms_since_cleaner_look as f64,
         ),
     ];
@@ -64,21 +80,17 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         ("appended_bytes", "Bytes appended.", stats.appended_bytes),
         (
             "refused_producer_batches",
-            "Batches of new producers that were refused because of the limit on producer entries.",
+            "Batches from new producers rejected because of the producer state limit.",
             stats.refused_producer_batches,
         ),
-        ("flush_rounds", "Rounds of the flusher.", stats.flush_rounds),
+        ("flush_rounds", "Flusher runs.", stats.flush_rounds),
         ("flushed_bytes", "Bytes written to segments.", stats.flushed_bytes),
         (
             "direct_bytes",
-            "Bytes of large batches that went straight to segments, and not through the journal.",
+            "Bytes of large batches written directly to segments, bypassing the journal.",
             stats.direct_bytes,
         ),
-        (
-            "recycled_segments",
-            "Segments that were begun in the file of a deleted one.",
-            stats.recycled_segments,
-        ),
+        ("recycled_segments", "Segments that reused the file of a deleted segment.", stats.recycled_segments),
         (
             "segment_written_bytes",
             "Bytes written to segment files, in whole blocks.",
@@ -94,14 +106,10 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         ("cleaner_runs", "Logs compacted.", stats.cleaner_runs),
         ("cleaner_read_bytes", "Bytes read by compaction.", stats.cleaner_read_bytes),
         ("cleaner_written_bytes", "Bytes written by compaction.", stats.cleaner_written_bytes),
-        ("cold_reads", "Reads of segment files and of what was read ahead.", stats.cold_reads),
-        ("cold_read_bytes", "Bytes read from segment files for readers.", stats.cold_read_bytes),
+        ("cold_reads", "Reads served from segment files or read-ahead buffers.", stats.cold_reads),
+        ("cold_read_bytes", "Bytes read from segment files for cold reads.", stats.cold_read_bytes),
         ("read_ahead_hits", "Cold reads that did not wait for the disk.", stats.read_ahead_hits),
-        (
-            "read_ahead_wasted_bytes",
-            "Bytes read ahead and dropped before anybody wanted them.",
-            stats.read_ahead_wasted_bytes,
-        ),
+        ("read_ahead_wasted_bytes", "Bytes read ahead but never used.", stats.read_ahead_wasted_bytes),
     ];
     for (name, help, value) in counters {
         samples.counter(&format!("broker_{name}_total"), help, &labels, value);

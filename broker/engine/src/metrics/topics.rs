@@ -101,22 +101,22 @@ pub fn collect(topics: Topics, most: usize, samples: &mut Samples) {
     for (name, TopicFigures { traffic, size_bytes }) in topics.into_iter().take(most) {
         let labels = [("topic", &*name)];
         for (metric, help, value) in [
-            ("bytes_in", "Record bytes of the topic appended by producers.", traffic.bytes_in),
-            ("bytes_out", "Record bytes of the topic handed to consumers.", traffic.bytes_out),
-            ("messages_in", "Records of the topic appended by producers.", traffic.messages_in),
+            ("bytes_in", "Record bytes appended to the topic by producers.", traffic.bytes_in),
+            ("bytes_out", "Record bytes sent to the topic's consumers.", traffic.bytes_out),
+            ("messages_in", "Records appended to the topic by producers.", traffic.messages_in),
         ] {
             samples.counter(&format!("broker_topic_{metric}_total"), help, &labels, value);
         }
         samples.gauge(
             "broker_topic_size_bytes",
-            "Size of the topic's logs here.",
+            "Size of the topic's logs on this broker, in bytes.",
             &labels,
             size_bytes as f64,
         );
     }
     samples.gauge(
         "broker_topic_metrics_left_out",
-        "Topics without figures of their own: topic_metrics_max.",
+        "Topics without per-topic metrics because of topic_metrics_max.",
         &[],
         left_out as f64,
     );

@@ -26,7 +26,7 @@ pub enum Error {
     },
     /// The data directory cannot be used.
     #[error(
-        "cannot use the data directory {path}: {source}. Check that it exists, is writable for this user and lies on a file system with direct I/O (not tmpfs); --data-dir names another"
+        "cannot use the data directory {path}: {source}; check that it exists, is writable by this user and is on a file system that supports direct I/O (not tmpfs), or choose another with --data-dir"
     )]
     DataDir {
         /// The directory.
@@ -43,7 +43,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A shard ended without being asked to.
-    #[error("shard {shard} has stopped: {reason}")]
+    #[error("shard {shard} stopped: {reason}")]
     ShardStopped {
         /// Which.
         shard: usize,
@@ -55,13 +55,13 @@ pub enum Error {
 fn hint_for_listen(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            ". Another process uses the port (ss -ltnp shows which); stop it or choose another address".into()
+            "; another process is using the port (see ss -ltnp): stop it or choose another address".into()
         }
         io::ErrorKind::AddrNotAvailable => {
-            ". This machine does not have that address; 0.0.0.0 listens on all".into()
+            "; this machine does not have that address: use 0.0.0.0 to listen on all interfaces".into()
         }
         io::ErrorKind::PermissionDenied => {
-            ". Ports below 1024 need the capability CAP_NET_BIND_SERVICE".into()
+            "; ports below 1024 require the CAP_NET_BIND_SERVICE capability".into()
         }
         _ => String::new(),
     }
@@ -70,7 +70,7 @@ fn hint_for_listen(error: &io::Error) -> String {
 fn hint_for_system(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EAGAIN) => {
-            ". The limit on threads is reached: raise TasksMax= and LimitNPROC= in the systemd unit, --pids-limit for a container, or `ulimit -u` in the shell"
+            "; thread limit reached: raise TasksMax= and LimitNPROC= in the systemd unit, --pids-limit for a container, or `ulimit -u` in the shell"
         }
         _ => "",
     }

@@ -44,9 +44,9 @@ pub async fn serve_follower<H: LinkedHost>(host: Rc<H>, follower: BrokerId) {
         let pause = host.link_pause(&mut backoff);
         let shard = host.shard();
         if backoff.is_first() {
-            broker_log::info!(shard, follower = follower.0, %error, "the link to a follower has ended");
+            broker_log::info!(shard, follower = follower.0, %error, "link to follower closed");
         } else {
-            broker_log::debug!(shard, follower = follower.0, %error, "the link to a follower has ended again");
+            broker_log::debug!(shard, follower = follower.0, %error, "link to follower closed again");
         }
         host.sleep(pause).await;
     }
@@ -151,7 +151,7 @@ pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64)
     let error = first(inbound.answer(), listen(&host, &inbound, route)).await;
     link.close();
     host.inbound().borrow_mut().remove(&number);
-    broker_log::info!(shard = route.home, leader = route.leader.0, %error, "the link of a leader has ended");
+    broker_log::info!(shard = route.home, leader = route.leader.0, %error, "link from leader closed");
 }
 
 async fn listen<H: LinkedHost>(host: &Rc<H>, inbound: &Rc<Inbound<H::Link>>, route: Route) -> LinkError {

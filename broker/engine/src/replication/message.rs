@@ -38,7 +38,7 @@ const BODY_STALE_LEADER: u8 = 3;
 
 /// A frame that is not what it should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a replication frame is malformed: {0}")]
+#[error("malformed replication frame: {0}")]
 pub struct Malformed(pub &'static str);
 
 /// One partition of an appends frame, as a follower gets it.
@@ -129,9 +129,9 @@ impl AppendsBuilder {
 
 /// Reads an appends frame; batches are slices of it.
 pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malformed> {
-    let short = Malformed("it is too short");
+    let short = Malformed("truncated");
     if frame.try_get_u8().map_err(|_| short)? != KIND_APPENDS {
-        return Err(Malformed("appends are expected"));
+        return Err(Malformed("expected appends"));
     }
     let count = frame.try_get_u32().map_err(|_| short)? as usize;
     let heads_bytes =
@@ -154,13 +154,13 @@ pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malform
         let offsets =
             [append.previous_end, append.high_watermark, append.log_start_offset, append.log_end_offset];
         if offsets.iter().any(|offset| offset.0 < 0) || length > frame.len() {
-            return Err(Malformed("a partition's numbers cannot be"));
+            return Err(Malformed("invalid offset or length"));
         }
         appends.push(PartitionAppends { id, append, consumers_from, batches: frame.split_to(length) });
     }
     match frame.is_empty() {
         true => Ok(appends),
-        false => Err(Malformed("something follows the batches")),
+        false => Err(Malformed("trailing bytes after the batches")),
     }
 }
 
@@ -199,19 +199,19 @@ pub fn encode_replies(replies: &Replies) -> Bytes {
 
 /// Reads a frame of replies.
 pub fn decode_replies(mut frame: Bytes) -> Result<Replies, Malformed> {
-    let short = |_| Malformed("it is too short");
+    let short = |_| Malformed("truncated");
     if frame.try_get_u8().map_err(short)? != KIND_REPLIES {
-        return Err(Malformed("replies are expected"));
+        return Err(Malformed("expected replies"));
     }
     let stored_bytes = frame.try_get_u64().map_err(short)?;
     let count = frame.try_get_u32().map_err(short)? as usize;
     if count > frame.len() / REPLY_BYTES_MIN {
-        return Err(Malformed("it is too short"));
+        return Err(Malformed("truncated"));
     }
     let mut replies = Vec::with_capacity(count);
     for _ in 0..count {
         if frame.len() < REPLY_BYTES_MIN {
-            return Err(Malformed("it is too short"));
+            return Err(Malformed("truncated"));
         }
         let id = get_id(&mut frame);
         let (broker_epoch, leader_epoch) = (frame.get_i64(), LeaderEpoch(frame.get_i32()));
@@ -227,13 +227,13 @@ pub fn decode_replies(mut frame: Bytes) -> Result<Replies, Malformed> {
                 }
             }
             BODY_STALE_LEADER => ReplyBody::StaleLeader,
-            _ => return Err(Malformed("a reply of unknown kind")),
+            _ => return Err(Malformed("unknown reply type")),
         };
         replies.push(PartitionReply { id, reply: Reply { broker_epoch, leader_epoch, body } });
     }
     match frame.is_empty() {
         true => Ok(Replies { stored_bytes, replies }),
-        false => Err(Malformed("something follows the replies")),
+        false => Err(Malformed("trailing bytes after the replies")),
     }
 }
 

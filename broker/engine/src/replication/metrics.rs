@@ -51,24 +51,28 @@ impl ReplicationCounters {
         let counters = [
             (
                 "replicamanager_isr_shrinks",
-                "Times a leader here has dropped an in-sync replica that was too slow.",
+                "ISR shrinks: times a lagging replica was removed from the ISR.",
                 &self.isr_shrinks,
             ),
-            ("replicamanager_isr_expands", "Times a replica got in sync again.", &self.isr_expands),
+            (
+                "replicamanager_isr_expands",
+                "ISR expansions: times a replica rejoined the ISR.",
+                &self.isr_expands,
+            ),
             (
                 "replicamanager_failed_isr_updates",
-                "Changes of in-sync replicas that the active controller refused, or did not answer.",
+                "ISR changes that the active controller rejected or did not respond to.",
                 &self.failed_isr_updates,
             ),
             ("brokertopicmetrics_replicationbytesout", "Record bytes sent to followers.", &self.bytes_out),
-            ("brokertopicmetrics_replicationbytesin", "Record bytes stored for leaders.", &self.bytes_in),
+            ("brokertopicmetrics_replicationbytesin", "Record bytes received from leaders.", &self.bytes_in),
         ];
         for (name, help, counter) in counters {
             samples.counter(&format!("kafka_server_{name}_total"), help, &[], counter.get());
         }
         samples.summary(
             "broker_replication_time_ms",
-            "Milliseconds from an append with acks=all until all in-sync replicas had it.",
+            "Time from an acks=all append until all in-sync replicas have it, in ms.",
             &[],
             &self.replicated.borrow(),
             1e-3,
@@ -86,24 +90,28 @@ struct Lag {
 /// Adds the metrics of the whole broker: what replicas it has by the metadata.
 pub fn collect_census(census: &BrokerCensus, samples: &mut Samples) {
     let gauges = [
-        ("partition_count", "Replicas here.", census.replicas),
+        ("partition_count", "Replicas on this broker.", census.replicas),
         ("leader_count", "Partitions that this broker leads.", census.leaders),
         (
             "under_replicated_partitions",
-            "Partitions led here of which some replica is not in sync.",
+            "Under-replicated partitions that this broker leads.",
             census.under_replicated,
         ),
         (
             "under_min_isr_partition_count",
-            "Partitions led here with fewer in-sync replicas than min.insync.replicas: acks=all is refused.",
+            "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas; acks=all writes are rejected.",
             census.under_min_isr,
         ),
         (
             "at_min_isr_partition_count",
-            "Partitions led here that may not lose another in-sync replica.",
+            "Partitions led by this broker with exactly min.insync.replicas in-sync replicas.",
             census.at_min_isr,
         ),
-        ("reassigning_partitions", "Partitions led here whose replicas are being moved.", census.reassigning),
+        (
+            "reassigning_partitions",
+            "Partitions led by this broker that are being reassigned.",
+            census.reassigning,
+        ),
     ];
     for (name, help, count) in gauges {
         samples.gauge(&format!("kafka_server_replicamanager_{name}"), help, &[], count as f64);
@@ -131,20 +139,20 @@ pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
         let labels = [("follower", follower.as_str()), ("shard", shard)];
         samples.gauge(
             "broker_replication_follower_max_lag",
-            "Records that a follower lacks of what is led here, in the partition where it lacks most.",
+            "Maximum lag of the follower over the partitions that this broker leads, in records.",
             &labels,
             lag.records as f64,
         );
         samples.gauge(
             "broker_replication_follower_max_behind_ms",
-            "For how long a follower has not had everything of what is led here, in the partition where that is longest.",
+            "Maximum time since the follower was last caught up, over the partitions that this broker leads, in ms.",
             &labels,
             lag.behind_ms as f64,
         );
     }
     samples.gauge(
         "kafka_server_replicafetchermanager_max_lag",
-        "Records that this broker lacks of what it follows, by its leaders' last word, in the partition where it lacks most.",
+        "Maximum lag over the partitions that this broker follows, in records, as last reported by their leaders.",
         &[("shard", shard)],
         own as f64,
     );

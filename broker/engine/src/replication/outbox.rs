@@ -310,7 +310,7 @@ impl Outbox {
                 Next::TooLarge(bytes) if room.is_first => {
                     broker_log::warn!(
                         partition = %id, follower = self.follower.0, bytes, allowed = room.most,
-                        "a batch is larger than what a follower takes: the partition is not replicated to it for the time being"
+                        "batch exceeds the follower's size limit; replication of the partition to it is paused"
                     );
                     self.hold(id, host.now_ms());
                 }
@@ -425,7 +425,7 @@ impl Outbox {
                     // Retention was faster; next time the log begins later.
                     return Next::Paced(RETENTION_PAUSE_MS);
                 }
-                broker_log::warn!(partition = %hosted.id, offset = from.0, %error, "what a follower lacks cannot be read");
+                broker_log::warn!(partition = %hosted.id, offset = from.0, %error, "cannot read the records that a follower needs");
                 return Next::Unreadable;
             }
         };

@@ -99,7 +99,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
         // The frame is as it was sent, so the leader has nothing better to send. Without an answer the partition falls out of sync; others on the link go on.
         broker_log::error!(
             partition = %hosted.id, leader = route.leader.0, offset = append.previous_end.0,
-            "what a leader sends is damaged or no record batches: the partition is not replicated to this broker any further. Look at the leader's disk"
+            "received corrupt record batches from the leader; replication of the partition to this broker has stopped; check the leader's disk"
         );
         return;
     };
@@ -108,7 +108,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     }
     if let Err(error) = hosted.log.writable(&[]) {
         // Nothing is stored that could not be: the leader says it again with the next link.
-        broker_log::debug!(partition = %hosted.id, %error, "a leader's message is not stored");
+        broker_log::debug!(partition = %hosted.id, %error, "cannot store records from the leader");
         return host.break_link(*route);
     }
     let mut effects = Vec::new();
@@ -145,7 +145,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             }
             let start = log_start_offset.unwrap_or(Offset::ZERO).max(*consumers_from);
             if let Err(error) = hosted.log.advance_log_start(start) {
-                broker_log::debug!(partition = %hosted.id, %error, "the log start stays where it is");
+                broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
             }
         }
     }
@@ -255,9 +255,9 @@ fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
         ReadError::Deleted | ReadError::Storage(storage::StorageError::Closing) => {}
         ReadError::Offline(ref why) => {
             host.witness(hosted, Seen::OutOfService(why));
-            broker_log::error!(partition = %hosted.id, %error, "a replica is out of service");
+            broker_log::error!(partition = %hosted.id, %error, "replica is offline");
         }
-        error => host.fail(format!("{}: a leader's message cannot be stored: {error}", hosted.id)),
+        error => host.fail(format!("{}: cannot store records from the leader: {error}", hosted.id)),
     }
     host.replicas().remove(&hosted.id);
 }

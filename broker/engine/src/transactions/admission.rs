@@ -227,7 +227,7 @@ async fn ask<H: TransactionHost>(
     let code = match coordinator == host.broker_id() {
         true => code_of(add::add(host, &request).await),
         false => peers::ask(host, coordinator, &request, VERSION, code_of).await.unwrap_or_else(|error| {
-            broker_log::debug!(node = coordinator.0, %error, "a transaction's coordinator could not be asked");
+            broker_log::debug!(node = coordinator.0, %error, "cannot reach the transaction coordinator");
             ErrorCode::COORDINATOR_NOT_AVAILABLE
         }),
     };

@@ -77,7 +77,7 @@ fn append_one<H: TransactionHost>(
             }
             Ok(()) => AppendFailure::explained(
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-                format!("producer {} sent sequence {sequence}, expected {lowest}", producer.id),
+                format!("Producer {} sent sequence {sequence}, expected {lowest}.", producer.id),
             ),
             // The one error after which all clients simply send again.
             Err(NotAdmitted::Later) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),

@@ -195,14 +195,14 @@ pub fn collect(lags: Lags, most: usize, samples: &mut Samples) {
     for ((group, topic), lag) in lags.into_iter().take(most) {
         samples.gauge(
             "kafka_consumergroup_lag_sum",
-            "Records of the topic that the group has not committed yet.",
+            "Lag of the group on the topic, in records.",
             &[("consumergroup", &group), ("topic", &topic)],
             lag as f64,
         );
     }
     samples.gauge(
         "broker_group_metrics_left_out",
-        "Pairs of a group and a topic without a lag of their own: group_metrics_max.",
+        "Group and topic pairs whose lag is not reported because of group_metrics_max.",
         &[],
         left_out as f64,
     );

@@ -84,7 +84,7 @@ async fn deliver<H: TransactionHost>(
     if let Some(code) = answer.fenced.filter(|_| pause == FIRST_PAUSE) {
         broker_log::info!(
             transactional_id = marker.transactional_id, producer_id = marker.producer.id, %code,
-            "transaction marker refused; retrying while this broker is the coordinator"
+            "transaction marker rejected; retrying while this broker is the coordinator"
         );
     }
     if !answer.superseded.is_empty() {
@@ -133,7 +133,7 @@ async fn ask<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: &Marker, 
         return read(write::write_for_coordinator(host, &request).await);
     }
     peers::ask(host, leader, &request, VERSION, read).await.unwrap_or_else(|error| {
-        broker_log::debug!(node = leader.0, %error, "a leader could not be told how a transaction has ended");
+        broker_log::debug!(node = leader.0, %error, "cannot send transaction markers to the leader");
         Answer::default()
     })
 }
@@ -172,7 +172,7 @@ fn read(response: WriteTxnMarkersResponse<'_>) -> Answer {
                     answer.fenced = Some(code);
                 }
                 code => {
-                    broker_log::debug!(topic = &*topic.name, partition = row.partition_index, %code, "no marker yet")
+                    broker_log::debug!(topic = &*topic.name, partition = row.partition_index, %code, "transaction marker not written yet")
                 }
             }
         }

@@ -21,7 +21,7 @@ impl<H: Host> Transactions<H> {
         for (state, count) in states.into_iter().chain([("missing", missing)]) {
             samples.gauge(
                 &format!("{PREFIX}_num_partitions"),
-                "Partitions of __transaction_state by the state of their coordinator.",
+                "Partitions of __transaction_state by coordinator state.",
                 &[("state", state)],
                 count as f64,
             );
@@ -29,14 +29,14 @@ impl<H: Host> Transactions<H> {
         for (state, count) in ids {
             samples.gauge(
                 &format!("{PREFIX}_transactional_id_count"),
-                "Transactional ids by the state of their transaction.",
+                "Transactional ids by transaction state.",
                 &[("state", &state.name().to_lowercase())],
                 f64::from(count),
             );
         }
         samples.counter(
             &format!("{PREFIX}_append_refused_total"),
-            "Changes of transactions that could not be kept.",
+            "Transaction state changes that could not be appended.",
             &[],
             self.coordinators.metrics.refused_appends.get(),
         );

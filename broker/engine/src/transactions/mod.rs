@@ -87,7 +87,7 @@ impl<H: Host> Transactions<H> {
             transactional_id,
             used_bytes = ?self.memory.get(),
             max_bytes = ?self.config.memory_max,
-            "transactional request refused: the transaction has too many partitions, or transactional ids have reached their memory limit \
+            "transactional request rejected: the transaction has too many partitions, or transactional ids have reached their memory limit \
              (raise memory or lower transactional.id.expiration.ms)"
         );
     }

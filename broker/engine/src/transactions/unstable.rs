@@ -44,20 +44,20 @@ impl<H: Host> Transactions<H> {
             Unstable::of(led, now, self.config.transaction_max_timeout_ms);
         samples.gauge(
             "kafka_server_replicamanager_partitions_with_late_transactions_count",
-            "Partitions led here with a transaction that is open for longer than transaction.max.timeout.ms and five minutes: it hangs.",
+            "Partitions led by this broker with a hanging transaction: one open for five minutes longer than transaction.max.timeout.ms.",
             &[],
             f64::from(late),
         );
         let labels = [("shard", shard)];
         samples.gauge(
             "broker_open_transaction_max_age_ms",
-            "For how long the oldest open transaction of a partition led here has been open, where that is longest.",
+            "Age of the oldest open transaction in the partitions that this broker leads, in ms.",
             &labels,
             max_age_ms as f64,
         );
         samples.gauge(
             "broker_last_stable_offset_max_lag",
-            "Offsets from the last stable one to the high watermark, in the partition led here where that is most.",
+            "Largest gap between the last stable offset and the high watermark in the partitions that this broker leads.",
             &labels,
             max_held_back as f64,
         );

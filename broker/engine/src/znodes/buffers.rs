@@ -67,7 +67,7 @@ impl Buffers {
             }
             broker_log::warn!(
                 bytes = largest.held_bytes(),
-                "ZooKeeper connections buffer more than their share of zookeeper_memory; closing the largest"
+                "ZooKeeper connection buffers exceed their share of zookeeper_memory; closing the largest connection"
             );
             largest.abort();
         }

@@ -13,36 +13,41 @@ impl<H: CoordinatorHost<ZnodeCoordinator>> Znodes<H> {
         let connections = self.fronts.len() as f64;
         samples.gauge(
             "broker_zookeeper_connections",
-            "Connections of ZooKeeper's clients.",
+            "Open ZooKeeper client connections.",
             &labels,
             connections,
         );
         samples.counter(
             "broker_zookeeper_connections_accepted_total",
-            "Connections of ZooKeeper's clients that were let in.",
+            "ZooKeeper client connections accepted.",
             &labels,
             self.fronts.accepted.get(),
         );
         samples.counter(
             "broker_zookeeper_connections_refused_total",
-            "Connections that were not let in, because their address had too many.",
+            "ZooKeeper client connections rejected because of the per-address limit.",
             &labels,
             self.fronts.refused.get(),
         );
         self.coordinators.survey(|tree| {
             let figures = tree.figures();
             let mut gauge = |name, help, value: usize| samples.gauge(name, help, &[], value as f64);
-            gauge("broker_znodes", "Nodes of the tree.", figures.nodes);
-            gauge("broker_znode_bytes", "What the tree takes in memory, about.", figures.bytes);
+            gauge("broker_znodes", "Znodes in the tree.", figures.nodes);
+            gauge("broker_znode_bytes", "Estimated memory used by the znode tree, in bytes.", figures.bytes);
             gauge("broker_znode_sessions", "Sessions.", figures.sessions);
-            gauge("broker_znode_ephemeral", "Nodes that end with their session.", figures.ephemeral);
+            gauge("broker_znode_ephemeral", "Ephemeral znodes.", figures.ephemeral);
             gauge("broker_znode_watches", "Watches.", figures.watches);
-            samples.counter("broker_znode_requests_total", "Requests to the tree.", &[], figures.requests);
+            samples.counter(
+                "broker_znode_requests_total",
+                "ZooKeeper requests processed.",
+                &[],
+                figures.requests,
+            );
         });
         if missing > 0 {
             samples.gauge(
                 "broker_znode_trees_missing",
-                "Whether the tree should be on this broker and is not.",
+                "1 if this broker should host the znode tree but does not.",
                 &labels,
                 missing as f64,
             );

@@ -110,7 +110,7 @@ impl Repeats {
 /// Writes what was left out.
 pub fn tell(left_out: Vec<LeftOut>) {
     for LeftOut { level, logger, message, lines } in left_out {
-        let text = "lines were left out that repeat others";
+        let text = "suppressed repeated log lines";
         match level {
             Level::INFO => crate::info!(logger, lines, like = message, "{text}"),
             _ => crate::warn!(logger, lines, like = message, "{text}"),

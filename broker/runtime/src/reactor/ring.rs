@@ -114,7 +114,7 @@ impl Ring {
             };
             if let Err(error) = entered {
                 let passes = [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some);
-                assert!(passes.contains(&error.raw_os_error()), "io_uring_enter fails: {error}");
+                assert!(passes.contains(&error.raw_os_error()), "io_uring_enter failed: {error}");
             }
             let results = uring.completion();
             let count = results.len();

@@ -80,7 +80,7 @@ pub const CERTIFICATE: &str = "certificate";
 pub fn note_refusal(shard: &Shard, connection: &Connection, mechanism: &str, reason: &str) {
     let client_address = connection.peer.ip().to_canonical();
     let listener = &listener(shard, connection).name;
-    broker_log::info!(target: "audit", %client_address, %listener, mechanism, reason, "login refused");
+    broker_log::info!(target: "audit", %client_address, %listener, mechanism, reason, "authentication failed");
     shard.metrics.failed_logins.increment();
 }
 
@@ -116,13 +116,13 @@ pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
     match &connection.login.borrow().subject {
         Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
             let reason = match principal_of(subject, &shard.live().subject_mapping) {
-                None => format!("no rule of ssl.principal.mapping.rules is for {}", subject.name),
+                None => format!("no rule in ssl.principal.mapping.rules matches {}", subject.name),
                 Some(_) => format!("the certificate's subject is longer than {NAMES_BYTES_MAX} bytes"),
             };
             note_refusal(shard, connection, CERTIFICATE, &reason);
             reason
         }
-        _ => "the listener has SASL".to_owned(),
+        _ => "the listener requires SASL".to_owned(),
     }
 }
 
@@ -246,7 +246,10 @@ fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64,
     if let Some(former) = &login.session
         && (former.principal != principal || login.mechanism != Some(mechanism))
     {
-        return Err(format!("{} may not become {principal} in the middle of a connection", former.principal));
+        return Err(format!(
+            "re-authentication cannot change the mechanism or the principal (from {} to {principal})",
+            former.principal
+        ));
     }
     let longest_ms = i64::try_from(shard.config().connections_max_reauth_ms).unwrap_or(i64::MAX);
     let longest_ms = (longest_ms > 0).then_some(longest_ms);
@@ -256,7 +259,7 @@ fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64,
     let session = session_of(listener(shard, connection), connection, principal);
     let session = Session { ends, may_have_tokens: session.may_have_tokens && !by_token, ..session };
     let Session { principal, client_address, listener, .. } = &session;
-    broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "logged in");
+    broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "authenticated");
     shard.metrics.logins.increment();
     login.session = Some(Arc::new(session));
     login.mechanism = Some(mechanism);
@@ -302,7 +305,7 @@ fn plain_login(
 /// A signature takes long enough to be checked beside the shards.
 fn bearer_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Bearer, String>> + use<> {
     let begun = bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, acts_as)| {
-        let keys = shard.token_keys.get().ok_or("no tokens are taken any more")?;
+        let keys = shard.token_keys.get().ok_or("OAuth tokens are no longer accepted")?;
         let (token, acts_as) = (token.to_owned(), acts_as.to_owned());
         let token_keys = Arc::clone(&shard.token_keys);
         Ok(shard.background.run(move || {

@@ -69,15 +69,12 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
         ((reloaded, errors), watched) =
             shard.background.run(move || (watched.reload(&info, &keys), watched)).await;
         for error in errors {
-            broker_log::error!(
-                error,
-                "changed certificates or keys cannot be used: new connections get the former ones"
-            );
+            broker_log::error!(error, "cannot reload certificates or keys; keeping the previous ones");
             shard.metrics.failed_certificates.increment();
         }
         if !reloaded.is_empty() {
             install(&shard, reloaded.into()).await;
-            broker_log::info!("new connections get the changed certificates and keys");
+            broker_log::info!("reloaded certificates and keys for new connections");
         }
     }
 }

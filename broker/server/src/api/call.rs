@@ -214,8 +214,8 @@ impl Call {
         match encode_response(self.correlation_id, throttled.as_ref().unwrap_or(response), version) {
             Ok(segments) => Ok(DispatchOutcome::Respond(segments)),
             Err(error) => {
-                broker_log::error!(request = self.key.name(), version, %error, "an answer could not be encoded");
-                Err(Refusal::new(format!("the answer to {} could not be encoded: {error}", self.key.name())))
+                broker_log::error!(request = self.key.name(), version, %error, "cannot encode response");
+                Err(Refusal::new(format!("cannot encode the {} response: {error}", self.key.name())))
             }
         }
     }

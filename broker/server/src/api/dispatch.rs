@@ -53,7 +53,7 @@ fn route(
         .ok_or_else(|| Refusal::new(format!("request type {} ({key}) is not supported", name_of(key))))?;
     if !is_served_here(shard, served) {
         let name = served.key.name();
-        return Err(Refusal::new(format!("this node is a controller only, and does not serve {name}")));
+        return Err(Refusal::new(format!("{name} is not supported on a controller-only node")));
     }
     let is_known_version = (served.min_version..=served.max_version).contains(&version);
     if !is_known_version && served.key != ApiKey::ApiVersions {
@@ -92,13 +92,13 @@ fn session(shard: &Shard, connection: &Connection, served: &Served) -> Result<Ar
         Some(session) if is_login || session.ends.is_none_or(|end| clock::monotonic_ms() < end) => {
             Ok(session)
         }
-        Some(_) => {
-            Err(Refusal::new(format!("{name} after the end of the session (connections.max.reauth.ms)")))
-        }
+        Some(_) => Err(Refusal::new(format!(
+            "received {name} after the session expired (connections.max.reauth.ms)"
+        ))),
         None if is_login => Ok(login::stranger(shard, connection)),
         None => {
             let why = login::why_unknown(shard, connection);
-            Err(Refusal::new(format!("{name} before the client has said who it is ({why})")))
+            Err(Refusal::new(format!("received {name} before authentication ({why})")))
         }
     }
 }

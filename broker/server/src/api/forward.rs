@@ -133,7 +133,7 @@ async fn forward<'q, Q: Request<'q>>(
     let answered = match ask(&call.shard, call.session.added_to(&frame), PATIENCE).await {
         Ok(answered) => answered,
         Err(error) => {
-            broker_log::debug!(request = name, %error, "a request for the active controller found none");
+            broker_log::debug!(request = name, %error, "cannot forward request: no active controller is reachable");
             return Ok(None);
         }
     };

@@ -27,16 +27,16 @@ pub async fn answer(shard: &Rc<Shard>, session: Session, frame: Bytes) -> Result
         .filter(|served| (served.min_version..=served.max_version).contains(&version))
         .filter(|served| served.is_offered(shard.config()))
         .ok_or_else(|| {
-            Refusal::new(format!("this node does not serve version {version} of request {key}"))
+            Refusal::new(format!("version {version} of request {key} is not supported on this node"))
         })?;
     if !is_served_here(shard, served) {
         let name = served.key.name();
-        return Err(Refusal::new(format!("this node is a controller only, and does not serve {name}")));
+        return Err(Refusal::new(format!("{name} is not supported on a controller-only node")));
     }
     let call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
     match carry_out(call).await {
         DispatchOutcome::Respond(segments) => Ok(segments),
         DispatchOutcome::Close(reason) => Err(Refusal::new(reason)),
-        _ => Err(Refusal::new(format!("{} has no answer", served.key.name()))),
+        _ => Err(Refusal::new(format!("{} returned no response", served.key.name()))),
     }
 }

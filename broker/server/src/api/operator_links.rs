@@ -20,7 +20,7 @@ pub fn serve(shard: &Rc<Shard>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.cluster.serve(Purpose::Console, move |link| {
         if let Some(shard) = shard_of_links.upgrade() {
-            runtime::spawn(answer_all(link, refusal("the answer is too large"), move |frame| {
+            runtime::spawn(answer_all(link, refusal("the response is too large"), move |frame| {
                 answer(Rc::clone(&shard), frame)
             }));
         }
@@ -32,7 +32,7 @@ async fn answer(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
         Ok(KAFKA_REQUEST) => answer_here(&shard, Session::of_node(), frame).await,
         Ok(HISTORY) => to_json(&shard.broker.history.all()),
         Ok(SECURITY) => to_json(&NodeSecurity::of(&shard.broker, &shard.image())),
-        _ => Err("this node does not know what is asked; it may be of an earlier version".to_owned()),
+        _ => Err("unknown request type; this node may run an earlier version".to_owned()),
     };
     match answered {
         Ok(segments) => std::iter::once(Bytes::from_static(&[ANSWERED])).chain(segments).collect(),
@@ -54,7 +54,7 @@ pub async fn answer_here(shard: &Rc<Shard>, session: Session, frame: Bytes) -> R
     let segments: Vec<Bytes> = answered.into_iter().collect();
     let bytes: usize = segments.iter().map(Bytes::len).sum();
     if bytes > ANSWER_BYTES_MAX {
-        return Err(format!("the answer has {bytes} bytes, and {ANSWER_BYTES_MAX} are allowed here"));
+        return Err(format!("response of {bytes} bytes exceeds the limit of {ANSWER_BYTES_MAX}"));
     }
     Ok(segments)
 }

@@ -78,31 +78,46 @@ impl Shard {
         samples.counter("broker_mesh_calls_total", "Calls made to other shards.", &labels, mesh.calls);
         samples.counter(
             "broker_mesh_local_calls_total",
-            "Calls made to the own shard.",
+            "Calls made to the same shard.",
             &labels,
             mesh.local_calls,
         );
         samples.counter(
             "broker_mesh_messages_received_total",
-            "Calls and answers received.",
+            "Calls and responses received from other shards.",
             &labels,
             mesh.received,
         );
-        samples.counter("broker_mesh_wakes_total", "Times the receiver woke up.", &labels, mesh.wakes);
+        samples.counter(
+            "broker_mesh_wakes_total",
+            "Times the shard checked for messages from other shards.",
+            &labels,
+            mesh.wakes,
+        );
         samples.counter(
             "broker_mesh_wakes_sent_total",
-            "Calls and answers for which a sleeping shard had to be woken; by the shard that was woken.",
+            "Calls and responses that had to wake a sleeping shard, by the shard that was woken.",
             &labels,
             self.pulse.inbox().wakes(),
         );
-        samples.gauge("broker_mesh_calls_in_flight", "Unanswered calls.", &labels, mesh.in_flight as f64);
+        samples.gauge(
+            "broker_mesh_calls_in_flight",
+            "Calls to other shards awaiting a response.",
+            &labels,
+            mesh.in_flight as f64,
+        );
         samples.gauge(
             "broker_memory_budget_bytes",
-            "Memory budget.",
+            "Memory limit for in-flight requests and responses, in bytes.",
             &labels,
             self.budget.total_bytes() as f64,
         );
-        samples.gauge("broker_memory_used_bytes", "Budget in use.", &labels, self.budget.used_bytes() as f64);
+        samples.gauge(
+            "broker_memory_used_bytes",
+            "Memory used by in-flight requests and responses, in bytes.",
+            &labels,
+            self.budget.used_bytes() as f64,
+        );
         samples.counter(
             "broker_memory_waits_total",
             "Reads that waited for memory.",
@@ -111,20 +126,20 @@ impl Shard {
         );
         samples.gauge(
             "broker_requests_in_flight",
-            "Requests, calls between shards and disk operations in progress.",
+            "Requests, cross-shard calls and disk operations in progress.",
             &labels,
             self.pulse.in_flight() as f64,
         );
         samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, self.pulse.turns());
         samples.counter(
             "broker_guard_wakes_total",
-            "Wakes by the liveness guard.",
+            "Wakeups by the liveness guard.",
             &labels,
             self.pulse.guard_wakes(),
         );
         samples.counter(
             "broker_guard_rescues_total",
-            "Wakes by the liveness guard after which work went on.",
+            "Wakeups by the liveness guard after which stalled work resumed.",
             &labels,
             self.pulse.guard_rescues(),
         );

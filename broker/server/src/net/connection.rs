@@ -265,7 +265,7 @@ pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: 
     let mut driver = Driver::new(net, connection, stream, zero_copy);
     match tls {
         Ok(tls) => driver.tls = tls,
-        Err(error) => driver.ending = Some(CloseReason::Refused(format!("TLS cannot begin: {error}"))),
+        Err(error) => driver.ending = Some(CloseReason::Refused(format!("cannot start TLS: {error}"))),
     }
     drive(driver).await;
 }

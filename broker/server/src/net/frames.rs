@@ -56,16 +56,16 @@ impl fmt::Display for Garbage {
             Garbage::Length {
                 bytes: [b'G', b'E', b'T', b' '] | [b'P', b'O', b'S', b'T'] | [b'H', b'E', b'A', b'D'],
                 ..
-            } => f.write_str("this is HTTP, not the Kafka protocol"),
+            } => f.write_str("received HTTP on a Kafka listener"),
             Garbage::Length { bytes: [0x16, 0x03, _, _], .. } => {
-                f.write_str("this is TLS, and the listener is plaintext")
+                f.write_str("received a TLS handshake on a plaintext listener")
             }
             Garbage::Length { bytes, max } => write!(
                 f,
-                "a request of {} bytes is announced; allowed are {FRAME_BYTES_MIN} to {max} (socket.request.max.bytes)",
+                "invalid request size {}: must be between {FRAME_BYTES_MIN} and {max} bytes (socket.request.max.bytes)",
                 i32::from_be_bytes(*bytes)
             ),
-            Garbage::NoMemory { length } => write!(f, "there is no memory for a request of {length} bytes"),
+            Garbage::NoMemory { length } => write!(f, "not enough memory for a request of {length} bytes"),
         }
     }
 }
@@ -416,7 +416,7 @@ mod tests {
         }
         assert_eq!(
             Garbage::Length { bytes: *b"GET ", max: 1 }.to_string(),
-            "this is HTTP, not the Kafka protocol"
+            "received HTTP on a Kafka listener"
         );
     }
 

@@ -259,10 +259,10 @@ impl Net {
             return;
         }
         let why = match why {
-            Refusal::TooMany => "max.connections is reached",
-            _ => "the files that the process may still open are needed for data; raise LimitNOFILE",
+            Refusal::TooMany => "max.connections reached",
+            _ => "the remaining file descriptors are reserved for data files; raise LimitNOFILE",
         };
-        broker_log::warn!(host = %peer.ip(), why, "connections are closed at once");
+        broker_log::warn!(host = %peer.ip(), why, "rejecting new connections");
     }
 
     /// Takes in a connection that another shard has let go of; it counts in the broker already. False: the broker is stopping, and it is closed.
@@ -278,7 +278,7 @@ impl Net {
 
     /// Lets another shard go on with the connection.
     pub(super) fn hand_over(&self, connection: &Connection, target: ShardId, moved: MovedConnection) {
-        broker_log::debug!(peer = %connection.peer, from = %self.shard, to = %target, "connection moves to another shard");
+        broker_log::debug!(peer = %connection.peer, from = %self.shard, to = %target, "moving connection to another shard");
         self.counters.moved_away.increment();
         self.remove(connection);
         (self.services.hand_over)(target, moved);
@@ -342,7 +342,10 @@ impl Net {
         };
         close_all(|| CloseReason::Stopping);
         if broker_runtime::timeout(limit, self.empty()).await.is_none() {
-            broker_log::warn!(connections = self.open(), "requests in progress at shutdown were abandoned");
+            broker_log::warn!(
+                connections = self.open(),
+                "shutdown timeout expired; abandoning requests in progress"
+            );
             self.abandoning.set(true);
             close_all(|| CloseReason::Abandoned);
             // What the kernel does not let go of even then is left to it.
@@ -374,7 +377,7 @@ impl Net {
             let now_s = broker_runtime::clock::wall_clock_ms().0 / 1000;
             samples.gauge(
                 "broker_certificate_expiry_seconds",
-                "Until the first certificate of a listener ends.",
+                "Seconds until the first listener certificate expires.",
                 &labels,
                 (ends_s - now_s) as f64,
             );
@@ -383,56 +386,48 @@ impl Net {
             ("connection_creation", "Connections accepted.", &self.counters.accepted),
             (
                 "connection_refused",
-                "Connections closed at once because of max.connections, the limit on open files, or shutdown.",
+                "Connections rejected because of max.connections, the open file limit or shutdown.",
                 &self.counters.refused,
             ),
             (
                 "connection_garbage",
-                "Connections closed because of what they sent.",
+                "Connections closed because of invalid input.",
                 &self.counters.closed_for_garbage,
             ),
             ("expired_connections_killed", "Connections closed for being idle.", &self.counters.closed_idle),
             (
                 "connection_stalled",
-                "Connections closed because they were stuck.",
+                "Connections closed because a request or response stalled.",
                 &self.counters.closed_stalled,
             ),
             ("incoming_byte", "Bytes received.", &self.counters.received_bytes),
             ("outgoing_byte", "Bytes sent.", &self.counters.sent_bytes),
             (
                 "connection_moved_away",
-                "Connections given to the shard that most of their traffic was for.",
+                "Connections moved to the shard that most of their requests needed.",
                 &self.counters.moved_away,
             ),
-            ("connection_moved_here", "Connections taken over from other shards.", &self.counters.moved_here),
-            (
-                "zero_copy_send_calls",
-                "Sends from memory that the kernel reads later.",
-                &self.zero_copy_counters.sends,
-            ),
-            ("zero_copy_byte", "Bytes of those sends.", &self.zero_copy_counters.sent_bytes),
+            ("connection_moved_here", "Connections moved here from other shards.", &self.counters.moved_here),
+            ("zero_copy_send_calls", "Zero-copy send calls.", &self.zero_copy_counters.sends),
+            ("zero_copy_byte", "Bytes sent with zero-copy.", &self.zero_copy_counters.sent_bytes),
             (
                 "zero_copy_completed",
-                "Such sends that the kernel has done with.",
+                "Zero-copy sends completed by the kernel.",
                 &self.zero_copy_counters.completed,
             ),
             (
                 "zero_copy_copied",
-                "Such sends that the kernel has copied after all.",
+                "Zero-copy sends for which the kernel copied the data anyway.",
                 &self.zero_copy_counters.copied,
             ),
             (
                 "zero_copy_switched_off",
-                "Connections that went back to ordinary sends for that reason.",
+                "Connections that stopped using zero-copy because the kernel copied the data.",
                 &self.zero_copy_counters.switched_off,
             ),
-            ("receive_calls", "System calls for receiving.", &self.counters.receives),
-            (
-                "copied_byte",
-                "Bytes of requests that were copied after they had been received.",
-                &self.counters.copied_bytes,
-            ),
-            ("send_calls", "System calls for sending.", &self.counters.sends),
+            ("receive_calls", "Receive system calls.", &self.counters.receives),
+            ("copied_byte", "Request bytes copied after they were received.", &self.counters.copied_bytes),
+            ("send_calls", "Send system calls.", &self.counters.sends),
         ];
         for (name, help, counter) in counters {
             samples.counter(

@@ -107,13 +107,13 @@ impl<'a> Authority<'a> {
                 entry.pattern_type,
                 entry.resource_name
             ),
-            Verdict::NoEntryForAsker => "no entry for this principal".to_owned(),
-            Verdict::NoEntry { .. } => "no entry for this resource".to_owned(),
+            Verdict::NoEntryForAsker => "no ACL for this principal".to_owned(),
+            Verdict::NoEntry { .. } => "no ACL for this resource".to_owned(),
         };
         if verdict.is_allowed() {
             broker_log::debug!(target: "audit", %principal, %client_address, %listener, request, %operation, %resource_type, name, rule = rule(), "allowed");
         } else {
-            broker_log::info!(target: "audit", %principal, %client_address, %listener, request, %operation, %resource_type, name, rule = rule(), "refused");
+            broker_log::info!(target: "audit", %principal, %client_address, %listener, request, %operation, %resource_type, name, rule = rule(), "denied");
         }
     }
 }

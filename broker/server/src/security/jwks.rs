@@ -55,9 +55,9 @@ impl Source {
             Some("https") => Ok(Some(Source::Server(url.clone()))),
             Some("http") => Err(wrong(
                 url,
-                "keys that come without TLS could be anybody's: it has to begin with https:// or file://",
+                "must start with https:// or file://, because keys fetched without TLS could be forged",
             )),
-            Some(_) => Err(wrong(url, "it has to begin with https:// or file://")),
+            Some(_) => Err(wrong(url, "must start with https:// or file://")),
         }
     }
 
@@ -160,17 +160,13 @@ impl KeysInUse {
     fn fetch(&self, config: &Config, url: &str) -> bool {
         match ask(config, url) {
             Ok(found) => {
-                broker_log::info!(url, keys = found.usable(), "the keys of tokens were fetched");
+                broker_log::info!(url, keys = found.usable(), "fetched the JWKS");
                 warn_if_unusable(&found);
                 self.set(TokenKeys::new(config.claim_rules(), found));
                 true
             }
             Err(error) => {
-                broker_log::error!(
-                    url,
-                    error,
-                    "the keys of tokens cannot be fetched: those that came last stay in use"
-                );
+                broker_log::error!(url, error, "cannot fetch the JWKS; keeping the previous keys");
                 self.failed_fetches.fetch_add(1, Ordering::Relaxed);
                 false
             }
@@ -200,7 +196,7 @@ impl KeysInUse {
     pub fn collect(&self, samples: &mut Samples) {
         samples.counter(
             "broker_token_key_fetches_failed_total",
-            "Times that the keys of tokens could not be fetched.",
+            "Failed attempts to fetch the OAuth JSON Web Key Set.",
             &[],
             self.failed_fetches.load(Ordering::Relaxed),
         );
@@ -233,7 +229,7 @@ fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
     let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
     let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)?;
     match keys.usable() + keys.skipped {
-        0 => Err("there are no keys in it".to_owned()),
+        0 => Err("the key set is empty".to_owned()),
         _ => Ok(keys),
     }
 }
@@ -245,11 +241,9 @@ fn client(config: &Config) -> Result<Agent, String> {
         None => rustls_native_certs::load_native_certs().certs,
     };
     if authorities.is_empty() {
-        return Err(
-            "this system has no certificates of authorities: install its package ca-certificates, or \
+        return Err("no system CA certificates found; install the ca-certificates package or \
                     set sasl_oauthbearer_jwks_endpoint_truststore_location"
-                .to_owned(),
-        );
+            .to_owned());
     }
     let authorities = authorities.iter().map(|authority| Certificate::from_der(authority).to_owned());
     let tls = TlsConfig::builder()

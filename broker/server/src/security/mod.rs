@@ -27,14 +27,14 @@ pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
     for listener in info.listeners.iter().filter(|listener| !is_local(listener.address)) {
         if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_rules().is_none() {
             doors.push(format!(
-                "everybody who reaches {} may read and write everything: see docs/security.md, or keep the port private",
+                "anyone who can reach {} has full access to all data; see docs/security.md, or keep the port private",
                 listener.address
             ));
         }
     }
     if !is_local(info.admin_address) && info.admin_token.is_none() {
         doors.push(format!(
-            "everybody who reaches {} sees metrics and settings: see admin_token_file",
+            "anyone who can reach {} can read metrics and settings; set admin_token_file",
             info.admin_address
         ));
     }

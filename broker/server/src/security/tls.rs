@@ -49,14 +49,15 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
     // Taken first, so that a change during reading causes another reload.
     let fingerprint = listener_fingerprint(config);
     let Some(keystore) = &config.ssl_keystore_location else {
-        return Err("ssl_keystore_location is needed: a PEM file with the certificate, those between it and its authority, and the key".into());
+        return Err("ssl_keystore_location is required: a PEM file with the certificate, any intermediate certificates and the private key".into());
     };
     let chain = certificates("ssl_keystore_location", keystore)?;
     let key_file = config.ssl_key_location.as_ref().unwrap_or(keystore);
     let key = PrivateKeyDer::from_pem_slice(&pem("ssl_key_location", key_file)?)
-        .map_err(|error| format!("{} has no private key that can be used ({error:?}); keys with a password have to be decrypted: openssl pkey -in KEY -out NEW", key_file.display()))?;
+        .map_err(|error| format!("{} contains no usable private key ({error:?}); decrypt a password-protected key with: openssl pkey -in KEY -out NEW", key_file.display()))?;
     check_secrecy(key_file)?;
-    let ends_s = ends_s(&chain[0]).ok_or_else(|| format!("{} cannot be read", keystore.display()))?;
+    let ends_s =
+        ends_s(&chain[0]).ok_or_else(|| format!("cannot parse the certificate in {}", keystore.display()))?;
     let now_s =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |time| time.as_secs() as i64);
     if ends_s < now_s {
@@ -76,7 +77,7 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
         ClientAuth::None => builder.with_no_client_auth(),
         asked => {
             let Some(truststore) = &config.ssl_truststore_location else {
-                return Err("ssl_client_auth needs ssl_truststore_location: a PEM file with the authorities of the clients' certificates".into());
+                return Err("ssl_client_auth requires ssl_truststore_location: a PEM file with the CAs that issue client certificates".into());
             };
             let trusted = certificates("ssl_truststore_location", truststore)?;
             let crls = config.ssl_crl_location.as_deref().map(crls).transpose()?.unwrap_or_default();
@@ -90,7 +91,7 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
     // This also looks whether the key belongs to the certificate.
     let mut server = builder.with_single_cert(chain, key).map_err(|error| {
         format!(
-            "the key in {} and the certificate in {} cannot be used together: {error}",
+            "cannot use the key in {} with the certificate in {}: {error}",
             key_file.display(),
             keystore.display()
         )
@@ -105,7 +106,9 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Strin
         CertificateRevocationListDer::pem_slice_iter(&pem("ssl_crl_location", file)?).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(format!("ssl_crl_location {} has no CRL (-----BEGIN X509 CRL-----)", file.display())),
+        Ok(_) => {
+            Err(format!("ssl_crl_location {} contains no CRL (-----BEGIN X509 CRL-----)", file.display()))
+        }
         Err(error) => Err(format!("ssl_crl_location {}: {error:?}", file.display())),
     }
 }
@@ -114,7 +117,7 @@ fn pem(setting: &str, file: &Path) -> Result<Vec<u8>, String> {
     let bytes = std::fs::read(file).map_err(|error| format!("{setting} {}: {error}", file.display()))?;
     if !bytes.windows(11).any(|part| part == b"-----BEGIN ") {
         return Err(format!(
-            "{setting} {} is no PEM file; from a Java keystore one is made by: keytool -importkeystore -srckeystore {0} -destkeystore all.p12 -deststoretype PKCS12 && openssl pkcs12 -in all.p12 -nodes -out all.pem",
+            "{setting} {} is not a PEM file; convert a Java keystore with: keytool -importkeystore -srckeystore {0} -destkeystore all.p12 -deststoretype PKCS12 && openssl pkcs12 -in all.p12 -nodes -out all.pem",
             file.display()
         ));
     }
@@ -129,7 +132,7 @@ pub fn certificates(setting: &str, file: &Path) -> Result<Vec<CertificateDer<'st
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem(setting, file)?).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(format!("{setting} {} has no certificate", file.display())),
+        Ok(_) => Err(format!("{setting} {} contains no certificate", file.display())),
         Err(error) => Err(format!("{setting} {}: {error:?}", file.display())),
     }
 }
@@ -140,7 +143,7 @@ fn check_secrecy(file: &Path) -> Result<(), String> {
     let mode = std::fs::metadata(file).map_or(0, |known| known.permissions().mode());
     match mode & 0o007 {
         0 => Ok(()),
-        _ => Err(format!("everybody may read the key {}: chmod o-rwx {0}", file.display())),
+        _ => Err(format!("private key {} is world-readable; run: chmod o-rwx {0}", file.display())),
     }
 }
 

@@ -55,11 +55,11 @@ pub(crate) async fn ask(
     let answered = shard.console_nodes.ask(shard, node, request).await;
     let mut answer = answered.map_err(|error| match error {
         LinkError::NotProved => {
-            "it is of an earlier version, or does not know the cluster's secret".to_owned()
+            "the node runs an earlier version or has a different cluster secret".to_owned()
         }
         // So a node ends what it does not understand.
         LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "it has ended the connection; it may be of an earlier version".to_owned()
+            "the node closed the connection; it may run an earlier version".to_owned()
         }
         error => error.to_string(),
     })?;

@@ -69,7 +69,7 @@ async fn send_all(line: Rc<Line>) {
                 line.queued_bytes
                     .set(line.queued_bytes.get() - segments.iter().map(Bytes::len).sum::<usize>());
                 if let Err(error) = line.link.send(segments).await {
-                    broker_log::debug!(node = line.link.peer().0, %error, "a link for ZooKeeper's clients ends");
+                    broker_log::debug!(node = line.link.peer().0, %error, "ZooKeeper relay link closed");
                     return line.end();
                 }
             }

@@ -132,7 +132,7 @@ impl Shard {
     /// Stops the broker with an error, because this shard cannot keep its promises any more (a sync failed, say). Nothing is flushed: what is
     /// not durable yet was not acknowledged.
     pub fn fail(&self, reason: impl std::fmt::Display) {
-        broker_log::error!(shard = self.id.0, %reason, "the broker must stop");
+        broker_log::error!(shard = self.id.0, %reason, "fatal error; stopping the broker");
         // If the main thread is gone the process is ending already.
         let _ = self.events.send(Event::Failed(self.id, reason.to_string()));
     }

@@ -46,7 +46,7 @@ pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode
         ?asked,
         code = code.name(),
         reason,
-        "a change that was asked for through a znode is refused"
+        "rejected a metadata change requested through a znode"
     );
     Err(match code {
         KafkaError::TOPIC_ALREADY_EXISTS => ErrorCode::NODE_EXISTS,

@@ -45,13 +45,13 @@ const FAREWELL: Duration = Duration::from_secs(2);
 enum End {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("a frame of {0} bytes is announced, and {1} are allowed (zookeeper_frame_bytes_max)")]
+    #[error("frame of {0} bytes exceeds the limit of {1} (zookeeper_frame_bytes_max)")]
     TooLarge(u32, u32),
-    #[error("no leader has the tree of znodes")]
+    #[error("the znode tree has no leader")]
     NoTree,
-    #[error("the client has said nothing")]
+    #[error("timed out waiting for the client")]
     Silent,
-    #[error("the client has closed it")]
+    #[error("closed by the client")]
     Closed,
 }
 
@@ -89,9 +89,9 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
     let end = receive_all(&shard, &stream, &front, id, peer, &mut upstream).await;
     match end {
         Err(error @ (End::TooLarge(..) | End::NoTree)) => {
-            broker_log::warn!(%peer, %error, "ZooKeeper client closed")
+            broker_log::warn!(%peer, %error, "ZooKeeper connection closed")
         }
-        Err(error) => broker_log::debug!(%peer, %error, "ZooKeeper client closed"),
+        Err(error) => broker_log::debug!(%peer, %error, "ZooKeeper connection closed"),
         Ok(()) => {}
     }
     if let Some(upstream) = upstream {

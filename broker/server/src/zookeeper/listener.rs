@@ -32,8 +32,8 @@ pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, E
             broker_log::warn!(
                 %address,
                 %error,
-                "ZooKeeper's clients, and tools with --zookeeper, do not find this broker there as long as another broker, or a ZooKeeper, has the port. \
-                 zookeeper_listen names another one; \"off\" is for brokers without such clients"
+                "the ZooKeeper port is unavailable, probably in use by another broker or a ZooKeeper server; ZooKeeper clients and tools with --zookeeper \
+                 cannot reach this broker until it is free; set zookeeper_listen to another address or to \"off\""
             );
             Ok(None)
         }
@@ -60,11 +60,11 @@ pub async fn take_over(shard: Rc<Shard>) {
         for (target, socket) in shard.mesh.shards().zip(sockets) {
             shard.mesh.tell(target, move |there| {
                 if let Err(error) = listen(there, socket) {
-                    broker_log::warn!(%error, "cannot listen for ZooKeeper's clients");
+                    broker_log::warn!(%error, "cannot listen for ZooKeeper clients");
                 }
             });
         }
-        broker_log::info!(%address, "ZooKeeper's clients find this broker there from now on");
+        broker_log::info!(%address, "now listening for ZooKeeper clients");
     }
 }
 
@@ -86,7 +86,7 @@ async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener) {
             continue;
         }
         if !shard.znodes.fronts.admit(address, max) {
-            broker_log::debug!(%peer, "too many connections of one address (zookeeper_max_connections_per_address)");
+            broker_log::debug!(%peer, "too many connections from one address (zookeeper_max_connections_per_address)");
             continue;
         }
         let shard = Rc::clone(&shard);

@@ -46,7 +46,7 @@ pub async fn find(shard: &Rc<Shard>, patience: Duration) -> Option<Place> {
             Some(place) => return Some(place),
             None => {
                 if let Err(code) = coordinator_topic::ensure_znodes_topic(shard).await {
-                    broker_log::debug!(?code, "the tree of znodes has nowhere to be yet");
+                    broker_log::debug!(?code, "cannot create the topic for the znode tree yet");
                 }
             }
         }

@@ -88,7 +88,7 @@ pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
     }
     let dialed = dial(shard, node, Purpose::Znodes).await;
     let link = dialed
-        .inspect_err(|error| broker_log::debug!(node = node.0, %error, "no link for ZooKeeper's clients"))
+        .inspect_err(|error| broker_log::debug!(node = node.0, %error, "cannot open a ZooKeeper relay link"))
         .ok()?;
     // Somebody else may have been quicker.
     if let Some(upward) = known(shard) {
@@ -200,7 +200,7 @@ fn tell(line: &Line, theirs: u64, delivery: Delivery) {
     if line.queued_bytes.get() > QUEUED_BYTES_MAX && !line.is_over.get() {
         broker_log::warn!(
             node = line.link.peer().0,
-            "closing a link that is too slow for its ZooKeeper clients"
+            "closing a ZooKeeper relay link that cannot keep up with its clients"
         );
         return line.end();
     }

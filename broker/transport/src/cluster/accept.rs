@@ -68,7 +68,7 @@ impl Cluster {
             }
             Err(error) => {
                 self.counters.refused.increment();
-                broker_log::warn!(%peer, %error, "a link was refused");
+                broker_log::warn!(%peer, %error, "rejected a link");
             }
         }
     }

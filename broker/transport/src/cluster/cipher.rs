@@ -47,12 +47,12 @@ impl LinkKeys {
     /// There is no randomness.
     pub fn new() -> Result<LinkKeys, String> {
         let failed =
-            |error: &dyn std::fmt::Display| format!("no key for the cluster's links can be made: {error}");
+            |error: &dyn std::fmt::Display| format!("cannot generate a TLS key for cluster links: {error}");
         let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
             .map_err(|error| failed(&error))?;
         let key = PrivatePkcs8KeyDer::from(key.as_ref().to_vec()).into();
         let key = provider::sign::any_ecdsa_type(&key).map_err(|error| failed(&error))?;
-        let public = key.public_key().ok_or_else(|| failed(&"it has no public part"))?;
+        let public = key.public_key().ok_or_else(|| failed(&"missing public key"))?;
         let public: Arc<[u8]> = public.as_ref().into();
         let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
@@ -106,7 +106,7 @@ impl ServerCertVerifier for AnyKey {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("links have TLS 1.3".to_owned()))
+        Err(Error::General("cluster links require TLS 1.3".to_owned()))
     }
 
     fn verify_tls13_signature(
@@ -206,8 +206,10 @@ impl Sealed {
 
     /// Seals a part of the content.
     pub fn seal(&mut self, content: &mut Outgoing) -> io::Result<Bytes> {
-        let sealed =
-            self.cipher.seal(content).ok_or_else(|| io::Error::other("the TLS session is used up"))?;
+        let sealed = self
+            .cipher
+            .seal(content)
+            .ok_or_else(|| io::Error::other("the TLS session cannot encrypt any more data"))?;
         if self.reply.is_empty() {
             return Ok(sealed);
         }

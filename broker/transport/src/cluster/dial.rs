@@ -160,7 +160,7 @@ async fn prove(
     // A forged statement passes here, and fails at the proofs.
     if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
         let error = LinkError::Downgrade(hello.to);
-        broker_log::warn!(node = hello.to.0, %error, "no link was opened");
+        broker_log::warn!(node = hello.to.0, %error, "cannot open a link");
         return Err(error);
     }
     let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };

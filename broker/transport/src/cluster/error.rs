@@ -8,39 +8,39 @@ use coord::types::BrokerId;
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The node's address is not known.
-    #[error("the address of node {0} is not known")]
+    #[error("the address of node {0} is unknown")]
     UnknownNode(BrokerId),
     /// This node is by itself.
-    #[error("this node belongs to no cluster")]
+    #[error("this node is not part of a cluster")]
     NoCluster,
     /// The connection could not be made, or broke.
-    #[error("the connection failed: {0}")]
+    #[error("connection failed: {0}")]
     Io(#[from] io::Error),
     /// The other side did not say what it has to in time.
-    #[error("the other side is silent")]
+    #[error("timed out waiting for the peer")]
     Silent,
     /// The other side does not know the secret, or is no node at all.
-    #[error("the other side does not prove that it knows the cluster's secret")]
+    #[error("authentication failed: the peer did not prove that it has the same cluster secret")]
     NotProved,
     /// Here all links are encrypted.
     #[error(
-        "the other side does not encrypt: it has cluster_tls = \"off\", or is of an earlier version, and this one has cluster_tls = \"required\""
+        "this node has cluster_tls = \"required\", but the peer does not use TLS: it has cluster_tls = \"off\" or runs an earlier version"
     )]
     NotEncrypted,
     /// The TLS handshake failed with a node that supports it.
-    #[error("the TLS handshake failed although node {0} supports encryption: not falling back to clear text")]
+    #[error("TLS handshake failed although node {0} supports encryption; not falling back to plaintext")]
     Downgrade(BrokerId),
     /// The other side said something that it should not.
-    #[error("the other side breaks the rules: {0}")]
+    #[error("protocol violation by peer: {0}")]
     Garbage(String),
     /// The other side has proved itself and does not want the link.
-    #[error("refused by the other side: {0}")]
+    #[error("rejected by peer: {0}")]
     Refused(Verdict),
     /// This side does not want the link.
-    #[error("refused: {0}")]
+    #[error("rejected: {0}")]
     Unwanted(Verdict),
     /// The other side takes no frames of this size. The link stays open: nothing of the frame was sent.
-    #[error("a frame of {bytes} bytes cannot be sent; the other side takes {bytes_max}")]
+    #[error("frame of {bytes} bytes exceeds the peer's limit of {bytes_max}")]
     TooLarge {
         /// The payload. Bytes.
         bytes: usize,
@@ -69,11 +69,11 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Verdict::Welcome => "welcome",
-            Verdict::OtherCluster => "it belongs to another cluster",
+            Verdict::OtherCluster => "the nodes belong to different clusters",
             Verdict::OtherNode => {
-                "it is another node than the one that was meant, or both have the same node_id"
+                "the address belongs to a different node, or both nodes have the same node_id"
             }
-            Verdict::NotServed => "links of this kind are not taken there, or not yet",
+            Verdict::NotServed => "links of this type are not accepted, or not yet",
         })
     }
 }

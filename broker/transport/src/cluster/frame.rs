@@ -78,7 +78,7 @@ impl Announced {
         let number = |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
         let length = number(0) as usize;
         if length > limit {
-            return Err(LinkError::Garbage(format!("a frame of {length} bytes; allowed are {limit}")));
+            return Err(LinkError::Garbage(format!("frame of {length} bytes exceeds the limit of {limit}")));
         }
         Ok(Announced { length, checksum: number(4) })
     }
@@ -87,7 +87,7 @@ impl Announced {
     pub fn check(&self, payload: &[u8]) -> Result<(), LinkError> {
         match crc32c::crc32c(payload) == self.checksum {
             true => Ok(()),
-            false => Err(LinkError::Garbage("a frame's checksum is wrong".to_owned())),
+            false => Err(LinkError::Garbage("frame checksum mismatch".to_owned())),
         }
     }
 }

@@ -67,7 +67,7 @@ impl Hello {
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Hello, LinkError> {
         let ([purpose, shard], from, to, cluster_id, nonce) = parse_opening(bytes)?;
         let purpose = Purpose::from_wire(purpose)
-            .ok_or_else(|| LinkError::Garbage(format!("a link of unknown purpose {purpose}")))?;
+            .ok_or_else(|| LinkError::Garbage(format!("unknown link purpose {purpose}")))?;
         Ok(Hello { purpose, from, to: BrokerId(to), shard, cluster_id, nonce })
     }
 }
@@ -146,15 +146,15 @@ type Opening = ([u8; 2], BrokerId, i32, Uuid, [u8; NONCE_BYTES]);
 fn parse_opening(bytes: &[u8; OPENING_BYTES]) -> Result<Opening, LinkError> {
     let number = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     if bytes[..4] != MAGIC {
-        return Err(LinkError::Garbage("no node of a cluster speaks like this".to_owned()));
+        return Err(LinkError::Garbage("not the cluster link protocol".to_owned()));
     }
     let version = u16::from_be_bytes([bytes[4], bytes[5]]);
     if version != VERSION {
-        return Err(LinkError::Garbage(format!("links of version {version}; this node knows {VERSION}")));
+        return Err(LinkError::Garbage(format!("unsupported link version {version}, expected {VERSION}")));
     }
     let from = number(8);
     if from < 0 {
-        return Err(LinkError::Garbage(format!("node {from}")));
+        return Err(LinkError::Garbage(format!("invalid node id {from}")));
     }
     let cluster_id = Uuid::from_bytes(bytes[16..32].try_into().expect("sixteen bytes"));
     Ok((
@@ -209,7 +209,7 @@ impl Transcript {
             return Err(LinkError::NotProved);
         }
         let verdict = VERDICTS.get(usize::from(number)).copied();
-        verdict.ok_or_else(|| LinkError::Garbage(format!("verdict {number}")))
+        verdict.ok_or_else(|| LinkError::Garbage(format!("unknown handshake verdict {number}")))
     }
 }
 

@@ -32,10 +32,10 @@ impl Secret {
     /// Reads it from a file; the error says what to do.
     pub fn read(setting: &str, file: &Path) -> Result<Secret, String> {
         let bytes = std::fs::read(file)
-            .map_err(|error| format!("{setting} {} cannot be read: {error}", file.display()))?;
+            .map_err(|error| format!("cannot read {setting} {}: {error}", file.display()))?;
         Secret::new(&bytes).ok_or_else(|| {
             format!(
-                "{setting} {file} has fewer than {SECRET_BYTES_MIN} bytes; make one with: head -c 32 /dev/urandom | base64 > {file}",
+                "{setting} {file} must contain at least {SECRET_BYTES_MIN} bytes; generate one with: head -c 32 /dev/urandom | base64 > {file}",
                 file = file.display()
             )
         })

@@ -148,7 +148,7 @@ impl Cluster {
         );
         samples.counter(
             "broker_links_refused_total",
-            "Attempts to open a link that were refused: wrong secret, wrong cluster, garbage.",
+            "Link attempts rejected because of a wrong secret, a wrong cluster id or a protocol violation.",
             &labels,
             refused.get(),
         );

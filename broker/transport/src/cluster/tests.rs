@@ -356,7 +356,7 @@ fn an_oversized_length_and_a_wrong_checksum_end_the_link_before_anything_is_allo
         let oversized = [0xff; 8].to_vec();
         let mut damaged = header(&[Bytes::from_static(b"abc")]).to_vec();
         damaged.extend(b"abd");
-        for (bytes, problem) in [(oversized, "allowed are"), (damaged, "checksum")] {
+        for (bytes, problem) in [(oversized, "exceeds the limit"), (damaged, "checksum")] {
             let address = node.socket_address();
             let peer = std::thread::spawn(move || after_handshake(address, &bytes));
             let link = node.arrival().await;

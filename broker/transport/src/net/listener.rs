@@ -39,9 +39,11 @@ pub struct HeldPort(#[expect(dead_code, reason = "it is there to be open")] Sock
 
 /// Binds one socket per shard. A port that another process uses is refused, also if that process would share it.
 pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error =
+        io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
-        let refused = || broker_log::info!(address = %candidate, "in use; waiting for it to become free");
+        let refused =
+            || broker_log::info!(address = %candidate, "address in use; waiting for it to become free");
         match patiently(PORT_PATIENCE, refused, || bind_all(candidate, shards)) {
             Ok(listeners) => return Ok(listeners),
             // Who comes to this name may come to the address that somebody else has.
@@ -54,7 +56,8 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
 
 /// As [`bind`], for an address that can be done without: one that is in use is not waited for.
 pub fn bind_at_once(address: &HostPort, shards: usize) -> io::Result<Listeners> {
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error =
+        io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
         match bind_all(candidate, shards) {
             Ok(listeners) => return Ok(listeners),
@@ -182,7 +185,7 @@ pub async fn accept(listener: &mut TcpListener) -> Option<(TcpStream, SocketAddr
             // The socket no longer listens.
             Some(libc::EINVAL) => return None,
             Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => {
-                broker_log::warn!(%error, "connections have to wait: the system lacks files or memory for more");
+                broker_log::warn!(%error, "cannot accept connections: the system is out of file descriptors or memory");
                 broker_runtime::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
             }
             // Such as a client that has gone already.

@@ -75,7 +75,7 @@ impl<H: Host> Groups<H> {
         for (state, count) in states.into_iter().chain([("missing", missing)]) {
             samples.gauge(
                 &format!("{PREFIX}_num_partitions"),
-                "Partitions of __consumer_offsets by the state of their coordinator.",
+                "Partitions of __consumer_offsets by coordinator state.",
                 &[("state", state)],
                 count as f64,
             );
@@ -88,23 +88,36 @@ impl<H: Host> Groups<H> {
                 *count as f64,
             );
         }
-        samples.gauge(&format!("{PREFIX}_num_offsets"), "Committed offsets.", &[], offsets as f64);
+        samples.gauge(
+            &format!("{PREFIX}_num_offsets"),
+            "Committed offsets currently stored.",
+            &[],
+            offsets as f64,
+        );
         let (metrics, hosting) = (&self.metrics, &self.coordinators.metrics);
         let counters = [
             ("offset_commit_total", "Offsets committed.", &metrics.offset_commits),
             (
                 "offset_removal_total",
-                "Offsets that expired, were deleted, or went with their group or topic.",
+                "Offsets that expired or were deleted, including with their group or topic.",
                 &metrics.offsets_removed,
             ),
             (
                 "group_generation_total",
-                "Generations of classic groups and epochs of consumer groups that were written.",
+                "Classic group generations and consumer group epochs written.",
                 &metrics.generations,
             ),
-            ("append_refused_total", "Changes of groups that could not be kept.", &hosting.refused_appends),
+            (
+                "append_refused_total",
+                "Group state changes that could not be appended.",
+                &hosting.refused_appends,
+            ),
             ("partition_load_total", "Partitions loaded.", &hosting.loads),
-            ("partition_load_time_ms_total", "Time to load partitions.", &hosting.load_ms_sum),
+            (
+                "partition_load_time_ms_total",
+                "Total time spent loading partitions, in ms.",
+                &hosting.load_ms_sum,
+            ),
         ];
         for (name, help, counter) in counters {
             samples.counter(&format!("{PREFIX}_{name}"), help, &[], counter.get());
@@ -112,13 +125,13 @@ impl<H: Host> Groups<H> {
         let labels = [("shard", shard)];
         samples.gauge(
             &format!("{PREFIX}_partition_load_time_max"),
-            "The longest time that a partition took to load, in ms.",
+            "Longest time taken to load a partition, in ms.",
             &labels,
             hosting.load_ms_max.get() as f64,
         );
         samples.gauge(
             "broker_group_requests_waiting",
-            "JoinGroup and SyncGroup requests that wait for their group.",
+            "JoinGroup and SyncGroup requests waiting for their group.",
             &labels,
             self.coordinators.waiting.len() as f64,
         );
@@ -130,13 +143,13 @@ impl<H: Host> Groups<H> {
             let labels = [("shard", shard), ("pool", pool.name())];
             samples.gauge(
                 "broker_group_memory_bytes",
-                "Estimated memory of group coordinators.",
+                "Estimated memory used by group coordinators, in bytes.",
                 &labels,
                 self.memory.used_bytes(pool) as f64,
             );
             samples.gauge(
                 "broker_group_memory_limit_bytes",
-                "The size from which a pool of group coordinators takes nothing new.",
+                "Limit at which a group coordinator memory pool rejects new entries, in bytes.",
                 &labels,
                 self.memory.limit_bytes(pool) as f64,
             );

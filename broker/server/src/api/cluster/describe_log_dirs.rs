@@ -88,7 +88,7 @@ fn describe(data_dir: &Path, topics: Vec<DescribeLogDirsTopic<'static>>) -> Desc
             ..Default::default()
         },
         Err(error) => {
-            broker_log::warn!(data_dir = %data_dir.display(), %error, "the file system cannot be looked at");
+            broker_log::warn!(data_dir = %data_dir.display(), %error, "cannot read file system statistics");
             DescribeLogDirsResult {
                 error_code: ErrorCode::KAFKA_STORAGE_ERROR.code(),
                 log_dir,

@@ -212,8 +212,8 @@ where
 
 /// The coordinator has answered another question than it was asked, which is a fault of ours.
 pub fn mismatch(call: &Call, reply: &impl Debug) -> Refusal {
-    broker_log::error!(request = call.key.name(), ?reply, "a coordinator's answer is of the wrong kind");
-    Refusal::new(format!("the coordinator has no answer to {}", call.key.name()))
+    broker_log::error!(request = call.key.name(), ?reply, "unexpected response type from coordinator");
+    Refusal::new(format!("the coordinator returned no response to {}", call.key.name()))
 }
 
 /// An address as Java prints one, which is how Kafka shows a client's host.

@@ -105,12 +105,12 @@ async fn create(shard: &Rc<Shard>, topic: NewTopic) -> Result<(), ErrorCode> {
     let created = controller::commands::create_topics_anywhere(shard, vec![topic]).await;
     match created.map_err(|error| error.code())?.into_iter().next() {
         Some((topic, Ok(partitions))) => {
-            broker_log::info!(topic, partitions, "topic created for coordinators");
+            broker_log::info!(topic, partitions, "created internal topic");
             Ok(())
         }
         None | Some((_, Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)))) => Ok(()),
         Some((topic, Err((code, error)))) => {
-            broker_log::warn!(topic, error, "coordinators have nowhere to keep their state");
+            broker_log::warn!(topic, error, "cannot create internal topic; its coordinators are unavailable");
             Err(code)
         }
     }

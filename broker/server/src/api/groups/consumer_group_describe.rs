@@ -39,7 +39,7 @@ pub async fn handle(call: Call) -> Answer {
         Ok(group) if !shows_topics(&call, &group) => DescribedGroup {
             group_id: name.to_string().into(),
             error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
-            error_message: Some("The group has topics that the client may not describe.".into()),
+            error_message: Some("The group has topics that the client is not authorized to describe.".into()),
             ..Default::default()
         },
         Ok(group) if request.include_authorized_operations && group.error_code == 0 => {

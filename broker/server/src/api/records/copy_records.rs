@@ -59,13 +59,13 @@ fn find(call: &Call, name: &str, source: &str, partition: i32) -> Result<LedPart
     let topic = partitions::find_topic(&image, TopicName::Name(name)).map_err(AppendFailure::new)?;
     // Coordinators trust what is in their logs, so only they write there.
     if topic.is_internal() {
-        let message = format!("cannot copy records into internal topic {name}");
+        let message = format!("Cannot copy records into internal topic {name}.");
         return Err(AppendFailure::explained(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }
     match topic.configs.get(MIGRATION_SOURCE).map(String::as_str).unwrap_or_default() {
         "" => return Err(copy::no_mirror()),
         known if known != source => {
-            let message = format!("the topic is a copy of '{known}', not of '{source}'");
+            let message = format!("The topic is a mirror of '{known}', not of '{source}'.");
             return Err(AppendFailure::explained(ErrorCode::POLICY_VIOLATION, message));
         }
         _ => {}

@@ -70,8 +70,10 @@ pub async fn handle(mut call: Call) -> Answer {
         _ => return refuse_all(&call, &request, AppendFailure::new(ErrorCode::INVALID_REQUIRED_ACKS)),
     };
     if request.transactional_id.is_some() && !offers_transactions(call.shard.config()) {
-        let refused =
-            AppendFailure::explained(ErrorCode::INVALID_TXN_STATE, "transactions are not supported yet");
+        let refused = AppendFailure::explained(
+            ErrorCode::INVALID_TXN_STATE,
+            "Transactions are not available on this broker.",
+        );
         return refuse_all(&call, &request, refused);
     }
     let client = request.transactional_id.as_deref().map(|id| TransactionalClient {
@@ -249,7 +251,7 @@ fn partition_append(call: &Call, led: LedPartition, data: &PartitionProduceData<
     let records = match &data.records {
         Some(Records::Borrowed(bytes)) if !bytes.is_empty() => call.share(bytes),
         _ => {
-            let message = "a produce request carries exactly one record batch for each partition";
+            let message = "A produce request must contain exactly one record batch per partition.";
             return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
         }
     };

@@ -83,7 +83,7 @@ fn filter_of<'a>(
             (SPECIFIED, None) => Wanted::There,
             (EXACT | DEFAULT | SPECIFIED, _) => {
                 return invalid(format!(
-                    "The filter for {kind} needs a name, or has one that it does not need."
+                    "Invalid filter for {kind}: an exact match requires a name, and other match types must not have one."
                 ));
             }
             (other, _) => return invalid(format!("Unknown match type {other}")),

@@ -17,7 +17,7 @@ use crate::shard::Shard;
 pub async fn handle(call: Call) -> Answer {
     let request: SaslAuthenticateRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
-        return Err(Refusal::new("a login that comes from another node"));
+        return Err(Refusal::new("SaslAuthenticate cannot be forwarded from another node"));
     };
     match login::step(&call.shard, connection, &request.auth_bytes).await {
         Ok(answer) => call.respond(&SaslAuthenticateResponse {
@@ -34,7 +34,7 @@ pub async fn handle(call: Call) -> Answer {
             };
             Ok(match call.respond(&refusal)? {
                 DispatchOutcome::Respond(segments) => {
-                    DispatchOutcome::RespondAndClose(segments, "the client is not let in".to_owned())
+                    DispatchOutcome::RespondAndClose(segments, "authentication failed".to_owned())
                 }
                 answer => answer,
             })
@@ -51,6 +51,6 @@ pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: B
             frame.put_slice(&answer.message);
             DispatchOutcome::Respond(Few::one(frame.freeze()))
         }
-        Err(_) => DispatchOutcome::Close("the client is not let in".to_owned()),
+        Err(_) => DispatchOutcome::Close("authentication failed".to_owned()),
     }
 }

@@ -16,7 +16,7 @@ const FIRST_VERSION_WITH_AUTHENTICATE: i16 = 1;
 pub async fn handle(call: Call) -> Answer {
     let request: SaslHandshakeRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
-        return Err(Refusal::new("a handshake that comes from another node"));
+        return Err(Refusal::new("SaslHandshake cannot be forwarded from another node"));
     };
     let is_raw = call.version < FIRST_VERSION_WITH_AUTHENTICATE;
     let begun = login::begin(&call.shard, connection, &request.mechanism, is_raw);
@@ -28,7 +28,11 @@ pub async fn handle(call: Call) -> Answer {
     Ok(match (begun, answer) {
         (Err(error), DispatchOutcome::Respond(segments)) => {
             let wanted: String = request.mechanism.chars().take(40).collect();
-            let why = format!("login by {wanted:?}: {}; offered: {}", error.message(), offered.join(", "));
+            let why = format!(
+                "SASL handshake for mechanism {wanted:?} failed: {}; enabled mechanisms: {}",
+                error.message(),
+                offered.join(", ")
+            );
             DispatchOutcome::RespondAndClose(segments, why)
         }
         (_, answer) => answer,

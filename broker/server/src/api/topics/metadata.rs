@@ -70,7 +70,7 @@ pub async fn handle(call: Call) -> Answer {
     Ok(match answer {
         // It may be old news. Clients prefer to ask whoever has least to do, which is nobody as much as a broker that is cut off: without the connection they ask another next.
         DispatchOutcome::Respond(segments) if is_cut_off(&call.shard, &image) => {
-            let why = "this broker is cut off from all others and hears no active controller".to_owned();
+            let why = "this broker cannot reach any other broker or the active controller".to_owned();
             DispatchOutcome::RespondAndClose(segments, why)
         }
         answer => answer,

@@ -19,7 +19,7 @@ impl Driver {
         loop {
             moved |= self.gather();
             if !self.seal() {
-                return Err(CloseReason::Refused("the TLS session is used up".to_owned()));
+                return Err(CloseReason::Refused("the TLS session cannot encrypt any more data".to_owned()));
             }
             if self.outgoing.bytes() == 0 {
                 return Ok(moved);

@@ -31,15 +31,17 @@ impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CloseReason::EndOfStream => f.write_str("closed by the client"),
-            CloseReason::Failed(kind) => write!(f, "the socket failed: {kind}"),
+            CloseReason::Failed(kind) => write!(f, "socket error: {kind}"),
             CloseReason::Garbage(garbage) => garbage.fmt(f),
             CloseReason::Refused(why) | CloseReason::NotLetIn(why) => f.write_str(why),
             CloseReason::Idle => f.write_str("idle for longer than connections.max.idle.ms"),
             CloseReason::Stalled => {
-                f.write_str("no progress inside a request or an answer for connection_stall_timeout_ms")
+                f.write_str("request or response stalled for longer than connection_stall_timeout_ms")
             }
-            CloseReason::Stopping => f.write_str("the broker stops"),
-            CloseReason::Abandoned => f.write_str("the broker stops and did not wait any longer"),
+            CloseReason::Stopping => f.write_str("the broker is shutting down"),
+            CloseReason::Abandoned => {
+                f.write_str("the broker is shutting down and the shutdown timeout expired")
+            }
         }
     }
 }
