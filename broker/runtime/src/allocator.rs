@@ -113,6 +113,7 @@ fn unmap(memory: *mut u8, bytes: usize) {
 // SAFETY: `Size::of`, `is_mapped` and `mapping_bytes` depend on the layout alone, so memory goes back to where it came from. What is mapped is aligned to pages and nobody
 // else's: a block is either in use or kept. The default `realloc` copies by `alloc` and `dealloc`.
 unsafe impl GlobalAlloc for Allocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if let Some(size) = Size::of(&layout) {
             // SAFETY: no size is 0.
@@ -132,6 +133,7 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         if let Some(size) = Size::of(&layout) {
             // SAFETY: it was allocated with this size's layout, and the caller has done with it.

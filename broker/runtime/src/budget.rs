@@ -55,6 +55,7 @@ impl Permit {
     }
 
     /// Whether its holder takes what it still needs without asking.
+    #[inline]
     pub fn is_overdrawn(&self) -> bool {
         self.overdraft.is_some()
     }
@@ -86,22 +87,26 @@ where
 
 impl Charge {
     /// Notes that `bytes` more are in use: never waits, and takes at most what is free.
+    #[inline]
     pub fn grow(&mut self, bytes: usize) {
         self.bytes += self.free.forget_permits(bytes);
     }
 
     /// Notes that `bytes` are in use by now; see [`Charge::grow`].
+    #[inline]
     pub fn grow_to(&mut self, bytes: usize) {
         self.grow(bytes.saturating_sub(self.bytes));
     }
 
     /// Notes that `bytes` are in use from now on, be it more or less than before.
+    #[inline]
     pub fn set(&mut self, bytes: usize) {
         self.grow_to(bytes);
         self.shrink_to(bytes);
     }
 
     /// Gives back what is charged beyond `bytes`.
+    #[inline]
     pub fn shrink_to(&mut self, bytes: usize) {
         let surplus = self.bytes.saturating_sub(bytes);
         if surplus > 0 {
@@ -121,6 +126,7 @@ impl Budget {
     }
 
     /// Takes `bytes` if they are free and nobody waits.
+    #[inline]
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
         self.inner.free.clone().try_acquire_many_owned(self.clamped(bytes)).ok().map(Permit::from)
     }
@@ -151,15 +157,18 @@ impl Budget {
     }
 
     /// Whether `bytes` are free, and nobody waits for them.
+    #[inline]
     pub fn has(&self, bytes: usize) -> bool {
         self.inner.free.available_permits() >= bytes
     }
 
     /// Nothing yet, to be grown by memory that is in use already, such as answers to be sent.
+    #[inline]
     pub fn charge(&self) -> Charge {
         Charge { free: self.inner.free.clone(), bytes: 0 }
     }
 
+    #[inline]
     fn clamped(&self, bytes: usize) -> u32 {
         (bytes as u64).min(self.inner.total_bytes).min(u32::MAX.into()) as u32
     }
@@ -181,6 +190,7 @@ impl Budget {
 }
 
 impl Drop for Charge {
+    #[inline]
     fn drop(&mut self) {
         self.free.add_permits(self.bytes);
     }

@@ -13,6 +13,7 @@ use crate::metrics::Samples;
 const LOGGER: &str = "broker::runtime::clock";
 
 /// The clock that nobody sets, the same on all shards.
+#[inline]
 pub fn monotonic_ms() -> MonotonicMs {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     MonotonicMs(i64::try_from(BEGAN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(i64::MAX))

@@ -28,7 +28,7 @@ pub struct ExecutorOptions {
     pub name: String,
     /// How long to spin before sleeping; zero sleeps at once.
     pub spin_before_park: Duration,
-    /// See [`PREEMPT_TIMER`].
+    /// See `PREEMPT_TIMER`.
     pub preempt_timer: Duration,
     /// Whether the ring uses what Linux has from 6.1 on, where it can. Without it tests see what older kernels do.
     pub defers_results: bool,

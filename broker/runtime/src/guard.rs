@@ -52,22 +52,26 @@ pub struct InFlight {
 
 impl Pulse {
     /// Notes that a task of the shard has been run.
+    #[inline]
     pub fn turn(&self) {
         // Only the shard's thread writes.
         self.turns.store(self.turns.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
     /// Notes that the shard owes somebody a result until the returned value is dropped.
+    #[inline]
     pub fn begin(self: &Arc<Self>) -> InFlight {
         self.begun();
         InFlight { pulse: self.clone(), _home: PhantomData }
     }
 
     /// As [`Pulse::begin`], until [`Pulse::ended`] is called.
+    #[inline]
     pub(super) fn begun(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
+    #[inline]
     pub(super) fn ended(&self) {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
@@ -95,6 +99,7 @@ impl Pulse {
     }
 
     /// How other shards make this one look into its inbox.
+    #[inline]
     pub fn inbox(&self) -> &InboxSignal {
         &self.inbox
     }
@@ -130,6 +135,7 @@ impl Pulse {
 }
 
 impl Drop for InFlight {
+    #[inline]
     fn drop(&mut self) {
         self.pulse.ended();
     }

@@ -17,6 +17,7 @@ pub struct InboxSignal {
 
 impl InboxSignal {
     /// Says that something has been put into the inbox.
+    #[inline]
     pub fn raise(&self) {
         self.waiting.store(true, Ordering::SeqCst);
         if let Some(receiver) = self.receiver.take() {
@@ -31,6 +32,7 @@ impl InboxSignal {
     }
 
     /// Whether something waits that the receiver has not looked at.
+    #[inline]
     pub fn is_raised(&self) -> bool {
         self.waiting.load(Ordering::SeqCst)
     }

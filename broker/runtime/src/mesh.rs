@@ -4,7 +4,7 @@
 //! A queue never blocks its sender. It is bounded from the outside: requests in flight are charged to the memory budget, and while more
 //! than [`IN_FLIGHT_MAX`] calls to one shard await their answers [`Mesh::is_congested`] holds and connections are not read.
 //!
-//! Threads that are no shards call through [`outside`].
+//! Threads that are no shards call through `outside`.
 //!
 //! Answers travel the same way back and are delivered by the home shard's own receiver, so that a burst of answers
 //! costs one wake from outside and not one for each.

@@ -16,6 +16,7 @@ impl fmt::Display for ShardId {
 }
 
 /// The shard that owns the partition. Never change this function: data of other shards is moved at start, which takes time.
+#[inline]
 pub fn shard_of(topic_id: Uuid, partition: i32, shards: usize) -> ShardId {
     assert!(shards > 0, "a broker has at least one shard");
     let (high, low) = topic_id.as_u64_pair();

@@ -1,7 +1,7 @@
 //! Records from and to message sets, for clients before Kafka 0.11. Only their requests come here.
 //!
 //! What is plain and small is converted at once. Anything else, above all what has to be compressed anew, is computed on the
-//! idle-priority threads of [`broker_runtime::background`], so that the shard goes on meanwhile.
+//! idle-priority threads of `broker_runtime::background`, so that the shard goes on meanwhile.
 
 use broker_runtime::Background;
 use broker_runtime::budget::{self, Budget};

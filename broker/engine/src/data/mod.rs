@@ -2,7 +2,7 @@
 //!
 //! - [`host`]: what a shard is to it;
 //! - [`partitions`]: from what a client names to the log that has it;
-//! - [`led_log`]: a log that this broker leads: append, then wait until that is acknowledged;
+//! - `led_log`: a log that this broker leads: append, then wait until that is acknowledged;
 //! - [`append`]: the appends of one produce request; [`append_queue`]: appends that wait for room;
 //! - [`copy`]: batches of another cluster, which keep their offsets;
 //! - [`read`]: the reads of one fetch request, and the wait for more; [`sessions`]: fetch sessions (KIP-227);

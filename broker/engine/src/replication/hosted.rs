@@ -106,7 +106,7 @@ impl<D: Disk> Hosted<D> {
         if self.is_stale_leader.get() { Role::Leaderless } else { self.replica.borrow().role() }
     }
 
-    /// Whether it is a stale leader: [`super::stale_leader`].
+    /// Whether it is a stale leader: `super::stale_leader`.
     pub fn is_stale_leader(&self) -> bool {
         self.is_stale_leader.get()
     }

@@ -1,15 +1,15 @@
 //! Replication: the shell around [`coord::replica`]. It owns what a [`coord::replica::Replica`] only decides about: logs, links, waiting producers.
 //!
-//! - [`host`]: what a shard is to its replicas, so that they also run in a test without sockets, and in the simulator;
+//! - `host`: what a shard is to its replicas, so that they also run in a test without sockets, and in the simulator;
 //! - [`replicas`]: the replicas of a shard: inputs in, effects carried out;
-//! - [`hosted`]: one of them, with its log and whoever waits for it;
-//! - [`outbox`]: what is to be said to one follower, and the next frame for it; [`frame_limit`]: how large that may be;
-//! - [`stale_leader`]: leaders that nobody follows any more, and do not know it;
+//! - `hosted`: one of them, with its log and whoever waits for it;
+//! - `outbox`: what is to be said to one follower, and the next frame for it; `frame_limit`: how large that may be;
+//! - `stale_leader`: leaders that nobody follows any more, and do not know it;
 //! - [`storing`]: a follower's side: what a leader's message does to the log;
-//! - [`message`]: the frames, byte by byte;
+//! - `message`: the frames, byte by byte;
 //! - [`links`]: both ends of the links;
 //! - [`witness`]: what a simulation sees of replicas;
-//! - [`pace`]: how fast followers that are behind are served from segments, and throttled ones at all; [`throttle`]: the rates for these;
+//! - `pace`: how fast followers that are behind are served from segments, and throttled ones at all; [`throttle`]: the rates for these;
 //! - [`metrics`]: what operators watch.
 //!
 //! A leader's shard dials one link to each node that follows it in anything, and all its partitions with that node share it: a frame carries whatever

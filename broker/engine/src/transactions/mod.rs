@@ -1,17 +1,17 @@
 //! Transactions: hosts the coordinators of transactional ids ([`coord::transaction`]), and carries what they and the leaders of partitions say to each other.
 //!
-//! - [`host`]: what a shard is to transactions;
+//! - `host`: what a shard is to transactions;
 //! - [`config`]: Kafka's `transaction.*` configs out of the broker's settings;
 //! - [`admission`]: no batch of a transaction without a coordinator that knows of it; [`append`]: batches that are admitted;
 //! - [`add`]: partitions of transactions, as brokers and clients tell their coordinators;
 //! - [`offsets`]: offsets that groups commit in transactions;
 //! - [`request`]: a request to the coordinator of a transactional id;
 //! - [`markers`]: how a transaction has ended, from its coordinator to the leaders of its partitions, again and again until all have heard it;
-//! - [`write`]: the same on the side of the leaders: markers in logs; `stale_marker`: those that a log refuses for their epoch;
-//! - [`sequences`]: the first sequence number of a producer that a log does not know;
+//! - `write`: the same on the side of the leaders: markers in logs; `stale_marker`: those that a log refuses for their epoch;
+//! - `sequences`: the first sequence number of a producer that a log does not know;
 //! - `lag`: the lag of consumer groups, for which log end offsets are requested over the same links;
 //! - [`peers`]: the requests that nodes make of each other for this;
-//! - [`metrics`]: what is counted; [`unstable`]: transactions that do not end.
+//! - `metrics`: what is counted; `unstable`: transactions that do not end.
 
 pub mod add;
 pub mod admission;

@@ -20,6 +20,7 @@ impl Default for Histogram {
     }
 }
 
+#[inline]
 fn bucket_of(value: u64) -> usize {
     let magnitude = (64 - (value >> SUB_BUCKET_BITS).leading_zeros()) as usize;
     if magnitude <= 1 {
@@ -40,6 +41,7 @@ fn upper_bound(bucket: usize) -> u64 {
 
 impl Histogram {
     /// Counts one value.
+    #[inline]
     pub fn record(&mut self, value: u64) {
         self.counts[bucket_of(value)] += 1;
         self.count += 1;

@@ -55,6 +55,7 @@ struct Remote {
 }
 
 /// Those of this thread, which has to be an executor's.
+#[inline]
 pub(crate) fn current() -> Rc<Turns> {
     CURRENT.with_borrow(Clone::clone).expect("this is the thread of an executor")
 }

@@ -39,6 +39,7 @@ impl Outgoing {
     }
 
     /// Bytes that are not yet handed to the kernel.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,8 +1,8 @@
 //! Groups: the first coordinators that are hosted ([`coord::group`]).
 //!
-//! - [`knowledge`]: what they have to know of the cluster;
+//! - `knowledge`: what they have to know of the cluster;
 //! - [`config`]: Kafka's `group.*` and `offsets.*` configs out of the broker's settings;
-//! - [`metrics`]: what is counted.
+//! - `metrics`: what is counted.
 
 pub mod config;
 mod knowledge;
