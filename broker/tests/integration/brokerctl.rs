@@ -166,7 +166,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     brokerctl(&broker, "group reset billing --topic orders:0 --to-offset 7 --execute", "");
     assert_eq!(json(&broker, "group describe billing")["lag"], 3);
     let plan = brokerctl(&broker, "group reset billing --all-topics --to-earliest", "");
-    assert!(plan.ends_with("Nothing has been changed. To do it, add --execute.\n"), "{plan}");
+    assert!(plan.ends_with("No changes were made. Add --execute to apply them.\n"), "{plan}");
     assert_eq!(json(&broker, "group describe billing")["lag"], 3);
     brokerctl(&broker, "group reset billing --all-topics --shift-by -100 --execute", "");
     assert_eq!(json(&broker, "group describe billing")["lag"], 10, "it stops at the first record");
@@ -180,7 +180,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     assert!(brokerctl(&broker, &line, "").ends_with("Done.\n"));
     assert_eq!(json(&broker, "group describe billing")["lag"], 6);
     let again = brokerctl(&broker, &line, "");
-    assert!(again.ends_with("Nothing has been changed: there was nothing to do.\n"), "{again}");
+    assert!(again.ends_with("No changes were needed.\n"), "{again}");
     std::fs::write(file.path(), "other,orders,0,4\n").expect("written");
     let (code, message) = try_brokerctl(&broker, &line, "").expect_err("of another group");
     assert!(code == 1 && message.contains("no offsets for group 'billing', only for 'other'"), "{message}");
@@ -226,7 +226,7 @@ fn a_group_with_members_is_not_moved_from_under_them() {
         let (code, message) = try_brokerctl(&broker, &format!("{reset} --execute"), "").expect_err("active");
         assert!(code == 1 && message.contains("has 1 active member (brokerctl at 127.0.0.1)"), "{message}");
         let plan = brokerctl(&broker, reset, "");
-        assert!(plan.contains("stop them before --execute"), "{plan}");
+        assert!(plan.contains("Stop its consumers before using --execute"), "{plan}");
         let (code, message) = try_brokerctl(&broker, "group delete billing", "").expect_err("active");
         assert!(code == 1 && message.contains("NON_EMPTY_GROUP"), "{message}");
         brokerctl(&broker, "produce orders", "the end\n");

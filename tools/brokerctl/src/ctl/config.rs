@@ -12,9 +12,9 @@ use crate::client::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, 
 
 const EXAMPLES: &str = "\
 Examples:
-  brokerctl config get topic orders                      configs set on the topic or the broker
-  brokerctl config get topic orders --all                all configs
-  brokerctl config get broker 1 log.retention.ms -v      one config, with default, type and documentation
+  brokerctl config get topic orders                      # configs set on the topic or the broker
+  brokerctl config get topic orders --all                # all configs
+  brokerctl config get broker 1 log.retention.ms -v      # one config, with its documentation
   brokerctl config set topic orders retention.ms=3600000 cleanup.policy+=compact
   brokerctl config set broker all log.retention.ms=86400000
   brokerctl config unset topic orders retention.ms";

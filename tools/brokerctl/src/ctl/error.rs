@@ -146,49 +146,49 @@ impl CtlError {
 
 fn written_text(written: u64) -> String {
     match written {
-        0 => "nothing has been written".to_owned(),
-        1 => "1 record has been written".to_owned(),
-        count => format!("{count} records have been written"),
+        0 => "no records were produced".to_owned(),
+        1 => "1 record was produced".to_owned(),
+        count => format!("{count} records were produced"),
     }
 }
 
 fn code_advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TOPIC_ALREADY_EXISTS => {
-            "'brokerctl topic alter' changes it; --if-not-exists makes this no failure"
+            "change the topic with 'brokerctl topic alter', or use --if-not-exists to ignore this error"
         }
         ErrorCode::INVALID_REPLICATION_FACTOR => {
-            "there are not more replicas than brokers: 'brokerctl cluster' shows those"
+            "the replication factor cannot exceed the number of brokers; 'brokerctl cluster' lists them"
         }
         ErrorCode::INVALID_PARTITIONS => {
-            "partitions can be added, never taken away: 'brokerctl topic describe' shows how many there are"
+            "the partition count can only be increased; 'brokerctl topic describe NAME' shows the current count"
         }
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
-            "'brokerctl config set topic NAME max.message.bytes=…' allows larger ones; --compression may make them smaller"
+            "raise the limit with 'brokerctl config set topic NAME max.message.bytes=…', or use --compression"
         }
         ErrorCode::OFFSET_OUT_OF_RANGE => {
-            "'brokerctl topic describe NAME' shows which offsets are there; --from earliest begins at the first"
+            "'brokerctl topic describe NAME' shows the available offsets; --from earliest starts at the log start offset"
         }
         ErrorCode::NON_EMPTY_GROUP | ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::REBALANCE_IN_PROGRESS => {
-            "the group has members: stop them first; 'brokerctl group describe NAME' shows them"
+            "stop the group's active members first; 'brokerctl group describe NAME' lists them"
         }
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => {
-            "stop the members that read this topic first; 'brokerctl group describe NAME' shows them"
+            "stop the members that subscribe to this topic first; 'brokerctl group describe NAME' lists them"
         }
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
-            "the group's members speak a protocol of their own, such as Connect's: read with another group, or without one"
+            "the group uses an incompatible protocol, such as Kafka Connect's; use another group, or omit --group"
         }
         ErrorCode::GROUP_MAX_SIZE_REACHED => {
-            "the broker's setting group.max.size (consumer.group.max.size) limits it"
+            "the broker setting group.max.size (consumer.group.max.size) limits the number of members"
         }
         ErrorCode::INVALID_CONFIG => {
-            "'brokerctl config get KIND NAME --all --verbose' shows all settings with their types and meaning"
+            "'brokerctl config get KIND NAME --all --verbose' lists all configs with their types and documentation"
         }
         ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
-            "fewer replicas are in sync than min.insync.replicas: 'brokerctl topic describe NAME' shows them"
+            "the partition has fewer in-sync replicas than min.insync.replicas; see 'brokerctl topic describe NAME'"
         }
-        ErrorCode::POLICY_VIOLATION => "a policy of the broker forbids it: the broker's log says more",
-        ErrorCode::REQUEST_TIMED_OUT => "the broker is busy: --timeout gives it longer",
+        ErrorCode::POLICY_VIOLATION => "a broker policy rejected the request; see the broker log",
+        ErrorCode::REQUEST_TIMED_OUT => "the broker may be overloaded; increase --timeout",
         _ => return None,
     })
 }

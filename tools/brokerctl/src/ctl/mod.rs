@@ -87,6 +87,7 @@ pub struct Cli {
 
 /// Options of every subcommand.
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
     #[command(flatten)]
     connect: ConnectArgs,
@@ -94,7 +95,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true)]
     json: bool,
     /// Request timeout in seconds; also how long produce and consume wait for a partition leader
-    #[arg(long, global = true, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
     /// Whether a person sees the output, on a terminal that records could steer.
     #[arg(skip)]

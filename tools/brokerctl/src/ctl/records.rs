@@ -14,23 +14,23 @@ use crate::client::{OffsetSpec, TopicPartition, select_partitions};
 /// What to do with records.
 #[derive(Debug, Subcommand)]
 pub enum RecordsCommand {
-    /// Delete the oldest records of a topic, up to an offset or a time
+    /// Delete a topic's records before an offset or timestamp
     Delete(DeleteArgs),
 }
 
 /// Options of `records delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Only in these partitions, separated by commas
+    /// Comma-separated partitions [default: all]
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// The first that stays: an offset, -N (the last N of each partition), @TIME (a date, or milliseconds since 1970), or latest
-    /// to delete all
+    /// First record to keep: an offset, -N (keep the last N offsets of each partition), @TIME (a date, or Unix time in milliseconds),
+    /// or latest to delete all records
     #[arg(long, allow_hyphen_values = true, value_name = "POSITION")]
     before: From,
-    /// Delete them; without it only show what would be deleted
+    /// Delete the records instead of only showing what would be deleted
     #[arg(long)]
     execute: bool,
 }
@@ -79,10 +79,10 @@ pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -
             .collect()
     };
     let rows: Vec<Vec<String>> = starts.iter().map(row).collect();
-    write_table(out, &["PARTITION", "OLD START", "NEW START", "END", "DELETED"], &rows)
+    write_table(out, &["PARTITION", "OLD START OFFSET", "NEW START OFFSET", "END OFFSET", "DELETED"], &rows)
         .map_err(CtlError::stdout)?;
     if !args.execute {
-        writeln!(out, "Nothing has been deleted. To do it, add --execute.").map_err(CtlError::stdout)?;
+        writeln!(out, "No changes were made. Add --execute to apply them.").map_err(CtlError::stdout)?;
     }
     Ok(())
 }

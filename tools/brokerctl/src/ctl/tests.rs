@@ -187,7 +187,7 @@ fn what_stands_before_a_line_that_cannot_be_read_is_written_and_counted() {
         let before = broker.log("t", 0).map_or(0, |log| log.end);
         let (_, message) =
             brokerctl(&broker, &format!("produce t {options}"), input).expect_err("a bad line");
-        assert!(message.ends_with("; 2 records have been written"), "{options}: {message}");
+        assert!(message.ends_with("; 2 records were produced"), "{options}: {message}");
         assert_eq!(broker.log("t", 0).map(|log| log.end), Some(before + 2), "{options}");
     }
 }

@@ -30,7 +30,7 @@ impl FromStr for From {
                 }
                 let wrong = |_| {
                     format!(
-                        "'{text}': write earliest, latest, an offset, -N for the last N, or @TIME ({MOMENT_HELP})"
+                        "expected earliest, latest, an offset, -N for the last N offsets, or @TIME ({MOMENT_HELP}); got '{text}'"
                     )
                 };
                 match text.parse::<i64>().map_err(wrong)? {

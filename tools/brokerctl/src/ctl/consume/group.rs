@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// A flag that SIGINT and SIGTERM raise; the second of them ends the process at once.
 pub fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
     let stop = Arc::new(AtomicBool::new(false));
-    let failed = |source| CtlError::Io { what: "handling of signals".to_owned(), source };
+    let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&stop))
             .map_err(failed)?;
@@ -87,7 +87,7 @@ impl Session<'_> {
                     Heartbeat::Assigned(partitions) => self.take(client, partitions)?,
                     Heartbeat::Lost => {
                         let group = printable(self.group);
-                        eprintln!("brokerctl: group '{group}' has taken us for dead; joining again");
+                        eprintln!("brokerctl: this consumer was removed from group '{group}'; rejoining");
                         self.forget();
                     }
                 }

@@ -136,7 +136,7 @@ impl Reader<'_> {
             && !self.search.was_told
             && let Err(error) = client.require_leaders(self.topics.values(), &missing)
         {
-            eprintln!("brokerctl: {}. Waiting for one", printable(&error.to_string()));
+            eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
         }
         self.search.was_told = is_worth_a_line;
         if failure.is_some() {

@@ -33,44 +33,50 @@ use crate::client::{Client, OffsetSpec, select_partitions};
 #[derive(Debug, clap::Args)]
 #[command(after_help = VERBS)]
 pub struct ConsumeArgs {
-    /// The topics
+    /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Only these partitions, separated by commas
+    /// Comma-separated partitions to consume [default: all]
     #[arg(long, short, value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
-    /// Read as a member of this group: go on where it has stopped, commit what was printed, leave at the end
+    /// Consume as a member of this group: resume from its committed offsets, commit printed records, and leave on exit
     #[arg(long, short, value_name = "GROUP")]
     group: Option<String>,
-    /// With --group: commit nothing
+    /// With --group, do not commit offsets
     #[arg(long, requires = "group")]
     no_commit: bool,
-    /// Where to start: earliest, latest, an offset, -N (the last N of each partition) or @TIME (a date, or milliseconds since 1970);
-    /// with --group only where the group has committed nothing
-    #[arg(long, short = 'o', default_value = "earliest", allow_hyphen_values = true)]
+    /// Start position: earliest, latest, an offset, -N (the last N offsets of each partition) or @TIME (a date, or Unix time in
+    /// milliseconds); with --group, applies only to partitions without a committed offset
+    #[arg(
+        long,
+        short = 'o',
+        value_name = "POSITION",
+        default_value = "earliest",
+        allow_hyphen_values = true
+    )]
     from: From,
-    /// Where to stop: an offset or @TIME, before which the last record lies [default: what is there when reading begins]
-    #[arg(long, conflicts_with = "follow", allow_hyphen_values = true)]
+    /// Stop before this offset or @TIME [default: the end offset when consuming starts]
+    #[arg(long, value_name = "POSITION", conflicts_with = "follow", allow_hyphen_values = true)]
     until: Option<From>,
     /// Stop after this many records
     #[arg(long, short)]
     count: Option<u64>,
-    /// Which records of transactions are shown
+    /// Isolation level for transactional records
     #[arg(long, value_enum, default_value_t)]
     isolation: Isolation,
-    /// Do not stop at the end, wait for more
+    /// Keep waiting for new records instead of stopping at the end
     #[arg(long, short)]
     follow: bool,
-    /// How to print a record
+    /// Output format of each record (see the format specifiers below)
     #[arg(long, value_parser = Format::parse, default_value = "%s\\n")]
     format: Format,
-    /// What keys are
+    /// Encoding of keys
     #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     key_type: Encoding,
-    /// What values are
+    /// Encoding of values
     #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     value_type: Encoding,
-    /// What is printed for null
+    /// Text to print for a null key or value
     #[arg(long, value_parser = unescape, default_value = "", value_name = "TEXT")]
     null: std::vec::Vec<u8>,
 }
@@ -78,11 +84,11 @@ pub struct ConsumeArgs {
 /// Which records of transactions a consumer sees, by Kafka's names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Isolation {
-    /// All, also those of aborted and open transactions
+    /// All records, including those of aborted and open transactions
     #[default]
     #[value(name = "read_uncommitted", aliases = ["read-uncommitted", "uncommitted"])]
     ReadUncommitted,
-    /// Committed ones; reading ends where the oldest open transaction begins
+    /// Committed and non-transactional records, up to the last stable offset
     #[value(name = "read_committed", aliases = ["read-committed", "committed"])]
     ReadCommitted,
 }
@@ -107,7 +113,7 @@ impl Isolation {
 
 pub fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     if args.topics.len() > 1 && !args.partition.is_empty() {
-        return Err(CtlError::Usage("--partition needs a single topic".to_owned()));
+        return Err(CtlError::Usage("--partition requires a single topic".to_owned()));
     }
     let mut client = global.client()?;
     let mut topics = BTreeMap::new();

@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
         for (partition, offset) in self.args.from.resolve(client, self.topics.values(), gone, &latest)? {
             if let Some(position) = self.positions.get_mut(&partition) {
                 eprintln!(
-                    "brokerctl: {partition} holds no record at offset {} any more; going on at {offset}",
+                    "brokerctl: offset {} of {partition} is out of range; resuming at offset {offset}",
                     position.next
                 );
                 position.next = offset;
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
         let bytes = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
         let damaged = |error| {
             CtlError::Data(format!(
-                "{partition}: unreadable record batch: {error}. 'brokerctl log dump' on the broker's files says more"
+                "{partition}: invalid record batch: {error}; inspect the broker's files with 'brokerctl log dump'"
             ))
         };
         let mut aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());

@@ -14,14 +14,14 @@ use crate::ctl::table::count_text;
 /// Options of `group delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// The groups; they must have no members
+    /// Group ids; the groups must have no active members
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Keep the groups, and delete only what they have committed for this topic, or for some partitions of it: orders:0,3 (may be
-    /// repeated)
+    /// Keep the groups and delete only their committed offsets for this topic or these partitions, such as orders:0,3
+    /// (repeatable)
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
     topic: Vec<TopicChoice>,
-    /// A group that is not there is no failure
+    /// Succeed if a group does not exist
     #[arg(long)]
     if_exists: bool,
 }
@@ -36,7 +36,7 @@ pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Wri
         };
         let (deleted, text) = match outcome {
             Ok(text) => (true, text),
-            Err(ClientError::NoSuchGroup { .. }) if args.if_exists => (false, "was not there".to_owned()),
+            Err(ClientError::NoSuchGroup { .. }) if args.if_exists => (false, "does not exist".to_owned()),
             Err(error) => {
                 failure = Some(error);
                 continue;
@@ -63,8 +63,8 @@ fn delete_offsets(client: &mut Client, group: &str, topics: &[TopicChoice]) -> R
     if partitions.is_empty() {
         // Says whether the group or only the offsets are missing.
         client.describe_group(group)?;
-        return Ok("has committed nothing there".to_owned());
+        return Ok("no committed offsets for the selected partitions".to_owned());
     }
     client.delete_offsets(group, &partitions)?;
-    Ok(format!("deleted what it has committed for {}", count_text(partitions.len(), "partition")))
+    Ok(format!("deleted the committed offsets of {}", count_text(partitions.len(), "partition")))
 }

@@ -26,11 +26,11 @@ use crate::client::{Client, ClientError, Topic, TopicPartition, select_partition
 pub enum GroupCommand {
     /// List groups with their types and states
     List(show::ListArgs),
-    /// Show a group's members with what they read, and its lag in each partition
+    /// Show a group's members, assignments, committed offsets and lag
     Describe(show::DescribeArgs),
-    /// Move what a group has committed: backwards to read again, forwards to leave out
+    /// Reset a group's committed offsets, to reprocess or skip records
     Reset(reset::ResetArgs),
-    /// Delete groups, or what they have committed for some topics
+    /// Delete groups, or their committed offsets for some topics
     Delete(delete::DeleteArgs),
 }
 
@@ -83,7 +83,7 @@ impl FromStr for TopicChoice {
         };
         match partitions {
             Ok(partitions) if !topic.is_empty() => Ok(TopicChoice { topic: topic.to_owned(), partitions }),
-            _ => Err(format!("'{text}': write a topic, or a topic with some partitions as orders:0,3")),
+            _ => Err(format!("expected TOPIC or TOPIC:PARTITIONS, such as orders:0,3; got '{text}'")),
         }
     }
 }

@@ -19,10 +19,11 @@ use crate::ctl::table::{cell, count_text, write_table};
 use crate::ctl::time::moment;
 
 const EXAMPLES: &str = "\
-Nothing is changed without --execute. The group must have no members then: they would go on where they are, and commit that.
+Without --execute, only the plan is shown. To execute it, the group must have no active members, because they would overwrite \
+the new offsets.
 
 Examples:
-  brokerctl group reset billing --topic orders --to-earliest             what would be read again
+  brokerctl group reset billing --topic orders --to-earliest             # dry run
   brokerctl group reset billing --topic orders --to-earliest --execute
   brokerctl group reset billing --topic orders:0,3 --shift-by -100
   brokerctl group reset billing --all-topics --to-datetime 2026-01-31T12:00:00Z
@@ -33,23 +34,23 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ResetArgs {
-    /// The group
+    /// Group id
     group: String,
-    /// A topic, or some partitions of it: orders:0,3 (may be repeated)
+    /// Topic, optionally with partitions, such as orders:0,3 (repeatable)
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]", conflicts_with_all = ["all_topics", "from_file"])]
     topic: Vec<TopicChoice>,
-    /// All topics for which the group has committed something
+    /// Select all topics for which the group has committed offsets
     #[arg(long, conflicts_with = "from_file")]
     all_topics: bool,
     #[command(flatten)]
     target: TargetArgs,
-    /// Only show what would be done (as without --execute)
+    /// Show the new offsets without committing them (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Do it
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
-    /// Print the new offsets as lines of topic,partition,offset, for --from-file
+    /// Print the new offsets as topic,partition,offset lines, for --from-file
     #[arg(long)]
     export: bool,
 }
@@ -58,23 +59,24 @@ pub struct ResetArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct TargetArgs {
-    /// To the first record that is there
+    /// Reset to the log start offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the log end offset
     #[arg(long)]
     to_latest: bool,
-    /// To this offset in each partition
+    /// Reset every selected partition to this offset
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// Forwards by so many offsets, backwards if negative
+    /// Shift the committed offsets by N, which may be negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// To the first record of this time or later: 2026-01-31, 2026-01-31T12:30:00Z, -2h (ago) or milliseconds since 1970
+    /// Reset to the first record at or after this time: 2026-01-31, 2026-01-31T12:30:00Z, -2h (two hours ago), or Unix time in
+    /// milliseconds
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     to_datetime: Option<i64>,
-    /// To the offsets in this file: lines of topic,partition,offset as --export writes them, also with a header, with semicolons, tabs or
-    /// blanks, or with the group in front
+    /// Reset to the offsets in this file of topic,partition,offset lines, as written by --export; a header, a leading group column,
+    /// and semicolons, tabs or spaces as separators are also accepted
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
@@ -112,20 +114,20 @@ fn write_outcome(
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
     match (args.execute, changes) {
-        (true, 0) => return writeln!(out, "Nothing has been changed: there was nothing to do."),
+        (true, 0) => return writeln!(out, "No changes were needed."),
         (true, _) => return writeln!(out, "Done."),
-        (false, 0) => return writeln!(out, "Nothing would be changed: there is nothing to do."),
+        (false, 0) => return writeln!(out, "No changes are needed."),
         (false, _) => {}
     }
     match group {
-        None => writeln!(out, "There is no group '{}' yet: it would be made.", printable(&args.group))?,
+        None => writeln!(out, "Group '{}' does not exist and would be created.", printable(&args.group))?,
         Some(group) if !group.members.is_empty() => {
-            let members = count_text(group.members.len(), "member");
-            writeln!(out, "The group has {members}: stop them before --execute.")?;
+            let members = count_text(group.members.len(), "active member");
+            writeln!(out, "The group has {members}. Stop its consumers before using --execute.")?;
         }
         Some(_) => {}
     }
-    writeln!(out, "Nothing has been changed. To do it, add --execute.")
+    writeln!(out, "No changes were made. Add --execute to apply them.")
 }
 
 fn plan(client: &mut Client, args: &ResetArgs) -> Result<ResetPlan, CtlError> {
@@ -176,8 +178,7 @@ fn with_topics(
 fn chosen(client: &mut Client, args: &ResetArgs) -> Result<(Vec<Topic>, Vec<TopicPartition>), CtlError> {
     if args.topic.is_empty() {
         return Err(CtlError::Usage(
-            "which topics? --topic orders, --topic orders:0,3, or --all-topics for all that the group has committed"
-                .to_owned(),
+            "no topics specified: use --topic orders, --topic orders:0,3 or --all-topics".to_owned(),
         ));
     }
     Ok(TopicChoice::resolve(client, &args.topic)?)
@@ -217,6 +218,6 @@ fn write_plan(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
             reset.note.to_owned(),
         ]
     });
-    let header = ["TOPIC", "PARTITION", "COMMITTED", "NEW", "NEW LAG", "NOTE"];
+    let header = ["TOPIC", "PARTITION", "COMMITTED OFFSET", "NEW OFFSET", "NEW LAG", "NOTE"];
     write_table(out, &header, &rows.collect::<Vec<_>>())
 }

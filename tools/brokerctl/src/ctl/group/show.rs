@@ -16,11 +16,11 @@ use crate::ctl::table::{cell, count_text, list_text, write_table};
 /// Options of `group list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only groups in these states, separated by commas: Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning,
+    /// Comma-separated states to list: Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning,
     /// Reconciling, Dead
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
-    /// Only groups of these types, separated by commas: classic, consumer
+    /// Comma-separated group types to list: classic, consumer
     #[arg(long = "type", value_delimiter = ',', value_name = "TYPE")]
     kind: Vec<String>,
 }
@@ -28,10 +28,10 @@ pub struct ListArgs {
 /// Options of `group describe`.
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
-    /// The groups
+    /// Group ids
     #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "GROUP")]
     groups: Vec<String>,
-    /// All groups
+    /// Describe all groups
     #[arg(long, short)]
     all: bool,
 }
@@ -176,7 +176,7 @@ impl Report {
         let members = count_text(group.members.len(), "member");
         write!(out, "   coordinator {}   {members}   lag {}", group.coordinator, self.total_lag())?;
         if self.leaderless > 0 {
-            write!(out, " without that of {}, which nobody leads", count_text(self.leaderless, "partition"))?;
+            write!(out, " (excluding {})", count_text(self.leaderless, "offline partition"))?;
         }
         writeln!(out)?;
         self.write_partitions(out)?;
@@ -200,7 +200,11 @@ impl Report {
             ]
         };
         let rows: Vec<Vec<String>> = self.logs.iter().map(row).collect();
-        write_table(out, &["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "CLIENT", "HOST"], &rows)
+        write_table(
+            out,
+            &["TOPIC", "PARTITION", "COMMITTED OFFSET", "END OFFSET", "LAG", "CLIENT ID", "HOST"],
+            &rows,
+        )
     }
 
     fn write_members(&self, out: &mut dyn Write) -> std::io::Result<()> {
@@ -208,7 +212,7 @@ impl Report {
             let name = member.instance_id.clone();
             let mut assignment = assignment_text(&member.assignment);
             if let Some(target) = member.pending_assignment() {
-                assignment = format!("{assignment} (to become {})", assignment_text(target));
+                assignment = format!("{assignment} (target {})", assignment_text(target));
             }
             vec![
                 member.id.clone(),
@@ -220,14 +224,18 @@ impl Report {
             ]
         };
         let rows: Vec<Vec<String>> = self.group.members.iter().map(row).collect();
-        write_table(out, &["MEMBER", "STATIC", "CLIENT", "HOST", "WANTS", "HAS"], &rows)
+        write_table(
+            out,
+            &["MEMBER ID", "INSTANCE ID", "CLIENT ID", "HOST", "SUBSCRIPTION", "ASSIGNMENT"],
+            &rows,
+        )
     }
 }
 
 /// `orders:0,1 payments:3`
 fn assignment_text(assignment: &BTreeMap<String, Vec<i32>>) -> String {
     if assignment.is_empty() {
-        return "nothing".to_owned();
+        return "none".to_owned();
     }
     let topic = |(topic, partitions): (&String, &Vec<i32>)| format!("{topic}:{}", list_text(partitions));
     assignment.iter().map(topic).collect::<Vec<_>>().join(" ")
@@ -289,7 +297,7 @@ mod tests {
         report().write(false, &mut out).expect("a vector takes everything");
         let text = String::from_utf8(out).expect("text");
         assert!(text.starts_with("group g   consumer   Reconciling   assignor uniform   epoch 4 (assignment 4)   coordinator 1   1 member   lag 9\n"), "{text}");
-        assert!(text.contains("t:0,1 (to become t:0)"), "{text}");
+        assert!(text.contains("t:0,1 (target t:0)"), "{text}");
         assert_eq!(report().json()["partitions"][1]["member"], "m-1");
     }
 }

@@ -32,8 +32,8 @@ partition to spread leadership.
 interruption: 'brokerctl partition list' shows it, and 'brokerctl partition unthrottle' removes it.
 
 Examples:
-  brokerctl partition move orders:0 --to 2,3,4        one partition
-  brokerctl partition move orders --to 2,3,4          all partitions of a topic
+  brokerctl partition move orders:0 --to 2,3,4        # one partition
+  brokerctl partition move orders --to 2,3,4          # all partitions of a topic
   brokerctl partition move orders --to 2,3,4 --throttle 50000000
   brokerctl partition move orders payments:0,1 --to 4,5 --no-wait";
 

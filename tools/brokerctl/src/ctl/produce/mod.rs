@@ -43,82 +43,78 @@ const INPUT_BYTES: usize = 256 << 10;
 const CREATION_TRIES: u32 = 10;
 
 const EXAMPLES: &str = "\
-Lines are text: a carriage return at the end of a line and a byte-order mark at the beginning of the input belong to no record. With
---binary they do. If a line cannot be read, those before it are written, and the message says how many.
+Input is treated as text: carriage returns at line ends and a leading byte-order mark are removed, unless --binary is given. \
+At an invalid line, the records before it are produced and the error reports their number.
 
 Examples:
   echo hello | brokerctl produce greetings
-  brokerctl produce orders -K : --idempotent < orders.txt          each line is key:value
-  brokerctl produce users -K : --null NULL                         'bob:NULL' deletes bob in a compacted topic
-  brokerctl consume a --json | brokerctl produce b --json-input    copy with keys, headers, times and partitions
+  brokerctl produce orders -K : --idempotent < orders.txt         # each line is key:value
+  brokerctl produce users -K : --null NULL                        # 'bob:NULL' is a tombstone
+  brokerctl consume a --json | brokerctl produce b --json-input   # copy records with metadata
   kcat -b other:9092 -t a -C -e -J | brokerctl produce a --json-input";
 
 /// Options of `produce`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ProduceArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Read this file [default: standard input]
+    /// Input file [default: standard input]
     #[arg(long, short = 'i', value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What ends a record in the input: one byte (\\0 for what 'find -print0' writes)
+    /// Single-byte record delimiter, such as \0 for the output of 'find -print0'
     #[arg(long, short = 'D', value_name = "BYTE", value_parser = one_byte, default_value = "\\n")]
     delimiter: u8,
-    /// Every byte between two delimiters is the record's, also a carriage return at the end of a line and a byte-order mark
+    /// Keep every byte between delimiters, including trailing carriage returns and a byte-order mark
     #[arg(long)]
     binary: bool,
-    /// Lines are key, this separator (\\t for a tab), value; a line without it is an error
+    /// Split each line into key and value at this separator (\t for a tab); a line without it is an error
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = separator)]
     key_separator: Option<std::vec::Vec<u8>>,
-    /// The key of every record
+    /// Key for all records
     #[arg(long, short, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header of every record (may be repeated)
+    /// Header to add to all records (repeatable)
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_entry)]
     header: Vec<(String, String)>,
-    /// Lines begin with headers (name=value,name=value), then this separator
+    /// Parse the text before this separator in each line as headers (name=value,name=value)
     #[arg(long, value_name = "SEPARATOR", value_parser = separator)]
     header_separator: Option<std::vec::Vec<u8>>,
-    /// Lines are JSON objects as 'consume --json' prints them: value, key, headers, partition, timestamp; or as 'kcat -J' does
+    /// Parse each line as a JSON object with value, key, headers, partition and timestamp, as printed by 'consume --json' or 'kcat -J'
     #[arg(long, conflicts_with_all = ["key_separator", "key", "header_separator", "null", "null_empty"])]
     json_input: bool,
-    /// What keys are
+    /// Encoding of keys
     #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     key_type: Encoding,
-    /// What values are
+    /// Encoding of values
     #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     value_type: Encoding,
-    /// Write to this partition [default: by key as Kafka does it, or in turn]
+    /// Target partition [default: by key hash, as in Kafka's producer; round-robin for batches without keys]
     #[arg(long, short)]
     partition: Option<i32>,
-    /// A key or value that is this text becomes null; a null value deletes the key in a compacted topic
+    /// Treat a key or value equal to this text as null; a null value is a tombstone in a compacted topic
     #[arg(long, value_name = "TEXT", value_parser = unescape)]
     null: Option<std::vec::Vec<u8>>,
-    /// An empty value becomes null
+    /// Treat empty values as null
     #[arg(long)]
     null_empty: bool,
-    /// Fail if there is no such topic, also where the broker would make it
+    /// Fail if the topic does not exist, instead of letting the broker create it
     #[arg(long)]
     no_create: bool,
-    /// Who must have a record before it counts as written: 0, 1 or all
+    /// Required acknowledgments: 0, 1 or all
     #[arg(long, default_value = "all", value_parser = parse_acks)]
     acks: i16,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, short = 'z', default_value_t = Compression::None)]
     compression: Compression,
-    /// Insist on an idempotent producer: no record twice, whatever is sent again. With --acks all it is one anyway if the broker lets it
+    /// Require idempotence, so that retries cannot duplicate records [default: enabled with --acks all if the broker allows it]
     #[arg(long)]
     idempotent: bool,
 }
 
 fn separator(text: &str) -> Result<Vec<u8>, String> {
     let separator = unescape(text)?;
-    if separator.is_empty() {
-        Err("a separator has at least one character".to_owned())
-    } else {
-        Ok(separator)
-    }
+    if separator.is_empty() { Err("the separator must not be empty".to_owned()) } else { Ok(separator) }
 }
 
 pub fn run(
@@ -128,7 +124,7 @@ pub fn run(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     if args.idempotent && args.acks != -1 {
-        return Err(CtlError::Usage("--idempotent needs --acks all".to_owned()));
+        return Err(CtlError::Usage("--idempotent requires --acks all".to_owned()));
     }
     let mut file;
     let mut size = None;
@@ -197,10 +193,7 @@ fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), Clien
 fn creation_text(topic: &Topic, nearest: Option<&str>) -> String {
     let partitions = count_text(topic.partitions.len(), "partition");
     let hint = nearest.map(|nearest| format!("; did you mean '{}'?", printable(nearest))).unwrap_or_default();
-    format!(
-        "there was no topic '{}': the broker has made it, with {partitions}{hint}",
-        printable(&topic.name)
-    )
+    format!("topic '{}' did not exist and was created with {partitions}{hint}", printable(&topic.name))
 }
 
 fn is_being_made(error: &ClientError) -> bool {
@@ -274,7 +267,7 @@ mod tests {
         let topic = Topic { name: "ordres".to_owned(), ..Topic::default() };
         let text = creation_text(&topic, Some("orders"));
         assert!(
-            text.starts_with("there was no topic 'ordres'") && text.ends_with("did you mean 'orders'?"),
+            text.starts_with("topic 'ordres' did not exist") && text.ends_with("did you mean 'orders'?"),
             "{text}"
         );
         assert!(!creation_text(&topic, None).contains("mean"));

@@ -50,7 +50,10 @@ impl<'a> Writer<'a> {
     pub fn new(args: &'a ProduceArgs, mut client: Client, topic: Topic) -> Result<Writer<'a>, CtlError> {
         select_partitions(&topic, args.partition.as_slice())?;
         if topic.partitions.is_empty() {
-            return Err(CtlError::Data(format!("the broker knows no partition of topic '{}'", topic.name)));
+            return Err(CtlError::Data(format!(
+                "the broker reports no partitions for topic '{}'",
+                topic.name
+            )));
         }
         let producer = if args.acks == ALL_REPLICAS { producer(&mut client, args)? } else { NO_PRODUCER };
         Ok(Writer {
@@ -135,7 +138,7 @@ impl<'a> Writer<'a> {
         for (partition, Gathered { batch, bytes }) in std::mem::take(&mut self.batches) {
             let count = batch.record_count();
             let built = batch.build().map_err(|error| {
-                CtlError::Data(format!("partition {partition}: cannot build a batch: {error}"))
+                CtlError::Data(format!("partition {partition}: cannot build a record batch: {error}"))
             });
             // After one failure the others are tried once, not waited for.
             let retry_timeout = if failure.is_none() { self.client.timeout() } else { Duration::ZERO };

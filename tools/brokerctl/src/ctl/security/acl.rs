@@ -16,7 +16,7 @@ const NOTES: &str = "\
 Examples:
   brokerctl acl add User:alice --topic orders --operation write             # a producer
   brokerctl acl add User:bob --topic orders --group shop --operation read   # a consumer
-  brokerctl acl add User:'*' --topic 'public-*' --operation read            # all users, a topic prefix
+  brokerctl acl add User:'*' --topic 'public-*' --operation read            # all users, by prefix
 
 A deny ACL takes precedence over any allow ACL. Allowing read, write, delete or alter implies describe.";
 

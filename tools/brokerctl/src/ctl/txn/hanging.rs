@@ -15,19 +15,20 @@ use crate::ctl::table::write_table;
 use crate::ctl::time::{now_ms, utc_text};
 
 const NOTES: &str = "\
-Nothing is changed without --execute: what would be aborted is shown, with what consumers that read only committed records wait for.
-'brokerctl txn hanging' shows the partitions and offsets. A transaction that its coordinator knows ends by itself after its time-out.
-Aborting such a live transaction needs --force: only this partition hears of the abort, so its producer can still commit the records
-in the others. Coordinators list only the transactional ids that you may describe, so --force is also needed without DESCRIBE on all
-of them and on the cluster.";
+Without --execute, the command only shows the transaction and how many offsets it holds back from read_committed consumers. \
+'brokerctl txn hanging' lists the partitions and start offsets.
+
+A transaction that its coordinator knows ends after its timeout. Aborting such a live transaction requires --force, because only \
+this partition is aborted and the producer can still commit in the others. Coordinators list only the transactional ids that you \
+may describe, so --force is also required without DESCRIBE permission on all of them and on the cluster.";
 
 /// Options of `txn hanging`.
 #[derive(Debug, Args)]
 pub struct HangingArgs {
-    /// Only this topic, or some of its partitions: orders:0,3 (may be repeated) [default: all topics]
+    /// Topic, optionally with partitions, such as orders:0,3 (repeatable) [default: all topics]
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
     topic: Vec<TopicChoice>,
-    /// Leave out transactions whose producer has written something in the last so many seconds
+    /// Ignore transactions whose producer has written a record within this many seconds
     #[arg(long, default_value_t = u64::from(DEFAULT_HANGING_IDLE_SECONDS), value_name = "SECONDS")]
     idle: u64,
 }
@@ -36,16 +37,17 @@ pub struct HangingArgs {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct AbortArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The partition
+    /// Partition number
     partition: i32,
-    /// The first offset of the transaction
+    /// Start offset of the transaction
     start_offset: i64,
-    /// Do it
+    /// Abort the transaction instead of only showing it
     #[arg(long)]
     execute: bool,
-    /// Abort also if a coordinator has the transaction or cannot be asked; its commit then succeeds without this partition's records
+    /// Abort even if the transaction is live or its coordinator cannot be queried; a later commit then succeeds without this
+    /// partition's records
     #[arg(long)]
     force: bool,
 }
@@ -72,7 +74,7 @@ pub fn find(
         return writeln!(out, "{}", Value::from_iter(rows)).map_err(CtlError::stdout);
     }
     if hanging.is_empty() {
-        return writeln!(out, "No transaction hangs.").map_err(CtlError::stdout);
+        return writeln!(out, "No hanging transactions found.").map_err(CtlError::stdout);
     }
     let rows = hanging.into_iter().map(|found| {
         vec![
@@ -84,7 +86,7 @@ pub fn find(
             utc_text(found.last_timestamp_ms),
         ]
     });
-    let header = ["TOPIC", "PARTITION", "START-OFFSET", "PRODUCER", "EPOCH", "LAST-RECORDS"];
+    let header = ["TOPIC", "PARTITION", "START OFFSET", "PRODUCER ID", "EPOCH", "LAST TIMESTAMP"];
     write_table(out, &header, &rows.collect::<Vec<_>>()).map_err(CtlError::stdout)
 }
 

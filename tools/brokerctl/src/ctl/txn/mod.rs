@@ -19,11 +19,11 @@ use super::{CtlError, GlobalArgs};
 pub enum TxnCommand {
     /// List transactional ids with their states
     List(show::ListArgs),
-    /// Show an id's producer, and its transaction with the partitions that are part of it
+    /// Show a transactional id's producer, state and partitions
     Describe(show::DescribeArgs),
-    /// Look for open transactions that no coordinator knows: consumers with read_committed wait for them for ever
+    /// Find open transactions that no coordinator knows, which block read_committed consumers indefinitely
     Hanging(hanging::HangingArgs),
-    /// Abort such a transaction in one partition
+    /// Abort a hanging transaction in one partition
     Abort(hanging::AbortArgs),
 }
 

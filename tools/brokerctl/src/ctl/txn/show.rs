@@ -14,10 +14,10 @@ use crate::ctl::time::utc_text;
 /// Options of `txn list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only ids in these states, separated by commas: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort
+    /// Comma-separated states to list: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
-    /// Only the ids of these producers, separated by commas
+    /// Comma-separated producer ids to list
     #[arg(long, value_delimiter = ',', value_name = "PRODUCER_ID")]
     producer: Vec<i64>,
 }
@@ -25,7 +25,7 @@ pub struct ListArgs {
 /// Options of `txn describe`.
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
-    /// The transactional ids
+    /// Transactional ids
     #[arg(required = true, value_name = "TRANSACTIONAL_ID")]
     ids: Vec<String>,
 }
@@ -45,7 +45,7 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
     let rows = found.into_iter().map(|listing| {
         vec![listing.id, listing.producer_id.to_string(), listing.state, listing.coordinator.to_string()]
     });
-    let header = ["TRANSACTIONAL-ID", "PRODUCER", "STATE", "COORDINATOR"];
+    let header = ["TRANSACTIONAL ID", "PRODUCER ID", "STATE", "COORDINATOR"];
     write_table(out, &header, &rows.collect::<Vec<_>>()).map_err(CtlError::stdout)
 }
 
@@ -85,7 +85,7 @@ fn write(found: &TransactionDescription, out: &mut dyn Write) -> std::io::Result
         "transactional id {id}   {state}   producer {producer_id}, epoch {producer_epoch}   coordinator {coordinator}"
     )?;
     match found.started_ms {
-        Some(started_ms) => writeln!(out, "   since {}, for {timeout} s at most", utc_text(started_ms))?,
+        Some(started_ms) => writeln!(out, "   started {}   timeout {timeout} s", utc_text(started_ms))?,
         None => writeln!(out)?,
     }
     for (topic, partitions) in &found.partitions {
