@@ -3,7 +3,7 @@
 //! ACLs are a property of the cluster: once one registered broker enforces them, every node does, controller-only nodes included. A node whose own settings
 //! enable the authorizer uses its own rules. Any other node inherits what all enforcing brokers agree on.
 //!
-//! Each broker's settings are in the metadata log as JSON ([`broker_server::access::discovery`] puts them there), in a `ResourceConfig` record of type BROKER_LOGGER. Logger
+//! Each broker's settings are in the metadata log as JSON (`broker_server::access::discovery` puts them there), in a `ResourceConfig` record of type BROKER_LOGGER. Logger
 //! levels are never stored, so every release replays such records, none shows them, and no client can write one.
 
 use std::collections::BTreeSet;

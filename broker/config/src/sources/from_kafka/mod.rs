@@ -4,7 +4,7 @@
 //! ignored, but named with the one that was meant, unless it looks like a security setting.
 //!
 //! - [`names`]: what is not used, and why;
-//! - [`variables`]: those of container images, which begin with `KAFKA_`;
+//! - `variables`: those of container images, which begin with `KAFKA_`;
 //! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
