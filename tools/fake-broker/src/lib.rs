@@ -26,7 +26,7 @@ use protocol::{ApiKey, ErrorCode, frame};
 
 use transactions::Transactions;
 
-/// What the fake serves.
+/// The supported APIs, with their lowest and highest versions.
 const SERVED: [(ApiKey, i16, i16); 11] = [
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 12),
@@ -41,12 +41,12 @@ const SERVED: [(ApiKey, i16, i16); 11] = [
     (ApiKey::EndTxn, 0, 5),
 ];
 
-/// One partition's log: whole batches in order, and the next offset.
+/// The log of one partition.
 #[derive(Debug, Default, Clone)]
 pub struct Log {
-    /// The batches, with their offsets.
+    /// The record batches, with offsets assigned.
     pub batches: Vec<Vec<u8>>,
-    /// The next offset.
+    /// The log end offset.
     pub end: i64,
 }
 
@@ -58,7 +58,7 @@ struct State {
     refusals: VecDeque<i16>,
     hang_up_before_produce: u32,
     hang_up_after_produce: u32,
-    /// Producer ids that were given away.
+    /// The number of producer ids allocated.
     producers: i64,
     /// The next sequence number of each idempotent producer in each partition.
     sequences: BTreeMap<(String, i32, i64), i32>,
@@ -71,10 +71,10 @@ struct State {
     fetched: u32,
 }
 
-/// A running fake; its threads end with the process.
+/// A running fake broker. Its threads run until the process exits.
 #[derive(Clone)]
 pub struct FakeBroker {
-    /// Where it listens.
+    /// Its `host:port`.
     pub address: String,
     state: Arc<Mutex<State>>,
 }
@@ -101,7 +101,7 @@ impl FakeBroker {
         self
     }
 
-    /// Says from now on that nobody leads a partition, or that it does so itself.
+    /// Brings a partition online, or takes it offline.
     pub fn lead(&self, topic: &str, partition: i32, leads: bool) {
         let partition = (topic.to_owned(), partition);
         let mut state = self.state();
@@ -112,42 +112,42 @@ impl FakeBroker {
         };
     }
 
-    /// Gives a topic one more partition.
+    /// Adds a partition to a topic.
     pub fn add_partition(&self, topic: &str, log: Log) {
         self.state().topics.entry(topic.to_owned()).or_default().push(log);
     }
 
-    /// Makes topics from now on that clients want to write to.
+    /// Enables automatic topic creation.
     pub fn create_topics(&self) {
         self.state().creates_topics = true;
     }
 
-    /// Speaks this version of the transaction protocol from now on.
+    /// Sets the finalized level of `transaction.version`.
     pub fn set_transaction_version(&self, level: i16) {
         self.state().transaction_version = level;
     }
 
-    /// Refuses the next batches with these error codes, in order.
+    /// Rejects the next batches with these error codes, in order.
     pub fn refuse_next(&self, codes: &[i16]) {
         self.state().refusals.extend(codes);
     }
 
-    /// Closes the connection instead of answering the next `count` produce requests.
+    /// Disconnects on the next `count` produce requests, without appending.
     pub fn hang_up(&self, count: u32) {
         self.state().hang_up_before_produce = count;
     }
 
-    /// Takes the batches of the next `count` produce requests, and closes the connection instead of saying so.
+    /// Disconnects on the next `count` produce requests, after appending.
     pub fn lose_answers(&self, count: u32) {
         self.state().hang_up_after_produce = count;
     }
 
-    /// Closes the connection instead of answering any fetch from now on.
+    /// Disconnects on every fetch request.
     pub fn hang_up_on_fetch(&self) {
         self.state().hangs_up_on_fetch = true;
     }
 
-    /// Answers that it does not lead the partition yet, the next `count` times that somebody asks for an offset.
+    /// Fails the next `count` ListOffsets requests with NOT_LEADER_OR_FOLLOWER.
     pub fn refuse_offsets(&self, count: u32) {
         self.state().offsets_to_refuse = count;
     }
@@ -157,19 +157,19 @@ impl FakeBroker {
         self.state().topics.get(topic).map(|logs| logs[partition].clone())
     }
 
-    /// Puts another log in the place of a partition's, for brokers that lose or change what they were given.
+    /// Replaces the log of a partition, to simulate lost or altered data.
     pub fn replace_log(&self, topic: &str, partition: usize, log: Log) {
         if let Some(logs) = self.state().topics.get_mut(topic) {
             logs[partition] = log;
         }
     }
 
-    /// Produce requests answered.
+    /// The number of produce requests handled.
     pub fn produced(&self) -> u32 {
         self.state().produced
     }
 
-    /// Fetch requests answered.
+    /// The number of fetch requests handled.
     pub fn fetched(&self) -> u32 {
         self.state().fetched
     }
@@ -185,7 +185,7 @@ impl FakeBroker {
                 stream.read_exact(&mut prefix)?;
                 let mut request = vec![0; i32::from_be_bytes(prefix) as usize];
                 stream.read_exact(&mut request)?;
-                match self.answer(&request) {
+                match self.handle(&request) {
                     Some(segments) => segments.iter().try_for_each(|segment| stream.write_all(segment))?,
                     None => return Ok(()),
                 }
@@ -195,16 +195,16 @@ impl FakeBroker {
         let _ = serve();
     }
 
-    fn answer(&self, request: &[u8]) -> Option<Few<Bytes>> {
-        let (header, d) = frame::decode_request_header(request).expect("a sound header");
+    fn handle(&self, request: &[u8]) -> Option<Few<Bytes>> {
+        let (header, d) = frame::decode_request_header(request).expect("a valid header");
         let (version, id) = (header.request_api_version, header.correlation_id);
         fn read<'a, M: Message<'a>>(mut d: Decoder<'a>, version: i16) -> M {
-            let message = M::decode(&mut d, version).expect("a sound request");
+            let message = M::decode(&mut d, version).expect("a valid request");
             d.finish().expect("nothing after the request");
             message
         }
         fn reply<'a, M: Message<'a>>(id: i32, message: &M, version: i16) -> Option<Few<Bytes>> {
-            Some(frame::encode_response(id, message, version).expect("the fake's answers fit their versions"))
+            Some(frame::encode_response(id, message, version).expect("the response is encodable"))
         }
         match ApiKey::try_from(header.request_api_key).expect("a known request") {
             ApiKey::ApiVersions => reply(id, &api_versions(self.state().transaction_version), version.min(3)),
@@ -219,25 +219,26 @@ impl FakeBroker {
                 let mut state = self.state();
                 state.producers += 1;
                 let producer_id = 4000 + state.producers;
-                let answer = InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() };
-                reply(id, &answer, version)
+                let response =
+                    InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() };
+                reply(id, &response, version)
             }
             ApiKey::FindCoordinator => {
                 let (host, port) = self.host_and_port();
-                let answer =
+                let response =
                     FindCoordinatorResponse { node_id: 1, host: host.into(), port, ..Default::default() };
-                reply(id, &answer, version)
+                reply(id, &response, version)
             }
-            // That a partition is part of a transaction shows when it is written to.
+            // A partition joins a transaction when it is written to.
             ApiKey::AddPartitionsToTxn => reply(id, &AddPartitionsToTxnResponse::default(), version),
             ApiKey::EndTxn => {
                 let request: EndTxnRequest<'_> = read(d, version);
                 let State { transactions, topics, sequences, .. } = &mut *self.state();
-                let answer = transactions.end(topics, &request, version);
-                if answer.producer_epoch > request.producer_epoch {
+                let response = transactions.end(topics, &request, version);
+                if response.producer_epoch > request.producer_epoch {
                     sequences.retain(|(_, _, producer_id), _| *producer_id != request.producer_id);
                 }
-                reply(id, &answer, version)
+                reply(id, &response, version)
             }
             _ => None,
         }
@@ -327,15 +328,15 @@ impl FakeBroker {
         let is_refused = state.offsets_to_refuse > 0;
         state.offsets_to_refuse = state.offsets_to_refuse.saturating_sub(1);
         let error_code = if is_refused { ErrorCode::NOT_LEADER_OR_FOLLOWER.0 } else { 0 };
-        let topic = |asked: &list_offsets::ListOffsetsTopic<'_>| {
-            let logs = &state.topics[asked.name.as_ref()];
-            let partitions = asked
+        let topic = |requested: &list_offsets::ListOffsetsTopic<'_>| {
+            let logs = &state.topics[requested.name.as_ref()];
+            let partitions = requested
                 .partitions
                 .iter()
                 .map(|partition| {
                     let index = partition.partition_index;
                     let end =
-                        state.end_for(request.isolation_level, &asked.name, index, &logs[index as usize]);
+                        state.end_for(request.isolation_level, &requested.name, index, &logs[index as usize]);
                     let offset = if partition.timestamp == -1 { end } else { 0 };
                     ListOffsetsPartitionResponse {
                         partition_index: index,
@@ -345,7 +346,11 @@ impl FakeBroker {
                     }
                 })
                 .collect();
-            ListOffsetsTopicResponse { name: asked.name.to_string().into(), partitions, ..Default::default() }
+            ListOffsetsTopicResponse {
+                name: requested.name.to_string().into(),
+                partitions,
+                ..Default::default()
+            }
         };
         ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
     }
@@ -353,22 +358,22 @@ impl FakeBroker {
     fn fetch(&self, request: &FetchRequest<'_>) -> FetchResponse<'static> {
         let mut state = self.state();
         state.fetched += 1;
-        let topic = |asked: &fetch::FetchTopic<'_>| {
-            let topic = asked.topic.as_ref();
+        let topic = |requested: &fetch::FetchTopic<'_>| {
+            let topic = requested.topic.as_ref();
             let logs = &state.topics[topic];
-            let partition = |asked: &fetch::FetchPartition<'_>| {
-                let log = &logs[asked.partition as usize];
-                let end = state.end_for(request.isolation_level, topic, asked.partition, log);
+            let partition = |requested: &fetch::FetchPartition<'_>| {
+                let log = &logs[requested.partition as usize];
+                let end = state.end_for(request.isolation_level, topic, requested.partition, log);
                 let wanted = log.batches.iter().filter(|bytes| {
                     let is_wanted = |batch: &BatchView<'_>| {
-                        batch.next_offset() > asked.fetch_offset && batch.base_offset() < end
+                        batch.next_offset() > requested.fetch_offset && batch.base_offset() < end
                     };
                     iter_batches(bytes).flatten().any(|batch| is_wanted(&batch))
                 });
-                let id = (topic.to_owned(), asked.partition);
-                let aborted = || state.transactions.aborted_from(&id, asked.fetch_offset);
+                let id = (topic.to_owned(), requested.partition);
+                let aborted = || state.transactions.aborted_from(&id, requested.fetch_offset);
                 PartitionData {
-                    partition_index: asked.partition,
+                    partition_index: requested.partition,
                     high_watermark: log.end,
                     last_stable_offset: end,
                     aborted_transactions: (request.isolation_level == READ_COMMITTED).then(aborted),
@@ -377,8 +382,8 @@ impl FakeBroker {
                 }
             };
             FetchableTopicResponse {
-                topic: asked.topic.to_string().into(),
-                partitions: asked.partitions.iter().map(partition).collect(),
+                topic: requested.topic.to_string().into(),
+                partitions: requested.partitions.iter().map(partition).collect(),
                 ..Default::default()
             }
         };
@@ -401,7 +406,7 @@ impl FakeBroker {
                 let log =
                     &mut state.topics.get_mut(topic.name.as_ref()).expect("the topic")[data.index as usize];
                 let mut bytes = data.records.as_ref().expect("records").contiguous().into_owned();
-                let batch = iter_batches(&bytes).next().expect("a batch").expect("a sound batch");
+                let batch = iter_batches(&bytes).next().expect("a batch").expect("a valid batch");
                 let producer = (topic.name.to_string(), data.index, batch.producer_id());
                 let sequence = state.sequences.entry(producer).or_default();
                 let error_code = refusal.unwrap_or_else(|| order_error(&batch, *sequence));
@@ -413,7 +418,7 @@ impl FakeBroker {
                     }
                     assign(&mut bytes, log.end, 0, None);
                     log.end =
-                        iter_batches(&bytes).last().expect("a batch").expect("a sound batch").next_offset();
+                        iter_batches(&bytes).last().expect("a batch").expect("a valid batch").next_offset();
                     log.batches.push(bytes);
                 }
                 partition_responses.push(PartitionProduceResponse {
@@ -437,7 +442,7 @@ impl FakeBroker {
 }
 
 impl State {
-    /// Where a partition ends for readers of an isolation level.
+    /// The end offset that is visible at an isolation level.
     fn end_for(&self, isolation_level: i8, topic: &str, partition: i32, log: &Log) -> i64 {
         match isolation_level {
             READ_COMMITTED => self.transactions.last_stable_offset(&(topic.to_owned(), partition), log.end),
@@ -446,7 +451,7 @@ impl State {
     }
 }
 
-/// What a leader says to an idempotent producer's batch that does not begin with the `next` sequence number.
+/// The error code for an idempotent batch whose base sequence is not `next`.
 fn order_error(batch: &BatchView<'_>, next: i32) -> i16 {
     match batch.base_sequence() {
         _ if !batch.has_producer_id() => 0,

@@ -1,4 +1,4 @@
-//! Transactions of the fake: it coordinates them all, and writes markers as soon as it is told how one ends.
+//! The fake broker coordinates all transactions and writes their markers immediately.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,22 @@ use super::Log;
 
 type Partition = (String, i32);
 
-/// Which are open, and which were aborted.
+/// Open and aborted transactions.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// First offsets in each partition, by producer id.
     open: BTreeMap<i64, BTreeMap<Partition, i64>>,
-    /// With the offsets of their markers.
+    /// Aborted transactions with the offsets of their markers.
     aborted: BTreeMap<Partition, Vec<(AbortedTransaction<'static>, i64)>>,
 }
 
 impl Transactions {
-    /// A producer has written a batch of a transaction.
+    /// Records a transactional batch.
     pub fn written(&mut self, producer_id: i64, partition: Partition, offset: i64) {
         self.open.entry(producer_id).or_default().entry(partition).or_insert(offset);
     }
 
-    /// Ends a transaction in all its partitions. Since version 5 the producer goes on with the next epoch.
+    /// Ends a transaction in all its partitions. From version 5 on, this bumps the producer epoch.
     pub fn end(
         &mut self,
         topics: &mut BTreeMap<String, Vec<Log>>,
@@ -49,12 +49,12 @@ impl Transactions {
         EndTxnResponse { producer_id, producer_epoch: next_epoch, ..Default::default() }
     }
 
-    /// Where a partition that ends at `end` ends for readers of committed records.
+    /// The last stable offset of a partition whose log end offset is `end`.
     pub fn last_stable_offset(&self, partition: &Partition, end: i64) -> i64 {
         self.open.values().filter_map(|starts| starts.get(partition)).copied().min().unwrap_or(end)
     }
 
-    /// The aborted transactions that end at `offset` or behind it.
+    /// The aborted transactions whose markers are at or after `offset`.
     pub fn aborted_from(&self, partition: &Partition, offset: i64) -> Vec<AbortedTransaction<'static>> {
         let aborted = self.aborted.get(partition).into_iter().flatten();
         aborted.filter(|(_, marker)| *marker >= offset).map(|(aborted, _)| aborted.clone()).collect()
