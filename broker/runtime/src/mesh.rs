@@ -460,7 +460,7 @@ mod tests {
         });
     }
 
-    /// Not a test: `cargo test --release -p broker -- --ignored --nocapture round_trip`.
+    /// Not a test: `cargo test --release -p broker-runtime -- --ignored --nocapture round_trip`.
     #[test]
     #[ignore = "a measurement"]
     fn measure_the_round_trip_to_a_sleeping_and_to_a_busy_peer() {
