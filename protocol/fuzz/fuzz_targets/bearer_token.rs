@@ -1,0 +1,40 @@
+//! Any bytes as a key set, as a token, and as the header and claims of a token with a valid signature.
+
+#![no_main]
+
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use broker_oauth::bearer::{ClaimRules, TokenKeys};
+use broker_oauth::jwk::{KeySet, SymmetricKeys};
+
+const SECRET: [u8; 32] = [7; 32];
+const NOW_S: i64 = 1000;
+
+fn validator(keys: KeySet) -> TokenKeys {
+    TokenKeys::new(
+        ClaimRules { issuer: None, audience: Vec::new(), user_claim: "sub".into(), skew_s: 0 },
+        keys,
+    )
+}
+
+fn sign(header: &[u8], claims: &[u8]) -> String {
+    let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), message.as_bytes());
+    format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
+}
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let (header, claims) = (br#"{"alg":"HS256"}"#, br#"{"sub":"alice","exp":2000}"#);
+    if let Ok(published) = KeySet::parse(bytes, SymmetricKeys::Skip) {
+        assert!(validator(published).check(&sign(header, claims), NOW_S).is_err());
+    }
+    let keys = format!(r#"{{"keys":[{{"kty":"oct","k":"{}"}}]}}"#, URL_SAFE_NO_PAD.encode(SECRET));
+    let validator = validator(KeySet::parse(keys.as_bytes(), SymmetricKeys::Use).expect("a key set"));
+    assert!(validator.check(&String::from_utf8_lossy(bytes), NOW_S).is_err());
+    for token in [sign(bytes, claims), sign(header, bytes)] {
+        if let Ok(bearer) = validator.check(&token, NOW_S) {
+            assert!(!bearer.user.is_empty() && bearer.ends_s >= NOW_S, "{bearer:?}");
+        }
+    }
+});
