@@ -1,11 +1,10 @@
-//! How a client connects: what is encrypted, and who it says it is. The settings are those of Kafka's tools (`client.properties`), and some that librdkafka calls
-//! otherwise.
+//! Client connection settings: TLS and SASL credentials. They use the names of Kafka's `client.properties`, and some of librdkafka's.
 //!
-//! - [`args`]: the options that say where and how to connect;
-//! - [`profiles`]: connections that are written down once;
-//! - [`settings`]: from a file to [`ClientSecurity`];
-//! - [`connector`]: what all connections of a program have in common;
-//! - [`tls`]: what the client agrees on with a broker;
+//! - [`args`]: command-line options;
+//! - [`profiles`]: saved connection profiles;
+//! - [`settings`]: parsing a properties file into [`ClientSecurity`];
+//! - [`connector`]: the settings that all connections of a program share;
+//! - [`tls`]: the TLS client configuration.
 
 pub mod args;
 pub mod connector;
