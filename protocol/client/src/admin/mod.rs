@@ -8,7 +8,9 @@ mod copy;
 mod quorum;
 mod quotas;
 mod reassignment;
+mod replica_lag;
 mod storage;
+mod throttle;
 mod topics;
 mod users;
 
@@ -19,7 +21,9 @@ pub use configs::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, Re
 pub use copy::{CopyBatches, CopyResult};
 pub use quorum::{Quorum, QuorumMember};
 pub use quotas::QuotaEntry;
-pub use reassignment::{Election, Reassignment};
+pub use reassignment::{Election, Reassignment, ReplicaAssignments};
+pub use replica_lag::FollowerLags;
 pub use storage::{LogDir, ReplicaSize};
+pub use throttle::{Throttle, ThrottledRates};
 pub use topics::{CreatedTopic, NewTopic};
 pub use users::ScramUser;

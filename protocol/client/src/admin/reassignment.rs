@@ -1,6 +1,7 @@
 //! Partition reassignments and leader elections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use protocol::error::ErrorCode;
 use protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
@@ -11,6 +12,12 @@ use protocol::messages::{
 
 use crate::fan_out::by_topic;
 use crate::{Client, ClientError, TopicPartition, Transport, check};
+
+/// The pause before checking again whether the brokers' metadata shows a finished reassignment.
+const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The replicas of each partition, preferred leader first.
+pub type ReplicaAssignments = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// A reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +73,79 @@ impl<T: Transport> Client<T> {
             Err(ClientError::Unsupported { .. }) => Ok(Vec::new()),
             result => result,
         }
+    }
+
+    /// Starts reassignments, retrying while brokers stop or the controller changes. Fails if any is rejected.
+    pub async fn start_reassignments(&self, targets: &ReplicaAssignments) -> Result<(), ClientError> {
+        if targets.is_empty() {
+            return Ok(());
+        }
+        let moves =
+            targets.iter().map(|(partition, target)| (partition.clone(), Some(target.clone()))).collect();
+        self.retry_reconnecting(async || self.reassign(&moves).await).await?.into_values().collect()
+    }
+
+    /// Cancels the reassignments of `partitions`. Fails if any cancellation is rejected.
+    pub async fn cancel_reassignments(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let moves = partitions.iter().map(|partition| (partition.clone(), None)).collect();
+        self.reassign(&moves).await?.into_values().collect()
+    }
+
+    /// Those of the `started` reassignments that have ended, with the replicas that their partitions have now.
+    ///
+    /// The replicas differ from the target if another client has changed or canceled the reassignment. A deleted partition counts
+    /// as having reached its target.
+    pub async fn finished_reassignments(
+        &self,
+        started: &ReplicaAssignments,
+    ) -> Result<ReplicaAssignments, ClientError> {
+        let mut finished = started.clone();
+        for ongoing in self.retry_reconnecting(async || self.reassignments().await).await? {
+            finished.remove(&ongoing.partition);
+        }
+        // The brokers' metadata lags behind the controller's.
+        let deadline = self.transport().now().saturating_add(self.config().retry_timeout);
+        loop {
+            let current = self.retry_reconnecting(async || self.current_replicas(&finished).await).await?;
+            let is_on_target =
+                current.iter().all(|(partition, replicas)| finished.get(partition) == Some(replicas));
+            if is_on_target || self.transport().now() >= deadline {
+                finished.extend(current);
+                return Ok(finished);
+            }
+            self.transport().sleep(METADATA_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The replicas that the partitions in `targets` have now. Partitions that do not exist are omitted.
+    pub(super) async fn current_replicas(
+        &self,
+        targets: &ReplicaAssignments,
+    ) -> Result<ReplicaAssignments, ClientError> {
+        let names: BTreeSet<&str> = targets.keys().map(|partition| partition.topic.as_str()).collect();
+        let topics = self.topics_named(&Vec::from_iter(names)).await?;
+        let current = targets.keys().filter_map(|partition| {
+            let state = topics.get(&partition.topic)?.partition(partition.partition)?;
+            Some((partition.clone(), state.replicas.clone()))
+        });
+        Ok(current.collect())
+    }
+
+    /// Retries retriable errors, with new connections and addresses unless a broker has responded.
+    pub(super) async fn retry_reconnecting<R>(
+        &self,
+        attempt: impl AsyncFnMut() -> Result<R, ClientError>,
+    ) -> Result<R, ClientError> {
+        let should_retry = |error: &ClientError| {
+            if error.code().is_none() {
+                self.reset();
+            }
+            error.is_retriable()
+        };
+        self.retry(attempt, should_retry).await
     }
 
     /// Starts reassignments, preferred leader first; `None` cancels one. Returns a result for each partition.

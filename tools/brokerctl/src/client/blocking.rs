@@ -1,6 +1,6 @@
 //! Blocking wrappers around the asynchronous client. They add no logic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -76,25 +76,9 @@ impl Client {
         block_on(self.0.any()).map(Connection)
     }
 
-    /// See [`kafka_client::Client::broker`].
-    pub fn broker(&mut self, id: i32) -> Result<Connection, ClientError> {
-        block_on(self.0.broker(id)).map(Connection)
-    }
-
     /// See [`kafka_client::Client::reset`].
     pub fn reset(&mut self) {
         self.0.reset();
-    }
-
-    /// See [`kafka_client::Client::retry`].
-    pub fn retry<R>(
-        &mut self,
-        mut attempt: impl FnMut(&mut Client) -> Result<R, ClientError>,
-        should_retry: impl FnMut(&ClientError) -> bool,
-    ) -> Result<R, ClientError> {
-        // `attempt` borrows this client mutably, so an unconnected one keeps the time.
-        let timer = Client::new(Vec::new(), self.timeout());
-        block_on(timer.0.retry(async || attempt(self), should_retry))
     }
 
     /// See [`Member::is_due`].
@@ -146,7 +130,9 @@ blocking! {
         topics: impl IntoIterator<Item = &'a Topic>, partitions: &[TopicPartition], spec: OffsetSpec
     ) -> ClientResult<Offsets>;
     fn log_ranges(leaders: &PartitionsByBroker) -> Partial<BTreeMap<TopicPartition, LogRange>>;
-    fn replica_ends(broker: i32, partitions: &[TopicPartition]) -> ClientResult<Offsets>;
+    fn follower_lags(
+        topics: &[Topic], partitions: &BTreeSet<TopicPartition>, down: &BTreeSet<i32>
+    ) -> ClientResult<FollowerLags>;
     fn produce(topic: &mut Topic, batch: &ProduceBatch, retry_timeout: Duration) -> ClientResult<Option<i64>>;
     fn init_producer_id() -> ClientResult<(i64, i16)>;
     fn try_init_producer_id(timeout: Duration) -> ClientResult<(i64, i16)>;
@@ -155,6 +141,8 @@ blocking! {
         limits: FetchLimits, isolation_level: i8, visit: impl FnMut(&TopicPartition, &PartitionData<'_>)
     ) -> ClientResult<i32>;
     fn copy_batches(leader: i32, copies: Vec<CopyBatches>) -> ClientResult<BTreeMap<TopicPartition, CopyResult>>;
+    fn broker_without_copy_support() -> ClientResult<Option<(i32, String)>>;
+    fn partition_sizes(replicas: &PartitionsByBroker) -> Partial<BTreeMap<TopicPartition, u64>>;
     fn delete_records(topic: &Topic, before: &Offsets) -> ClientResult<Offsets>;
     fn log_dirs(broker: i32, topic: Option<&Topic>) -> ClientResult<Vec<LogDir>>;
 
@@ -198,7 +186,14 @@ blocking! {
     fn remove_voter(id: i32, directory: Uuid) -> ClientResult<()>;
     fn reassignments() -> ClientResult<Vec<Reassignment>>;
     fn reassignments_if_supported() -> ClientResult<Vec<Reassignment>>;
-    fn reassign(moves: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ClientResult<BTreeMap<TopicPartition, ClientResult<()>>>;
+    fn start_reassignments(targets: &ReplicaAssignments) -> ClientResult<()>;
+    fn cancel_reassignments(partitions: &[TopicPartition]) -> ClientResult<()>;
+    fn finished_reassignments(started: &ReplicaAssignments) -> ClientResult<ReplicaAssignments>;
+    fn set_throttle(targets: &ReplicaAssignments, bytes_per_second: u64) -> ClientResult<Throttle>;
+    fn clear_throttle(throttle: &Throttle) -> ClientResult<()>;
+    fn clear_throttle_if_idle(throttle: &Throttle) -> ClientResult<()>;
+    fn throttled_rates() -> ClientResult<BTreeMap<i32, ThrottledRates>>;
+    fn current_throttle() -> ClientResult<Throttle>;
     fn elect(partitions: Option<&[TopicPartition]>, unclean: bool) -> ClientResult<Vec<Election>>;
 
     fn acls(filter: &AclFilter) -> ClientResult<Vec<AclBinding>>;

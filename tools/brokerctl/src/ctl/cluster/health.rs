@@ -1,8 +1,8 @@
-//! How partitions are: which have no leader, which lack replicas, and how far each replica is behind. Pure, but for asking replicas where they end.
+//! How partitions are: which have no leader, which lack replicas, and how far each replica is behind.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::client::{Client, ClientError, Partition, Reassignment, Topic, TopicPartition};
+use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
 /// What there is to say about one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,53 +77,6 @@ pub fn judge(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |found| judge_one(topic, found)))
         .collect()
-}
-
-/// Asks for the lags of these partitions' replicas: first the leaders where their logs end, then the followers, so that no lag is made up by what
-/// was appended in between. Brokers of `down` are not asked.
-pub fn ask_lags(
-    client: &mut Client,
-    partitions: &mut [PartitionHealth],
-    down: &BTreeSet<i32>,
-) -> Result<(), ClientError> {
-    let mut of_leaders: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    let mut of_followers = of_leaders.clone();
-    for health in partitions.iter().filter(|health| !health.is_offline) {
-        for broker in health.replicas.iter().filter(|broker| !down.contains(broker)) {
-            let side = if *broker == health.leader { &mut of_leaders } else { &mut of_followers };
-            side.entry(*broker).or_default().push(health.partition.clone());
-        }
-    }
-    let mut leader_ends = BTreeMap::new();
-    for (broker, asked) in of_leaders {
-        leader_ends.extend(ends_or_none(client, broker, &asked)?);
-    }
-    let mut ends = BTreeMap::new();
-    for (broker, asked) in of_followers {
-        ends.insert(broker, ends_or_none(client, broker, &asked)?);
-    }
-    for health in partitions {
-        let Some(leader_end) = leader_ends.get(&health.partition) else { continue };
-        let lags = ends.iter().filter_map(|(broker, ends)| {
-            ends.get(&health.partition).map(|end| (*broker, (leader_end - end).max(0)))
-        });
-        health.lags = lags.collect();
-    }
-    Ok(())
-}
-
-/// A broker that cannot be reached, or does not answer such questions, says nothing; the picture is drawn without it.
-fn ends_or_none(
-    client: &mut Client,
-    broker: i32,
-    partitions: &[TopicPartition],
-) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-    match client.replica_ends(broker, partitions) {
-        Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {
-            Ok(BTreeMap::new())
-        }
-        outcome => outcome,
-    }
 }
 
 #[cfg(test)]

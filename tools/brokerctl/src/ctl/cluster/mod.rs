@@ -14,7 +14,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use protocol::messages::{DescribeConfigsRequest, DescribeLogDirsRequest};
 use protocol::uuid_text;
 use serde_json::json;
 
@@ -147,7 +146,11 @@ fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> 
     let judged = health::judge(&topics, &reassignments, &min_insync_replicas);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
         judged.into_iter().partition(|health| args.verbose || health.is_worth_a_look());
-    health::ask_lags(&mut client, &mut shown, &down(&brokers, &topics))?;
+    let partitions = shown.iter().map(|health| health.partition.clone()).collect();
+    let mut lags = client.follower_lags(&topics, &partitions, &down(&brokers, &topics))?;
+    for health in &mut shown {
+        health.lags = lags.remove(&health.partition).unwrap_or_default();
+    }
     shown.extend(rest);
     Ok(Cluster {
         id: described.id,
@@ -177,9 +180,6 @@ fn min_insync_replicas(
     reassignments: &[Reassignment],
 ) -> Result<BTreeMap<String, usize>, ClientError> {
     let mut found = BTreeMap::new();
-    if client.any()?.version::<DescribeConfigsRequest<'_>>().is_none() {
-        return Ok(found);
-    }
     let moving = |topic: &Topic, index: i32| {
         reassignments
             .iter()
@@ -192,6 +192,7 @@ fn min_insync_replicas(
         let entries = match client.describe_configs(&resource, false) {
             // It may be gone by now.
             Err(ClientError::Refused { .. }) => continue,
+            Err(ClientError::Unsupported { .. }) => break,
             outcome => outcome?,
         };
         let entry = entries.into_iter().find(|entry| entry.name == "min.insync.replicas");
@@ -205,13 +206,11 @@ fn min_insync_replicas(
 fn log_dirs(client: &mut Client, brokers: &[Broker]) -> Result<Vec<LogDir>, ClientError> {
     let mut log_dirs = Vec::new();
     for broker in brokers.iter().filter(|broker| !broker.known.is_fenced) {
-        let id = broker.known.id;
-        let asked = client.broker(id).map(|connection| connection.version::<DescribeLogDirsRequest<'_>>());
-        match asked {
-            Ok(Some(_)) => log_dirs.extend(client.log_dirs(id, None)?),
-            Ok(None) => {}
+        match client.log_dirs(broker.known.id, None) {
+            Ok(dirs) => log_dirs.extend(dirs),
+            Err(ClientError::Unsupported { .. }) => {}
             // One that has just stopped does not hide the others.
-            Err(error) if error.is_retriable() => {}
+            Err(error) if error.code().is_none() && error.is_retriable() => {}
             Err(error) => return Err(error),
         }
     }

@@ -1,6 +1,6 @@
 //! What the steps of a migration have in common: both clusters, the board of the partitions, and the workers that copy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -14,7 +14,7 @@ use super::groups::{GroupState, GroupSync};
 use super::plan::{self, Planned, TopicState};
 use super::selection::SelectionArgs;
 use super::sides::{Side, SideArgs};
-use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition};
+use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
 use crate::ctl::{CtlError, GlobalArgs};
 
 /// Both clusters, and what is moved.
@@ -174,23 +174,9 @@ impl<'a> Migration<'a> {
 
     /// About how much the originals take on disk; nothing where nobody tells.
     pub fn sizes(&mut self, topics: &[&Planned]) -> BTreeMap<TopicPartition, u64> {
-        let mut leaders: BTreeMap<TopicPartition, i32> = BTreeMap::new();
-        for topic in topics {
-            for partition in &topic.old.partitions {
-                leaders.insert(TopicPartition::new(&topic.old.name, partition.index), partition.leader);
-            }
-        }
-        let mut sizes = BTreeMap::new();
-        let brokers: BTreeSet<i32> = leaders.values().copied().filter(|id| *id >= 0).collect();
-        for broker in brokers {
-            let dirs = self.old.log_dirs(broker, None).unwrap_or_default();
-            for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
-                if leaders.get(&replica.partition) == Some(&broker) {
-                    sizes.insert(replica.partition, replica.bytes);
-                }
-            }
-        }
-        sizes
+        let sources = || topics.iter().map(|topic| &topic.old);
+        let partitions: Vec<TopicPartition> = sources().flat_map(Topic::topic_partitions).collect();
+        self.old.partition_sizes(&PartitionsByBroker::leaders(sources(), &partitions)).found
     }
 
     /// Brings committed offsets over, and tells how the groups are.

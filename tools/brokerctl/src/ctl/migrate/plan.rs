@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
-use protocol::messages::CopyRecordsRequest;
 use protocol::uuid_text;
 
 use super::configs::{self, CarriedConfig, Current};
@@ -49,20 +48,12 @@ pub struct Planned {
 
 /// Fails unless all brokers of the new cluster take copies.
 pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
-    for (id, address) in new.brokers()? {
-        match new.broker(id) {
-            Ok(connection) if connection.version::<CopyRecordsRequest<'_>>().is_none() => {
-                return Err(CtlError::Refused(format!(
-                    "broker {id} of the target cluster ({address}) does not support migration: it is another Kafka implementation, or an older release that must be upgraded first"
-                )));
-            }
-            Ok(_) => {}
-            // One that is down is asked when it leads something.
-            Err(error) if error.is_retriable() => {}
-            Err(error) => return Err(error.into()),
-        }
+    match new.broker_without_copy_support()? {
+        None => Ok(()),
+        Some((id, address)) => Err(CtlError::Refused(format!(
+            "broker {id} of the target cluster ({address}) does not support migration: it is another Kafka implementation, or an older release that must be upgraded first"
+        ))),
     }
-    Ok(())
 }
 
 /// Looks at the selected topics in both clusters.

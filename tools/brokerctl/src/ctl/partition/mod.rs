@@ -3,14 +3,13 @@
 //! | file | owns |
 //! |---|---|
 //! | `moves` | replicas on their way: begun, waited for, with progress |
-//! | `throttle` | `--throttle` and `partition unthrottle` |
+//! | `throttle` | throttles in `partition list`; `partition unthrottle` |
 //! | `elect` | `partition elect` |
 
 mod elect;
 pub mod moves;
 mod throttle;
 
-use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::{Args, Subcommand};
@@ -87,7 +86,7 @@ pub fn run(command: &PartitionCommand, global: &GlobalArgs, out: &mut dyn Write)
         PartitionCommand::List => {
             let under_way = client.reassignments()?;
             write_reassignments(&under_way, global.json, out).map_err(CtlError::stdout)?;
-            if global.json { Ok(()) } else { throttle::tell(&mut client, out) }
+            if global.json { Ok(()) } else { throttle::list(&mut client, out) }
         }
         PartitionCommand::Cancel(args) => cancel(&mut client, args, global.json, out),
         PartitionCommand::Unthrottle => throttle::remove(&mut client, global.json, out),
@@ -126,21 +125,19 @@ fn cancel(client: &mut Client, args: &CancelArgs, json: bool, out: &mut dyn Writ
     if let Some(still) = meant.iter().find(|partition| !args.all && !under_way.contains(partition)) {
         return Err(CtlError::NotFound(format!("no reassignment is in progress for {still}")));
     }
-    let calls: BTreeMap<TopicPartition, Option<Vec<i32>>> =
-        under_way.into_iter().map(|partition| (partition, None)).collect();
-    if !calls.is_empty() {
-        client.reassign(&calls)?.into_values().collect::<Result<(), _>>()?;
-    }
+    client.cancel_reassignments(&under_way)?;
     match json {
         true => {
-            let rows: Vec<_> = calls
-                .keys()
+            let rows: Vec<_> = under_way
+                .iter()
                 .map(|partition| json!({ "topic": partition.topic, "partition": partition.partition }))
                 .collect();
             writeln!(out, "{}", json!(rows))
         }
-        false if calls.is_empty() => writeln!(out, "No reassignments are in progress."),
-        false => calls.keys().try_for_each(|partition| writeln!(out, "{partition}: reassignment canceled")),
+        false if under_way.is_empty() => writeln!(out, "No reassignments are in progress."),
+        false => {
+            under_way.iter().try_for_each(|partition| writeln!(out, "{partition}: reassignment canceled"))
+        }
     }
     .map_err(CtlError::stdout)
 }

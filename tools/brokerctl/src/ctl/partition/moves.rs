@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::json;
 
-use super::throttle::Throttle;
-use crate::client::{Client, ClientError, TopicPartition};
+use crate::client::{Client, ClientError, ReplicaAssignments, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::progress::Progress;
 use crate::ctl::table::list_text;
@@ -20,7 +19,7 @@ const POLL: Duration = Duration::from_millis(500);
 const SIZE_POLL: Duration = Duration::from_secs(2);
 
 /// Where partitions are to be: brokers by partition, the preferred leader first.
-pub type Moves = BTreeMap<TopicPartition, Vec<i32>>;
+pub type Moves = ReplicaAssignments;
 
 /// How moves are carried out.
 #[derive(Debug, Clone, Args)]
@@ -52,12 +51,9 @@ pub fn carry_out(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let Some(rate) = options.throttle else { return carry_out_freely(client, moves, options, json, out) };
-    let throttle = Throttle::set(client, &moves, rate)?;
+    let throttle = client.set_throttle(&moves, rate)?;
     let outcome = carry_out_freely(client, moves, options, json, out);
-    // What is under way, be it somebody else's, may need the limits.
-    if persist(client, Client::reassignments).is_ok_and(|under_way| under_way.is_empty()) {
-        persist(client, |client| throttle.clear(client))?;
-    }
+    client.clear_throttle_if_idle(&throttle)?;
     outcome
 }
 
@@ -69,7 +65,7 @@ fn carry_out_freely(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     if options.no_wait {
-        begin(client, &moves)?;
+        client.start_reassignments(&moves)?;
         return tell(&moves, "is being reassigned to", json, out).map_err(CtlError::stdout);
     }
     let mut share = Share::new(client, &moves)?;
@@ -79,7 +75,7 @@ fn carry_out_freely(
         let free = usize::from(options.at_once) - under_way.len();
         let next: Vec<TopicPartition> = waiting.keys().take(free).cloned().collect();
         let next: Moves = next.into_iter().filter_map(|partition| waiting.remove_entry(&partition)).collect();
-        begin(client, &next)?;
+        client.start_reassignments(&next)?;
         under_way.extend(next);
         let arrived = arrived(client, &under_way)?;
         under_way.retain(|partition, _| !arrived.contains_key(partition));
@@ -92,67 +88,16 @@ fn carry_out_freely(
     }
 }
 
-fn begin(client: &mut Client, moves: &Moves) -> Result<(), CtlError> {
-    if moves.is_empty() {
-        return Ok(());
-    }
-    let request = moves.iter().map(|(partition, to)| (partition.clone(), Some(to.clone()))).collect();
-    let outcomes = persist(client, |client| client.reassign(&request))?;
-    Ok(outcomes.into_values().collect::<Result<(), _>>()?)
-}
-
-/// Those whose reassignment has ended; each has to be where it was to go.
+/// The reassignments that have completed. Fails if one has ended with other replicas than its target.
 fn arrived(client: &mut Client, under_way: &Moves) -> Result<Moves, CtlError> {
-    let listed = persist(client, Client::reassignments)?;
-    let listed: BTreeSet<&TopicPartition> = listed.iter().map(|moving| &moving.partition).collect();
-    let ended: Moves = under_way
-        .iter()
-        .filter(|(partition, _)| !listed.contains(partition))
-        .map(|(partition, to)| (partition.clone(), to.clone()))
-        .collect();
-    let deadline = Instant::now() + client.timeout();
-    loop {
-        // The brokers hear a moment later than the controller.
-        match misplaced(client, &ended)? {
-            None => return Ok(ended),
-            Some(_) if Instant::now() < deadline => sleep(POLL),
-            Some((partition, replicas)) => {
-                return Err(CtlError::Refused(format!(
-                    "the reassignment of {partition} was changed or canceled by another client; its replicas are now {}",
-                    list_text(&replicas)
-                )));
-            }
-        }
+    let finished = client.finished_reassignments(under_way)?;
+    match finished.iter().find(|(partition, replicas)| under_way.get(partition) != Some(replicas)) {
+        None => Ok(finished),
+        Some((partition, replicas)) => Err(CtlError::Refused(format!(
+            "the reassignment of {partition} was changed or canceled by another client; its replicas are now {}",
+            list_text(replicas)
+        ))),
     }
-}
-
-/// One that is not where it was to go, and where it is. A topic that was deleted meanwhile is as good as arrived.
-fn misplaced(client: &mut Client, ended: &Moves) -> Result<Option<(TopicPartition, Vec<i32>)>, ClientError> {
-    let names: BTreeSet<&str> = ended.keys().map(|partition| partition.topic.as_str()).collect();
-    let names: Vec<&str> = names.into_iter().collect();
-    let topics = persist(client, |client| client.topics_named(&names))?;
-    for (partition, to) in ended {
-        let found = topics.get(&partition.topic).and_then(|topic| topic.partition(partition.partition));
-        if let Some(found) = found.filter(|found| found.replicas != *to) {
-            return Ok(Some((partition.clone(), found.replicas.clone())));
-        }
-    }
-    Ok(None)
-}
-
-/// Brokers may stop and controllers change while replicas move: what passes is tried again, on fresh connections.
-fn persist<T>(
-    client: &mut Client,
-    mut attempt: impl FnMut(&mut Client) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let attempt = |client: &mut Client| {
-        attempt(client).inspect_err(|error| {
-            if !matches!(error, ClientError::Refused { .. }) {
-                client.reset();
-            }
-        })
-    };
-    client.retry(attempt, ClientError::is_retriable)
 }
 
 fn tell(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::Result<()> {

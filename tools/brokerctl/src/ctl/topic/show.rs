@@ -1,14 +1,15 @@
 //! `brokerctl topic list|describe`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use protocol::client::text::printable;
-use protocol::messages::{DescribeConfigsRequest, DescribeLogDirsRequest};
 use protocol::uuid_text;
 use serde_json::json;
 
-use crate::client::{Client, ConfigResource, OffsetSpec, ResourceKind, Topic, TopicPartition};
+use crate::client::{
+    Client, ClientError, ConfigResource, OffsetSpec, PartitionsByBroker, ResourceKind, Topic, TopicPartition,
+};
 use crate::ctl::CtlError;
 use crate::ctl::pattern::Pattern;
 use crate::ctl::table::{bytes_text, cell, count_text, list_text, write_table};
@@ -66,7 +67,7 @@ pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write
     let description = Description {
         start: client.offsets([&topic], &partitions, OffsetSpec::Earliest)?,
         end: client.offsets([&topic], &partitions, OffsetSpec::Latest)?,
-        sizes: sizes(client, &topic)?,
+        sizes: sizes(client, &PartitionsByBroker::leaders([&topic], &partitions))?,
         configs: own_configs(client, name)?,
         topic,
     };
@@ -77,33 +78,23 @@ pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write
     .map_err(CtlError::stdout)
 }
 
-/// The sizes of the partitions' logs at their leaders; nothing of brokers that do not serve the request.
-fn sizes(client: &mut Client, topic: &Topic) -> Result<BTreeMap<TopicPartition, u64>, CtlError> {
-    let leaders: BTreeSet<i32> =
-        topic.partitions.iter().map(|partition| partition.leader).filter(|leader| *leader >= 0).collect();
-    let mut sizes = BTreeMap::new();
-    for leader in leaders {
-        if client.broker(leader)?.version::<DescribeLogDirsRequest<'_>>().is_none() {
-            continue;
-        }
-        let is_led_here = |partition: &TopicPartition| {
-            topic.partition(partition.partition).is_some_and(|known| known.leader == leader)
-        };
-        let dirs = client.log_dirs(leader, Some(topic))?;
-        let replicas = dirs.into_iter().flat_map(|dir| dir.replicas);
-        let led = replicas.filter(|replica| is_led_here(&replica.partition));
-        sizes.extend(led.map(|replica| (replica.partition, replica.bytes)));
-    }
-    Ok(sizes)
+/// The log sizes reported by those `leaders` that support DescribeLogDirs.
+fn sizes(
+    client: &mut Client,
+    leaders: &PartitionsByBroker,
+) -> Result<BTreeMap<TopicPartition, u64>, ClientError> {
+    let mut sizes = client.partition_sizes(leaders);
+    sizes.broker_errors.retain(|_, error| !matches!(error, ClientError::Unsupported { .. }));
+    sizes.complete()
 }
 
 /// What the topic itself has configured; nothing if the broker does not serve the request.
 fn own_configs(client: &mut Client, name: &str) -> Result<BTreeMap<String, String>, CtlError> {
-    if client.any()?.version::<DescribeConfigsRequest<'_>>().is_none() {
-        return Ok(BTreeMap::new());
-    }
     let resource = ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() };
-    let entries = client.describe_configs(&resource, false)?;
+    let entries = match client.describe_configs(&resource, false) {
+        Err(ClientError::Unsupported { .. }) => Vec::new(),
+        entries => entries?,
+    };
     let own = entries.into_iter().filter(|entry| entry.is_own);
     Ok(own.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(sensitive)".to_owned()))).collect())
 }
