@@ -80,7 +80,7 @@ fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBr
     }
     let moves = plan(&topics, &brokers, id).map_err(|partition| {
         CtlError::Refused(format!(
-            "cannot move {partition} off broker {id}: no other live broker is without a replica of it; add a broker, or \
+            "cannot move {partition} off broker {id}: every other live broker already has a replica; add a broker, or \
              reduce the replication factor with 'brokerctl partition move {}:{} --to …'",
             partition.topic, partition.partition
         ))

@@ -41,7 +41,7 @@ pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Writ
             .collect();
         writeln!(out, "{}", json!(rows)).map_err(CtlError::stdout)?;
     } else {
-        write(&done, out).map_err(CtlError::stdout)?;
+        write(&done, !failed.is_empty(), out).map_err(CtlError::stdout)?;
     }
     match failed.into_iter().next() {
         Some(Election { partition, code, message }) => {
@@ -56,12 +56,12 @@ fn is_fine(election: &Election) -> bool {
     election.code.is_none() || election.code == ErrorCode::ELECTION_NOT_NEEDED
 }
 
-fn write(done: &[Election], out: &mut dyn Write) -> std::io::Result<()> {
+fn write(done: &[Election], has_failures: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let elected: Vec<&Election> = done.iter().filter(|election| election.code.is_none()).collect();
     for election in &elected {
         writeln!(out, "{}: elected a new leader", election.partition)?;
     }
-    if elected.is_empty() {
+    if elected.is_empty() && !has_failures {
         return writeln!(out, "No election was needed.");
     }
     Ok(())
