@@ -3,8 +3,8 @@
 use broker_config::console::Console;
 use hyper::{Method, header};
 
-use crate::Admin;
 use crate::http::{Request, Response};
+use crate::state::Admin;
 
 /// Nothing but what this port itself serves is loaded, run or talked to, and no other page may show this one.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

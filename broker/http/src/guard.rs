@@ -10,11 +10,10 @@
 use broker_config::authorizer::rules_in_force;
 use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::node::BrokerInfo;
 use hyper::{Method, header};
 
-use crate::Admin;
 use crate::http::{Request, Response};
+use crate::state::Admin;
 
 const FETCH_SITE: &str = "sec-fetch-site";
 /// Whoever passes on requests of others adds one of these.
@@ -24,15 +23,6 @@ const PASSED_ON: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 pub fn is_known(admin: &Admin, request: &Request) -> bool {
     let token = admin.broker.admin_token.as_ref();
     token.is_none_or(|token| request.token().is_some_and(|given| token.is_same(given.as_bytes())))
-}
-
-/// The names that operators use for this node: those in its settings, and the machine's.
-pub fn own_names(broker: &BrokerInfo) -> Vec<String> {
-    let advertised = broker.listeners.iter().map(|listener| listener.advertised.host.clone());
-    let internal = broker.cluster.iter().map(|cluster| cluster.advertised.host.clone());
-    let names =
-        advertised.chain(internal).chain([broker.config.admin.host.clone(), broker_config::host_name()]);
-    names.map(|name| name.to_ascii_lowercase()).collect()
 }
 
 /// Without a token, refuses a request outside the console whose `Host` is not a name of this node.
@@ -51,7 +41,7 @@ pub fn check_host(admin: &Admin, request: &Request) -> Result<(), Response> {
     }
     Err(Response::error(
         403,
-        "Unknown Host header. Use localhost, an IP address or this node's host name, or set admin_token_file.",
+        "unknown Host header; use localhost, an IP address or this node's host name, or set admin_token_file",
     ))
 }
 
@@ -69,36 +59,36 @@ pub async fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
     if admin.broker.admin_token.is_none() {
         if enforces_acls(admin).await {
             return refuse(
-                "Access control lists are in force, and whoever has the console may do everything: it needs admin_token_file.",
+                "ACLs are enforced and the console has full administrative access, so it requires a token; set admin_token_file",
             );
         }
         if !request.peer.ip().is_loopback()
             || PASSED_ON.iter().any(|name| request.headers.contains_key(*name))
         {
             return refuse(
-                "Without admin_token_file the console is for this machine only. Set it, or come through a tunnel: ssh -L 9644:127.0.0.1:9644 HOST",
+                "the console accepts only local connections; set admin_token_file or use a tunnel: ssh -L 9644:127.0.0.1:9644 HOST",
             );
         }
         let host = request.header(header::HOST).map(host_name);
         if host.is_some_and(|host| !is_of_this_machine(host, &admin.broker.config.admin.host)) {
             return refuse(
-                "Without admin_token_file the console answers to localhost and addresses only, not to other names.",
+                "unknown Host header; use localhost or an IP address for the console, or set admin_token_file",
             );
         }
     }
     if is_of_another_site(request) {
-        return refuse("A page of another site asks for this.");
+        return refuse("cross-origin requests are not allowed");
     }
     if request.method == Method::GET {
         return Ok(());
     }
     if admin.broker.config.console == Console::ReadOnly {
-        return refuse("The console is read-only here (console = \"read-only\").");
+        return refuse("the console is read-only (console = \"read-only\")");
     }
     let content_type = request.header(header::CONTENT_TYPE).unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if request.method != Method::DELETE && !media_type.eq_ignore_ascii_case("application/json") {
-        return Err(Response::error(415, "Changes are sent with Content-Type: application/json."));
+        return Err(Response::error(415, "Content-Type must be application/json"));
     }
     Ok(())
 }

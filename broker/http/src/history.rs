@@ -12,7 +12,7 @@ use broker_runtime::metrics::Histogram;
 use broker_server::shard::Shard;
 use protocol::ApiKey;
 
-use crate::Admin;
+use crate::state::Admin;
 
 /// Between two points. They lie on whole multiples of it, so that those of several brokers fit together.
 pub const INTERVAL_MS: i64 = 5000;

@@ -43,7 +43,7 @@ impl Request {
         let parts =
             parts.map(|part| Some(percent_encoding::percent_decode_str(part).decode_utf8().ok()?.into()));
         let path = parts.collect::<Option<Vec<String>>>();
-        let path = path.ok_or_else(|| Response::error(400, "The path is not UTF-8."))?;
+        let path = path.ok_or_else(|| Response::error(400, "request path is not valid UTF-8"))?;
         Ok(Request {
             method: if head.method == Method::HEAD { Method::GET } else { head.method },
             path,
@@ -70,13 +70,10 @@ impl Request {
     /// # Errors
     /// It is too large, does not come, or is not what is expected.
     pub async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Response> {
-        let body = self.body.take().ok_or_else(|| Response::error(400, "The body was read already."))?;
-        let too_large = || {
-            Response::error(
-                413,
-                format!("The body is too large: at most {BODY_BYTES_MAX} bytes are taken here."),
-            )
-        };
+        let body =
+            self.body.take().ok_or_else(|| Response::error(400, "request body has already been read"))?;
+        let too_large =
+            || Response::error(413, format!("request body exceeds the limit of {BODY_BYTES_MAX} bytes"));
         if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
             return Err(too_large());
         }
@@ -84,11 +81,11 @@ impl Request {
         let body = match read {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => return Err(too_large()),
-            Ok(Err(error)) => return Err(Response::error(400, format!("The body cannot be read: {error}"))),
-            Err(_) => return Err(Response::error(408, "The body did not come.")),
+            Ok(Err(error)) => return Err(Response::error(400, format!("cannot read request body: {error}"))),
+            Err(_) => return Err(Response::error(408, "timed out reading request body")),
         };
         serde_json::from_slice(&body)
-            .map_err(|error| Response::error(400, format!("The body is not what is expected here: {error}")))
+            .map_err(|error| Response::error(400, format!("invalid request body: {error}")))
     }
 }
 
@@ -114,16 +111,16 @@ impl Query {
 
     /// A value that has to be there, and may be empty.
     pub fn needed(&self, name: &str) -> Result<&str, Response> {
-        self.given(name).ok_or_else(|| Response::error(400, format!("The query lacks {name}=…")))
+        self.given(name).ok_or_else(|| Response::error(400, format!("missing query parameter {name:?}")))
     }
 
     /// A number.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Response> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let number = text.trim().parse();
-        number
-            .map(Some)
-            .map_err(|_| Response::error(400, format!("{name}={text} is not a number that is allowed here.")))
+        number.map(Some).map_err(|_| {
+            Response::error(400, format!("{name} must be an integer in the valid range, got {text:?}"))
+        })
     }
 
     /// Whether something is asked for: `name`, `name=true` and `name=1`.
@@ -163,7 +160,7 @@ impl Response {
                 body.push(b'\n');
                 Response::new(200, "application/json", body)
             }
-            Err(error) => Response::error(500, format!("The answer could not be written: {error}")),
+            Err(error) => Response::error(500, format!("cannot serialize response: {error}")),
         }
     }
 

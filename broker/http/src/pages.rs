@@ -13,7 +13,8 @@ use tokio::time::timeout;
 
 use crate::guard::{check_host, is_known};
 use crate::http::{Request, Response};
-use crate::{Admin, console, files};
+use crate::state::Admin;
+use crate::{console, files};
 
 /// A shard that does not answer for so long is not well.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -31,7 +32,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
     if !is_open && !is_known(admin, &request) {
         return Response::text(
             401,
-            "Authorization: Bearer TOKEN is needed, with the token of admin_token_file.\n",
+            "missing or invalid token; send Authorization: Bearer TOKEN with the token from admin_token_file\n",
         );
     }
     if let ["v1", rest] | ["v1", rest, ..] = path[..]
@@ -44,7 +45,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
         return refusal;
     }
     if request.method != Method::GET {
-        return Response::text(405, "Only GET and HEAD are served here.\n");
+        return Response::text(405, "method not allowed; use GET or HEAD\n");
     }
     let answered = match path[..] {
         [""] => return Response::text(200, INDEX),
@@ -54,9 +55,9 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
         ["health", "ready"] => return Response::text(503, "not ready: starting or stopping\n"),
         ["v1", "node"] => return Response::json(&node(admin)),
         ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await,
-        _ => return Response::text(404, "There is nothing here; / lists what there is.\n"),
+        _ => return Response::text(404, "not found; GET / lists the available routes\n"),
     };
-    answered.unwrap_or_else(|_| Response::text(503, "some shard does not answer\n"))
+    answered.unwrap_or_else(|_| Response::text(503, "a shard is not responding\n"))
 }
 
 async fn live(admin: &Admin) -> Response {
@@ -68,7 +69,9 @@ async fn live(admin: &Admin) -> Response {
 async fn ready(admin: &Admin) -> Response {
     let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
     let text = match refusal.await {
-        Some(cause) => format!("ready\nbroker {} refuses produce: {cause}\n", admin.broker.config.node_id),
+        Some(cause) => {
+            format!("ready\nbroker {} is rejecting produce requests: {cause}\n", admin.broker.config.node_id)
+        }
         None => "ready\n".to_owned(),
     };
     Response::text(200, text)
@@ -78,10 +81,15 @@ async fn metrics(admin: &Admin) -> Response {
     let of_shards = admin.shards.call_all(|shard| shard.figures()).await;
     let mut all = ShardFigures::of_broker(of_shards, &admin.broker.config);
     let uptime = admin.broker.started.elapsed().as_secs_f64();
-    all.gauge("broker_uptime_seconds", "Time since the start.", &[], uptime);
-    all.gauge("process_resident_memory_bytes", "Resident memory.", &[], memory::resident_bytes() as f64);
+    all.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
+    all.gauge(
+        "process_resident_memory_bytes",
+        "Resident memory size in bytes.",
+        &[],
+        memory::resident_bytes() as f64,
+    );
     let labels = [("version", env!("CARGO_PKG_VERSION"))];
-    all.gauge("broker_build_info", "Always 1; the version is a label.", &labels, 1.0);
+    all.gauge("broker_build_info", "Always 1, with the broker version as a label.", &labels, 1.0);
     Response::new(200, "text/plain; version=0.0.4; charset=utf-8", all.to_text())
 }
 

@@ -17,7 +17,8 @@ use tokio::task::{LocalSet, spawn_local};
 
 use crate::console::groups::lag;
 use crate::http::{Request, Response};
-use crate::{Admin, history, pages};
+use crate::state::Admin;
+use crate::{history, pages};
 
 const LOGGER: &str = "broker::admin::server";
 
@@ -42,16 +43,16 @@ pub fn start(admin: Arc<Admin>, socket: StdListener) -> io::Result<()> {
     let serve = move || {
         // SAFETY: a plain call; process 0 is the calling thread on Linux.
         if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } != 0 {
-            broker_log::warn!(error = %io::Error::last_os_error(), "the thread for HTTP keeps its normal priority");
+            broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of the HTTP thread");
         }
         LocalSet::new().block_on(&runtime, async {
             match TcpListener::from_std(socket.into()) {
                 Ok(listener) => {
-                    spawn_local(lag::keep(Arc::clone(&admin)));
+                    spawn_local(lag::run_sampler(Arc::clone(&admin)));
                     spawn_local(history::keep(Arc::clone(&admin)));
                     accept_all(admin, listener).await;
                 }
-                Err(error) => broker_log::error!(%error, "HTTP cannot be served"),
+                Err(error) => broker_log::error!(%error, "cannot start the HTTP server"),
             }
         });
     };
@@ -111,6 +112,6 @@ async fn serve(admin: Arc<Admin>, stream: TcpStream, peer: SocketAddr) {
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(HEAD_BYTES_MAX);
     if let Err(error) = server.serve_connection(TokioIo::new(stream), answer).await {
-        broker_log::debug!(%peer, %error, "a connection to the admin port has ended");
+        broker_log::debug!(%peer, %error, "HTTP connection failed");
     }
 }

@@ -199,7 +199,7 @@ const TESTS = {
   "navigation works after an unknown page or topic": async (page) => {
     await go(page, "nothing");
     await page.goto(`${home}#/topics/none/partitions`);
-    await page.getByText("There is no such topic.").waitFor();
+    await page.getByText("topic 'none' does not exist").waitFor();
     expected(404);
     await page.getByRole("link", { name: "Topics" }).first().click();
     await text(page, "large");

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use serde_json::json;
 
 use super::view::Problems;
-use crate::ask::Operator;
+use crate::console::operator::Operator;
 use crate::history::{INTERVAL_MS, together};
 use crate::http::{Request, Response};
 
@@ -78,7 +78,7 @@ pub async fn history(operator: Operator<'_>, request: &Request) -> Result<Respon
 }
 
 async fn points(operator: Operator<'_>, broker: BrokerId) -> Option<Vec<Point>> {
-    if broker == operator.here() {
+    if broker == operator.node_id() {
         return Some(operator.admin.broker.history.all());
     }
     let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {

@@ -1,14 +1,15 @@
-//! The console's JSON, below `/v1/`; `docs/http-api.md` describes it for people. It shows and does what Kafka's own requests do.
+//! The console's JSON API under `/v1/`, documented in `docs/http-api.md`. Handlers validate input, call the Kafka client and format its results.
 //!
-//! - [`view`]: the cluster's metadata; [`places`]: offsets and sizes of partitions, from the brokers that have them; [`list`]: pages of long lists;
-//! - everything else: the part that gives the file its name.
+//! - `operator`: the caller; `kafka`: the client's transport, routing and errors; `view`: the cluster metadata; `list`: pagination;
+//! - the other modules: the handlers of one resource each.
 
 mod acls;
 mod cluster;
 mod configs;
 pub(crate) mod groups;
+mod kafka;
 mod list;
-mod places;
+mod operator;
 mod quorum;
 mod quotas;
 mod records;
@@ -20,9 +21,10 @@ mod znodes;
 
 use hyper::Method;
 
-use crate::ask::Operator;
+use self::operator::Operator;
+use crate::guard;
 use crate::http::{Request, Response};
-use crate::{Admin, guard};
+use crate::state::Admin;
 
 /// Answers a request for something below `/v1/`.
 pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
@@ -34,7 +36,7 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
     if request.method != Method::GET {
         let (peer, status) = (request.peer, response.status);
         // What users have named themselves is quoted.
-        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query, status, "a change through the console");
+        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query, status, "console change request");
     }
     response
 }
@@ -61,16 +63,16 @@ async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response
     match (method.as_str(), &path[..]) {
         ("GET", ["cluster"]) => cluster::overview(operator).await,
         ("GET", ["history"]) => cluster::history(operator, request).await,
-        ("GET", ["brokers", id, "configs"]) => configs::of_broker(operator, id).await,
+        ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).await,
         ("GET", ["topics"]) => topics::list(operator, request).await,
         ("POST", ["topics"]) => topics::create(operator, request).await,
         ("GET", ["topics", topic]) => topics::describe(operator, request, topic).await,
         ("DELETE", ["topics", topic]) => topics::delete(operator, topic).await,
         ("POST", ["topics", topic, "partitions"]) => topics::add_partitions(operator, request, topic).await,
-        ("GET", ["topics", topic, "configs"]) => configs::of_topic(operator, topic).await,
+        ("GET", ["topics", topic, "configs"]) => configs::describe_topic(operator, topic).await,
         ("POST", ["topics", topic, "configs"]) => configs::alter_topic(operator, request, topic).await,
         ("GET", ["topics", topic, "records"]) => records::list(operator, request, topic).await,
-        ("POST", ["topics", topic, "records"]) => records::send(operator, request, topic).await,
+        ("POST", ["topics", topic, "records"]) => records::produce(operator, request, topic).await,
         ("GET", ["topics", topic, "records", partition, offset]) => {
             records::whole(operator, request, topic, partition, offset).await
         }
@@ -97,9 +99,6 @@ async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response
         ("GET", ["znodes"]) => znodes::show(operator, request).await,
         ("POST", ["znodes"]) => znodes::set(operator, request).await,
         ("DELETE", ["znodes"]) => znodes::delete(operator, request).await,
-        _ => Err(Response::error(
-            404,
-            "There is nothing here for this method; docs/http-api.md lists what there is.",
-        )),
+        _ => Err(Response::error(404, "no route for this method and path; see docs/http-api.md")),
     }
 }

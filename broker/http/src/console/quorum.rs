@@ -1,47 +1,30 @@
-//! The nodes that keep the metadata.
+//! The metadata quorum.
 
-use protocol::messages::describe_quorum::{DescribeQuorumRequest, PartitionQuery, ReplicaState, TopicQuery};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::ask::{Operator, check};
+use crate::console::operator::Operator;
 use crate::http::Response;
-
-/// Kafka's name for the log of the metadata.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// `GET /v1/quorum`
 pub async fn describe(operator: Operator<'_>) -> Result<Response, Response> {
-    let partitions = vec![PartitionQuery { partition_index: 0, ..Default::default() }];
-    let topic = TopicQuery { topic_name: METADATA_TOPIC.into(), partitions, ..Default::default() };
-    let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let described = operator.ask(operator.here(), &request, 2, |response| {
-        check(response.error_code, response.error_message.as_deref())?;
-        let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
-        let quorum =
-            quorum.ok_or_else(|| Response::error(500, "The active controller's answer is empty."))?;
-        check(quorum.error_code, quorum.error_message.as_deref())?;
-        let end = quorum.current_voters.iter().chain(&quorum.observers).map(|node| node.log_end_offset).max();
-        let node = |is_voter: bool| {
-            move |node: &ReplicaState| {
-                json!({
-                    "id": node.replica_id,
-                    "is_voter": is_voter,
-                    "is_leader": node.replica_id == quorum.leader_id,
-                    "log_end_offset": node.log_end_offset,
-                    "lag": end.map(|end| end - node.log_end_offset),
-                    "last_fetch": Some(node.last_fetch_timestamp).filter(|at| *at >= 0),
-                    "last_caught_up": Some(node.last_caught_up_timestamp).filter(|at| *at >= 0),
-                })
-            }
-        };
-        let voters = quorum.current_voters.iter().map(node(true));
-        let nodes: Vec<Value> = voters.chain(quorum.observers.iter().map(node(false))).collect();
-        Ok::<_, Response>(json!({
-            "leader": quorum.leader_id,
-            "epoch": quorum.leader_epoch,
-            "high_watermark": quorum.high_watermark,
-            "nodes": nodes,
-        }))
+    let quorum = operator.client().quorum().await?;
+    let quorum =
+        quorum.ok_or_else(|| Response::error(500, "the active controller did not describe the quorum"))?;
+    let nodes = quorum.members.iter().map(|member| {
+        json!({
+            "id": member.id,
+            "is_voter": member.is_voter,
+            "is_leader": member.id == quorum.leader,
+            "log_end_offset": member.log_end_offset,
+            "lag": quorum.lag(member),
+            "last_fetch": member.last_fetch_ms,
+            "last_caught_up": member.caught_up_ms,
+        })
     });
-    described.await?.map(|quorum| Response::json(&quorum))
+    Ok(Response::json(&json!({
+        "leader": quorum.leader,
+        "epoch": quorum.epoch,
+        "high_watermark": quorum.high_watermark,
+        "nodes": nodes.collect::<Vec<_>>(),
+    })))
 }

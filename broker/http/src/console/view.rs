@@ -1,25 +1,24 @@
 //! The cluster's metadata, as this node has heard of it. The shard gives shared parts away, and the rest is done here.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use coord::config::{TopicDefaults, replication_config};
 use coord::metadata::{BrokerRegistration, PartitionImage, TopicImage};
 use coord::types::BrokerId;
-use protocol::ErrorCode;
+use kafka_client::ClientError;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::ask::{Operator, refusal};
+use crate::console::operator::Operator;
 use crate::http::Response;
+use crate::state::Topics;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// So many topics are taken from the shard at once: it has other things to do.
 const TOPICS_AT_ONCE: usize = 500;
-/// For so long it is remembered which topics there are.
-const INTEREST: Duration = Duration::from_secs(60);
 
 /// The metadata at one moment.
 pub struct View {
@@ -38,44 +37,8 @@ pub struct View {
     offset: i64,
 }
 
-type Topics = Arc<[Arc<TopicImage>]>;
-
-/// The topics as somebody has last seen them: as long as the metadata does not change, no shard is asked for them again.
-#[derive(Debug, Default)]
-pub struct KnownTopics(Mutex<Option<Known>>);
-
-#[derive(Debug)]
-struct Known {
-    /// Of the metadata.
-    offset: i64,
-    topics: Topics,
-    looked: Instant,
-}
-
-impl KnownTopics {
-    fn known(&self) -> MutexGuard<'_, Option<Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn at(&self, offset: i64) -> Option<Topics> {
-        let mut known = self.known();
-        let known = known.as_mut().filter(|known| known.offset == offset)?;
-        known.looked = Instant::now();
-        Some(Arc::clone(&known.topics))
-    }
-
-    fn keep(&self, offset: i64, topics: &Topics) {
-        *self.known() = Some(Known { offset, topics: Arc::clone(topics), looked: Instant::now() });
-    }
-
-    /// Forgets them if nobody looks any more.
-    pub fn tidy(&self) {
-        self.known().take_if(|known| known.looked.elapsed() >= INTEREST);
-    }
-}
-
 fn starting() -> Response {
-    Response::error(503, "This node is starting, and does not know the cluster yet.")
+    Response::error(503, "this node is starting and has no cluster metadata yet")
 }
 
 impl Operator<'_> {
@@ -83,7 +46,7 @@ impl Operator<'_> {
     pub async fn view(&self) -> Result<View, Response> {
         let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
             let image = shard.image();
-            let leader = shard.metadata.quorum().map(|quorum| quorum.leadership().borrow().leader);
+            let leader = shard.metadata.quorum().map(|quorum| quorum.status().leader);
             std::future::ready(View {
                 cluster_id: image.cluster_id(),
                 controller: leader.filter(|leader| leader.is_some()),
@@ -99,11 +62,11 @@ impl Operator<'_> {
             return Err(starting());
         }
         let known = &self.admin.topics;
-        view.topics = match known.at(view.offset) {
+        view.topics = match known.get(view.offset) {
             Some(topics) => topics,
             None => {
                 let topics = timeout(PATIENCE, self.all_topics()).await.map_err(|_| starting())?.into();
-                known.keep(view.offset, &topics);
+                known.insert(view.offset, &topics);
                 topics
             }
         };
@@ -128,15 +91,6 @@ impl Operator<'_> {
         }
     }
 
-    /// A broker for what each of them knows: this node, if it is one.
-    pub async fn some_broker(&self) -> Result<BrokerId, Response> {
-        if self.admin.broker.config.process_roles.broker() {
-            return Ok(self.here());
-        }
-        let active = self.view().await?.active();
-        active.first().copied().ok_or_else(|| Response::error(503, "No broker is up."))
-    }
-
     /// One topic.
     pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
         let wanted = name.to_owned();
@@ -145,9 +99,7 @@ impl Operator<'_> {
             .shards
             .call(CONTROLLER_SHARD, move |shard| std::future::ready(shard.image().topic(&wanted).cloned()));
         let found = timeout(PATIENCE, found).await.map_err(|_| starting())?;
-        let missing =
-            || refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.code(), Some("There is no such topic."));
-        found.ok_or_else(missing)
+        found.ok_or_else(|| ClientError::NoSuchTopic { name: name.to_owned(), nearest: None }.into())
     }
 }
 
@@ -155,6 +107,11 @@ impl View {
     /// Brokers that take part.
     pub fn active(&self) -> Vec<BrokerId> {
         self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+    }
+
+    /// The ids of the unfenced brokers, as the Kafka client takes them.
+    pub fn active_ids(&self) -> Vec<i32> {
+        self.active().iter().map(|broker| broker.0).collect()
     }
 
     /// What is wrong with a topic's partitions.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::list::{Window, matches};
-use crate::ask::Operator;
+use crate::console::operator::Operator;
 use crate::http::{Request, Response};
 
 /// Data beyond this are cut: nobody reads them here.
@@ -34,7 +34,7 @@ async fn each(
         }
     });
     let Some(answers) = asked.await else { return Ok(None) };
-    let answers = answers.ok_or_else(|| Response::error(503, "No broker answers for the tree of znodes."))?;
+    let answers = answers.ok_or_else(|| Response::error(503, "no broker is available to serve znodes"))?;
     let read = |frame: Vec<u8>| {
         let mut reader = Reader::new(&frame);
         match ReplyHeader::read(&mut reader) {
@@ -50,8 +50,8 @@ async fn each(
 
 fn refusal(path: &str, code: ErrorCode) -> Response {
     match code {
-        ErrorCode::NO_NODE => Response::error(404, format!("There is no node {path}.")),
-        ErrorCode::BAD_ARGUMENTS => Response::error(400, format!("This cannot be: {path}")),
+        ErrorCode::NO_NODE => Response::error(404, format!("znode {path} does not exist")),
+        ErrorCode::BAD_ARGUMENTS => Response::error(400, format!("invalid znode path or operation: {path}")),
         code => Response::error(409, format!("{path}: {}", code.name())),
     }
 }
@@ -78,7 +78,7 @@ pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response,
     let Ok(Reply::Names(names)) = Reply::read(OpCode::GET_CHILDREN, &mut Reader::new(children)) else {
         return Err(refusal(path, ErrorCode::MARSHALLING_ERROR));
     };
-    let (shown, total) = window.cut(names.iter().filter(|name| matches(name, request.query.get("search"))));
+    let page = window.page(names.iter().filter(|name| matches(name, request.query.get("search"))));
     let data = data.map(|data| text(&data));
     Ok(Response::json(&json!({
         "path": path,
@@ -89,9 +89,9 @@ pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response,
         "created_ms": stat.ctime,
         "modified_ms": stat.mtime,
         "session": if stat.ephemeral_owner == 0 { None } else { Some(format!("0x{:x}", stat.ephemeral_owner)) },
-        "children": shown,
-        "total": total,
-        "from": window.from,
+        "children": page.items,
+        "total": page.total,
+        "from": page.from,
     })))
 }
 
@@ -133,10 +133,10 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
             // Then it is created; if that fails, the node above is missing.
             Some(Err(ErrorCode::NO_NODE)) => {}
             Some(Err(code)) => return Err(refusal(path, *code)),
-            None => return Err(Response::error(503, "No broker answers for the tree of znodes.")),
+            None => return Err(Response::error(503, "no broker is available to serve znodes")),
         }
     }
-    Err(Response::error(404, format!("There is no node for {path} to be below.")))
+    Err(Response::error(404, format!("the parent of znode {path} does not exist")))
 }
 
 /// `DELETE /v1/znodes`: `path`; a node without children

@@ -1,21 +1,21 @@
 //! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use coord::types::BrokerId;
+use kafka_client::{ClientError, FetchLimits, TopicPartition};
 use protocol::ErrorCode;
-use protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use protocol::client::isolation::READ_UNCOMMITTED;
+use protocol::messages::fetch::PartitionData;
 use protocol::records::{BatchError, BatchView, RecordIter, decompress, iter_batches};
-use protocol::wire::{Few, Records};
+use protocol::wire::Records;
 
 use super::filter::Filter;
 use super::shown::{Form, Shown};
-use crate::ask::{AskError, Operator};
+use crate::console::kafka::Client;
 
-/// What one answer brings: little enough for a shard to send to another node between other things. A batch that is larger comes whole.
-const ANSWER_BYTES: i32 = 1 << 20;
-/// What one partition has of it.
-const PARTITION_BYTES: i32 = 256 << 10;
+/// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
+const FETCH_LIMITS: FetchLimits =
+    FetchLimits { partition_max_bytes: 256 << 10, max_bytes: 1 << 20, max_wait_ms: 0 };
 /// A batch that becomes larger than this is not opened.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
@@ -58,36 +58,26 @@ pub struct Piece {
     pub error: Option<String>,
 }
 
-impl Operator<'_> {
-    /// Reads on in some partitions. At least one of them gets on, unless all are at their ends; of each, as many records are found as `keep` says.
-    pub async fn fetch(
-        &self,
-        leader: BrokerId,
-        topic: &str,
-        wanted: &[Wanted],
-        filter: &Filter,
-        form: Form,
-        keep: Keep,
-    ) -> Result<Vec<Piece>, AskError> {
-        let partitions = wanted.iter().map(|wanted| FetchPartition {
-            partition: wanted.partition,
-            fetch_offset: wanted.from,
-            partition_max_bytes: PARTITION_BYTES,
-            ..Default::default()
-        });
-        let topic =
-            FetchTopic { topic: topic.into(), partitions: partitions.collect(), ..Default::default() };
-        let request = FetchRequest { max_bytes: ANSWER_BYTES, topics: Few::one(topic), ..Default::default() };
-        self.ask(leader, &request, 12, |response| {
-            let answered = response.responses.iter().flat_map(|topic| topic.partitions.iter());
-            let piece = |data: &PartitionData<'_>| {
-                let wanted = wanted.iter().find(|wanted| wanted.partition == data.partition_index)?;
-                Some(piece(data, *wanted, filter, form, keep))
-            };
-            answered.filter_map(piece).collect()
-        })
-        .await
-    }
+/// Fetches once from `leader` and searches the records. At least one partition advances unless all are at their end.
+pub async fn fetch(
+    client: &Client<'_>,
+    leader: i32,
+    topic: &str,
+    ranges: &[Wanted],
+    filter: &Filter,
+    form: Form,
+    keep: Keep,
+) -> Result<Vec<Piece>, ClientError> {
+    let positions: Vec<_> =
+        ranges.iter().map(|range| (TopicPartition::new(topic, range.partition), range.from)).collect();
+    let mut pieces = Vec::new();
+    let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
+        let range = ranges.iter().find(|range| range.partition == partition.partition);
+        pieces.extend(range.map(|range| piece(data, *range, filter, form, keep)));
+    };
+    // The console's Fetch version identifies topics by name, so it needs no topic ids.
+    client.fetch(leader, &BTreeMap::new(), &positions, FETCH_LIMITS, READ_UNCOMMITTED, visit).await?;
+    Ok(pieces)
 }
 
 fn piece(data: &PartitionData<'_>, wanted: Wanted, filter: &Filter, form: Form, keep: Keep) -> Piece {
@@ -119,7 +109,7 @@ fn piece(data: &PartitionData<'_>, wanted: Wanted, filter: &Filter, form: Form, 
             }
             Ok(batch) => batch,
             Err(error) => {
-                piece.error = Some(format!("What is at offset {} cannot be read: {error}", piece.next));
+                piece.error = Some(format!("cannot read the data at offset {}: {error}", piece.next));
                 break;
             }
         };
@@ -130,7 +120,7 @@ fn piece(data: &PartitionData<'_>, wanted: Wanted, filter: &Filter, form: Form, 
             Ok(false) => return piece,
             Err(error) => {
                 piece.error =
-                    Some(format!("The batch at offset {} cannot be read: {error}", batch.base_offset()));
+                    Some(format!("cannot read the record batch at offset {}: {error}", batch.base_offset()));
                 piece.next = piece.next.max(batch.next_offset().min(wanted.until));
             }
         }

@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use coord::metadata::TopicImage;
-use coord::types::BrokerId;
 use futures::future::join_all;
 
-use super::fetch::{Keep, Piece, Wanted};
+use super::fetch::{Keep, Piece, Wanted, fetch};
 use super::filter::Filter;
 use super::positions::Positions;
 use super::shown::{Form, Shown};
-use crate::ask::Operator;
+use crate::console::kafka::{self, Client};
 
 /// A search that has found too little by then says how far it got; whoever wants more asks again.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -143,8 +142,8 @@ impl Lane {
 
 /// What is searched.
 pub struct Search<'a> {
-    /// Who asks.
-    pub operator: Operator<'a>,
+    /// Fetches the records.
+    pub client: &'a Client<'a>,
     /// In which topic.
     pub topic: &'a TopicImage,
     /// What for.
@@ -228,10 +227,9 @@ impl Search<'_> {
     /// Reads on in these partitions, at all their leaders at once.
     async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, found: &mut Found) {
         hungry.sort_by_key(|lane| lane.turn);
-        let mut by_leader: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<Option<i32>, Vec<Wanted>> = BTreeMap::new();
         for lane in &mut hungry {
-            let leader =
-                self.topic.partitions.get(lane.partition as usize).map_or(BrokerId::NONE, |one| one.leader);
+            let leader = kafka::leader(self.topic, lane.partition);
             by_leader.entry(leader).or_default().push(lane.wanted(self.direction));
         }
         let keep = match self.direction {
@@ -239,17 +237,15 @@ impl Search<'_> {
             Direction::Back => Keep::Last(self.limit),
         };
         let asked = by_leader.iter().map(|(leader, wanted)| async move {
-            if !leader.is_some() {
-                return Err("Nobody leads it.".to_owned());
-            }
+            let leader = leader.ok_or("the partition has no leader")?;
             let fetched =
-                self.operator.fetch(*leader, &self.topic.name, wanted, self.filter, Form::Short, keep);
+                fetch(self.client, leader, &self.topic.name, wanted, self.filter, Form::Short, keep);
             fetched.await.map_err(|error| error.to_string())
         });
         let answers = join_all(asked).await;
         for (wanted, answer) in by_leader.values().zip(answers) {
             let (mut pieces, error) = match answer {
-                Ok(pieces) => (pieces, "Its leader does not answer.".to_owned()),
+                Ok(pieces) => (pieces, "the leader did not respond".to_owned()),
                 Err(error) => (Vec::new(), error),
             };
             for wanted in wanted {

@@ -4,30 +4,28 @@
 //! - [`filter`]: what is looked for; [`shown`]: how a record is shown;
 //! - [`fetch`]: pieces of partitions, from their leaders, decompressed and searched;
 //! - [`merge`]: the records of several partitions in the order of time;
-//! - [`send`](mod@send): one record into a topic.
+//! - [`produce`](mod@produce): produces one record.
 
 mod fetch;
 mod filter;
 mod merge;
 mod positions;
-mod send;
+mod produce;
 mod shown;
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use coord::metadata::TopicImage;
 use hyper::header;
+use kafka_client::OffsetSpec;
 use serde_json::json;
 
-use super::places::{EARLIEST, LATEST, Led};
-use crate::ask::Operator;
+use crate::console::kafka::{self, Client};
+use crate::console::operator::Operator;
 use crate::http::{Query, Request, Response};
-use fetch::{Keep, Wanted};
+use fetch::{Keep, Wanted, fetch};
 use filter::Filter;
 use merge::{Direction, Lane, Search};
 use positions::Positions;
-pub use send::send;
+pub use produce::produce;
 use shown::{Form, Shown};
 
 const LIMIT: usize = 50;
@@ -44,15 +42,16 @@ pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Resu
     let topic = operator.topic(name).await?;
     let partitions = partitions(query, &topic)?;
     let limit = query.number("limit")?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
-    let (direction, lanes) = lanes(operator, query, &topic, &partitions).await?;
+    let client = operator.client();
+    let (direction, lanes) = lanes(&client, query, &topic, &partitions).await?;
     let filter = Filter::new(query.get("key"), query.get("text"));
-    let found = Search { operator, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
+    let found = Search { client: &client, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
     let mut errors = found.errors;
     for partition in partitions {
         if found.after.get(partition).is_none() {
             errors
                 .entry(partition)
-                .or_insert_with(|| "Nobody leads it, or its leader does not answer.".to_owned());
+                .or_insert_with(|| "the partition has no leader, or its leader did not respond".to_owned());
         }
     }
     let errors = errors.iter().map(|(partition, error)| json!({ "partition": partition, "error": error }));
@@ -78,7 +77,7 @@ fn partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
                 || {
                     Response::error(
                         400,
-                        format!("partition={text}: this topic has the partitions 0 to {}.", count - 1),
+                        format!("partition must be a list of integers from 0 to {}, got {text:?}", count - 1),
                     )
                 },
             )?
@@ -86,7 +85,7 @@ fn partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
     };
     if chosen.len() > PARTITIONS_MAX {
         let text =
-            format!("The topic has {} partitions: choose up to {PARTITIONS_MAX} of them.", chosen.len());
+            format!("cannot read {} partitions at once; select at most {PARTITIONS_MAX}", chosen.len());
         return Err(Response::error(400, text));
     }
     Ok(chosen)
@@ -94,17 +93,15 @@ fn partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
 
 /// Where reading begins in each partition.
 async fn lanes(
-    operator: Operator<'_>,
+    client: &Client<'_>,
     query: &Query,
     topic: &TopicImage,
     partitions: &[i32],
 ) -> Result<(Direction, Vec<Lane>), Response> {
-    let mut led = Led::default();
-    led.add(topic, partitions.iter().copied());
-    let from = |offsets: &BTreeMap<_, i64>| {
-        let place = |partition: &i32| (Arc::clone(&topic.name), *partition);
-        let offset = |partition: &i32| Some((*partition, *offsets.get(&place(partition))?));
-        partitions.iter().filter_map(offset).collect::<Positions>()
+    let leaders = kafka::leaders_in(topic, partitions.iter().copied());
+    let offsets = async |spec| {
+        let found = client.list_offsets(&leaders, spec).await.found;
+        found.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect::<Positions>()
     };
     let given = |name: &str| query.get(name).map(Positions::parse).transpose();
     let ahead = |positions: Positions| {
@@ -118,25 +115,19 @@ async fn lanes(
         return ahead(partitions.iter().map(|partition| (*partition, offset.max(0))).collect());
     }
     if let Some(time) = query.number::<i64>("time")? {
-        let (found, end) =
-            futures::join!(operator.offsets(&led, time.max(0)), operator.offsets(&led, LATEST));
-        // Where all records are older, those that come are of that time.
-        let mut offsets = found.found;
-        offsets.retain(|_, offset| *offset >= 0);
-        end.found.into_iter().for_each(|(place, offset)| {
-            offsets.entry(place).or_insert(offset);
-        });
-        return ahead(from(&offsets));
+        let (found, ends) =
+            futures::join!(offsets(OffsetSpec::Timestamp(time.max(0))), offsets(OffsetSpec::Latest));
+        // If all records of a partition are older, start at its end. Later entries replace earlier ones.
+        return ahead(ends.iter().chain(found.iter().filter(|(_, offset)| *offset >= 0)).collect());
     }
-    let start = operator.offsets(&led, EARLIEST).await;
+    let starts = offsets(OffsetSpec::Earliest).await;
     if query.flag("oldest") {
-        return ahead(from(&start.found));
+        return ahead(starts);
     }
     let ends = match given("before")? {
         Some(positions) => positions,
-        None => from(&operator.offsets(&led, LATEST).await.found),
+        None => offsets(OffsetSpec::Latest).await,
     };
-    let starts = from(&start.found);
     let lane = |(partition, end)| Some(Lane::back(partition, starts.get(partition)?, end));
     Ok((Direction::Back, ends.iter().filter_map(lane).collect()))
 }
@@ -150,29 +141,29 @@ pub async fn whole(
     offset: &str,
 ) -> Result<Response, Response> {
     let topic = operator.topic(name).await?;
-    let missing = || Response::error(404, "There is no such record (any more).");
+    let missing =
+        || Response::error(404, format!("no record exists at offset {offset} of {name}-{partition}"));
     let partition: i32 = partition.parse().map_err(|_| missing())?;
     let offset: i64 = offset.parse().map_err(|_| missing())?;
-    let leader = usize::try_from(partition)
-        .ok()
-        .and_then(|index| topic.partitions.get(index))
-        .ok_or_else(missing)?
-        .leader;
+    if !kafka::partition_indexes(&topic).contains(&partition) {
+        return Err(missing());
+    }
     let form = match request.query.get("part") {
         None => Form::Whole,
         Some("key") => Form::Key,
         Some("value") => Form::Value,
-        Some(other) => return Err(Response::error(400, format!("part={other} is not known: key or value."))),
+        Some(other) => return Err(Response::error(400, format!("part must be key or value, got {other:?}"))),
     };
-    let wanted = Wanted { partition, from: offset, until: offset + 1 };
+    let leader = kafka::require_leader(&topic, partition)?;
+    let range = Wanted { partition, from: offset, until: offset.saturating_add(1) };
     let pieces =
-        operator.fetch(leader, &topic.name, &[wanted], &Filter::default(), form, Keep::First(1)).await?;
+        fetch(&operator.client(), leader, name, &[range], &Filter::default(), form, Keep::First(1)).await?;
     let piece = pieces.into_iter().next().ok_or_else(missing)?;
     let Shown { json, raw, .. } = piece.found.into_iter().next().ok_or_else(missing)?;
     if form == Form::Whole {
         return Ok(Response::json(&json));
     }
-    let content = raw.ok_or_else(|| Response::error(404, "It is null."))?;
+    let content = raw.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
     let file = format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", topic.name);
     Ok(Response::new(200, "application/octet-stream", content).with(header::CONTENT_DISPOSITION, &file))
 }

@@ -18,7 +18,12 @@ impl Positions {
             (partition >= 0 && offset >= 0).then_some((partition, offset))
         };
         let read: Option<BTreeMap<i32, i64>> = text.split(',').map(position).collect();
-        let wrong = || Response::error(400, format!("'{text}' is no list of positions, such as 0:15,1:20."));
+        let wrong = || {
+            Response::error(
+                400,
+                format!("invalid positions {text:?}; expected PARTITION:OFFSET pairs such as 0:15,1:20"),
+            )
+        };
         read.map(Positions).ok_or_else(wrong)
     }
 
