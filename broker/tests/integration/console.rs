@@ -88,6 +88,8 @@ fn a_topic_is_created_filled_read_changed_and_deleted() {
     assert_eq!(file.body, [0xff, 0xfe, 0]);
     assert!(file.head.contains("content-disposition: attachment"), "{}", file.head);
     assert_eq!(http(&broker, "GET", "/v1/topics/orders/records/0/99", &[], "").status, 404);
+    let last_offset = format!("/v1/topics/orders/records/0/{}", i64::MAX);
+    assert_eq!(http(&broker, "GET", &last_offset, &[], "").status, 404);
 
     let value = |configs: &Value, name: &str| {
         let found = configs.as_array().expect("a list").iter().find(|config| config["name"] == name).cloned();
@@ -99,6 +101,9 @@ fn a_topic_is_created_filled_read_changed_and_deleted() {
     let (status, configs) = post(&broker, "/v1/topics/orders/configs", &change);
     assert_eq!((status, value(&configs, "cleanup.policy").0), (200, json!("compact")));
     assert_eq!(value(&configs, "retention.ms").1, "default");
+    let node_id = &get(&broker, "/v1/node")["node_id"];
+    let configs = get(&broker, &format!("/v1/brokers/{node_id}/configs"));
+    assert_eq!(value(&configs, "log.dirs").1, "file");
 
     assert_eq!(post(&broker, "/v1/topics/orders/partitions", &json!({ "count": 3 })).0, 200);
     let topic = get(&broker, "/v1/topics/orders");

@@ -105,7 +105,10 @@ fn groups_commit_while_produce_is_refused_for_want_of_space_and_the_broker_says_
 
     let (status, body) = broker.http_get("/health/ready");
     assert_eq!((status, body.lines().next()), (200, Some("ready")), "consumers are served");
-    assert!(body.contains("broker 7 refuses produce: ") && body.contains("bytes are free"), "{body}");
+    assert!(
+        body.contains("broker 7 is rejecting produce requests: ") && body.contains("bytes are free"),
+        "{body}"
+    );
     let (code, message) = try_brokerctl(&broker, "cluster --check", "").expect_err("not well");
     assert!(code == 1 && message.contains("broker 7 is rejecting produce requests: "), "{message}");
     assert_eq!(json(&broker, "cluster")["produce_refused"][0]["broker"], 7);
