@@ -2,7 +2,7 @@
 //!
 //! - [`positions`]: where to go on, partition by partition;
 //! - [`filter`]: what is looked for; [`shown`]: how a record is shown;
-//! - [`fetch`]: pieces of partitions, from their leaders, decompressed and searched;
+//! - [`fetch`](mod@fetch): pieces of partitions, from their leaders, decompressed and searched;
 //! - [`merge`]: the records of several partitions in the order of time;
 //! - [`produce`](mod@produce): produces one record.
 
