@@ -3,6 +3,7 @@
 mod connection;
 mod groups;
 mod mock;
+mod reassignments;
 mod routing;
 #[cfg(feature = "acls")]
 mod transactions;
