@@ -2,12 +2,10 @@
 //!
 //! - `address`: addresses of brokers as people type them;
 //! - [`isolation`]: which records are committed;
-//! - [`reset`]: where resetting a group's offsets leads;
 //! - [`text`]: files as people save them, names as they may be printed.
 
 mod address;
 pub mod isolation;
-pub mod reset;
 pub mod text;
 
 use std::collections::BTreeMap;
