@@ -133,14 +133,22 @@ impl Notify {
 
     /// Waits until `ready` holds; it is looked at again after every notification.
     pub async fn wait_until(&self, mut ready: impl FnMut() -> bool) {
-        let mut registered_at = None;
+        // The generation in which the waker was stored, and its position.
+        let mut registered = None;
         poll_fn(|cx| {
             if ready() {
                 return Poll::Ready(());
             }
-            if registered_at != Some(self.generation.get()) {
-                registered_at = Some(self.generation.get());
-                self.wakers.borrow_mut().push(cx.waker().clone());
+            let (generation, mut wakers) = (self.generation.get(), self.wakers.borrow_mut());
+            match registered {
+                // The waker can change between polls: a call between shards is first polled with one that does nothing.
+                Some((stored_in, position)) if stored_in == generation => {
+                    Waker::clone_from(&mut wakers[position], cx.waker());
+                }
+                _ => {
+                    registered = Some((generation, wakers.len()));
+                    wakers.push(cx.waker().clone());
+                }
             }
             Poll::Pending
         })
@@ -264,6 +272,22 @@ mod tests {
         },
         task::{Context, Wake},
     };
+
+    #[test]
+    fn a_notification_wakes_the_waker_of_the_latest_poll() {
+        use futures::task::LocalSpawnExt;
+
+        let state = Rc::new((Notify::default(), Cell::new(false)));
+        let waited_on = Rc::clone(&state);
+        let mut waiting = Box::pin(async move { waited_on.0.wait_until(|| waited_on.1.get()).await });
+        assert!(waiting.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
+        let mut pool = futures::executor::LocalPool::new();
+        pool.spawner().spawn_local(waiting).unwrap();
+        pool.run_until_stalled();
+        state.1.set(true);
+        state.0.notify_all();
+        assert!(pool.try_run_one(), "the waiting task completes");
+    }
 
     #[test]
     fn a_signal_that_fires_before_the_wait_is_not_lost() {
