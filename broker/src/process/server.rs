@@ -17,7 +17,7 @@ use broker_config::settings::zookeeper::settings_within;
 use broker_config::{
     ClientListener, Config, Cores, Durability, HostPort, Listener, SecurityProtocol, host_name,
 };
-use broker_engine::controller::{self, CONTROLLER_SHARD, ShardMetadata};
+use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardMetadata};
 use broker_engine::coordinators::groups::{self, Groups};
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
@@ -423,7 +423,7 @@ impl ShardTask {
             pulse: pulse.clone(),
             background: self.background,
             net: OnceCell::new(),
-            metadata: ShardMetadata::default(),
+            metadata: ShardMetadata::new(ControllerConfig::new(&info)),
             live: RefCell::new(Rc::new(LiveConfig::resolve(&info.config, &MetadataImage::new()))),
             events: self.events.clone(),
             store: OnceCell::new(),

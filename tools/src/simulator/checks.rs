@@ -1,5 +1,6 @@
 //! What is checked where nodes have to be looked at: after every event, and at the end.
 
+use broker_engine::controller::ControllerHost;
 use coord::types::BrokerId;
 use storage::{Offset, TopicIdPartition};
 
@@ -23,8 +24,8 @@ impl World {
     fn note_registrations(&mut self) {
         for node in self.nodes.iter_mut().filter(|node| node.is_wiped) {
             let registered = self.oracle.truth.broker(node.id).map(|broker| broker.incarnation_id);
-            if let Some(process) = &node.process
-                && registered == Some(process.incarnation_id)
+            if node.process.is_some()
+                && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
             {
                 node.is_wiped = false;
             }
@@ -71,10 +72,10 @@ impl World {
             return Some((None, "there are no topics".to_owned()));
         }
         for node in &self.nodes {
-            let Some(process) = &node.process else {
+            if node.process.is_none() {
                 return Some((None, format!("broker {} is down", node.id)));
-            };
-            if process.applied_index() != self.oracle.truth_index() {
+            }
+            if node.shard.shard().metadata().applied.index() != self.oracle.truth_index() {
                 return Some((None, format!("broker {} has not replayed all metadata", node.id)));
             }
             if !truth.is_active(node.id) {

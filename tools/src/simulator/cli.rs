@@ -14,42 +14,42 @@ use super::{Report, Settings, Workload, run};
 /// Lines of a failing run that are shown without --trace.
 const SHOWN_LINES: usize = 80;
 
-/// Runs a whole cluster in virtual time, with faults drawn from a seed, and checks that nothing acknowledged is lost, doubled or reordered.
+/// Simulate a cluster in virtual time with seeded faults, and check that no acknowledged record is lost, duplicated or reordered.
 #[derive(Debug, Parser)]
 #[command(name = "simulate", version, max_term_width = 110)]
 pub struct Arguments {
-    /// Run one seed.
+    /// Run a single seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Run a range of seeds, the last one excluded.
+    /// Run a range of seeds; TO is exclusive.
     #[arg(long, value_name = "FROM..TO", value_parser = parse_range, default_value = "0..100")]
     seeds: Range<u64>,
-    /// Events before the faults end.
+    /// Number of events after which fault injection stops.
     #[arg(long, default_value_t = Settings::default().steps)]
     steps: u64,
-    /// Brokers; the first three are controllers. Without this option three, four or five, by the seed.
+    /// Number of brokers; the first three are also controllers [default: 3 to 5, chosen by the seed].
     #[arg(long, value_parser = clap::value_parser!(i32).range(3..=5))]
     brokers: Option<i32>,
-    /// What clients there are beside producers and consumers. Without this option the seed decides.
+    /// Clients to run in addition to producers and consumers [default: chosen by the seed].
     #[arg(long)]
     workload: Option<Workload>,
-    /// Seeds that run at the same time, each on a core of its own.
+    /// Number of seeds to run in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// Go on with the other seeds when one has failed.
+    /// Continue with the remaining seeds after a failure.
     #[arg(long)]
     keep_going: bool,
-    /// Show everything that happened, not only what concerns the partition in question at the end.
+    /// Print the full trace of --seed instead of the last lines about the failing partition.
     #[arg(long)]
     trace: bool,
-    /// Leave out a rule of the protocol, to see whether the checks notice.
+    /// Disable one protocol rule to verify that the checks detect it.
     #[cfg(feature = "planted-bugs")]
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     plant: Option<coord::planted::PlantedBug>,
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
-    let wanted = || format!("'{text}' is not a range such as 0..500");
+    let wanted = || format!("expected a non-empty range such as 0..500, got '{text}'");
     let (from, to) = text.split_once("..").ok_or_else(wanted)?;
     let (from, to) = (from.parse().map_err(|_| wanted())?, to.parse().map_err(|_| wanted())?);
     if from < to { Ok(from..to) } else { Err(wanted()) }
@@ -60,7 +60,7 @@ fn parse_bug(text: &str) -> Result<coord::planted::PlantedBug, String> {
     let all = coord::planted::PlantedBug::ALL;
     let names: Vec<String> = all.iter().map(|bug| format!("{bug:?}")).collect();
     let found = all.into_iter().zip(&names).find(|(_, name)| name.eq_ignore_ascii_case(text));
-    found.map(|(bug, _)| bug).ok_or_else(|| format!("there are {}", names.join(", ")))
+    found.map(|(bug, _)| bug).ok_or_else(|| format!("expected one of: {}", names.join(", ")))
 }
 
 impl Arguments {
@@ -161,7 +161,7 @@ fn show(arguments: &Arguments, report: &Report) {
     }
     println!("seed {} FAILED: {}", report.seed, named(&violation.text, report));
     if let Some(name) = violation.partition.and_then(|id| report.names.get(&id)) {
-        println!("the partition is {name}");
+        println!("partition: {name}");
     }
 }
 

@@ -65,7 +65,7 @@ pub enum Fault {
     CrashBriefly(usize),
     /// A process is started, with the disk as it is.
     Restart(usize),
-    /// A process dies, and its logs' disk is exchanged for an empty one.
+    /// A process dies and its log disk is replaced with an empty one. An observer loses its metadata log as well.
     Wipe(usize),
     /// A process does nothing until then. µs.
     Pause(usize, u64),

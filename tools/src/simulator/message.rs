@@ -1,10 +1,9 @@
 //! What goes over the simulated network.
 
+use broker_transport::cluster::Purpose;
 use bytes::Bytes;
-use coord::CoordError;
-use coord::metadata::decide::{BrokerHeartbeat, NewTopic, RegisterBroker};
+use coord::metadata::decide::NewTopic;
 use coord::metadata::names::ZNODES_TOPIC;
-use coord::replica::{AlterPartition, AlterRefusal};
 use coord::transaction::Producer;
 use coord::types::{BrokerId, LeaderEpoch};
 use coord::znode::Delivery;
@@ -36,11 +35,7 @@ pub enum Message {
     Closed(u64),
     /// Nobody listens where that broker was (`true`), or there is no telling.
     Unreachable(bool),
-    /// Between controllers.
-    Quorum(Bytes),
-    /// A controller has received a snapshot of the quorum.
-    SnapshotArrived,
-    /// Between leaders and followers.
+    /// Traffic on a link: replication, the metadata quorum, or requests to the active controller.
     Link(LinkMessage),
     /// Somebody asks something about transactions; the number comes back with the answer.
     Asked {
@@ -58,21 +53,17 @@ pub enum Message {
         /// The response.
         frame: Bytes,
     },
-    /// To the active controller.
-    Command(Command),
-    /// From the controller.
-    Outcome(Outcome),
     /// From a client; the number comes back with the answer.
     Request(u64, Request),
     /// To a client.
     Response(u64, Response),
 }
 
-/// Something on a link of replication. A connection carries one after the other.
+/// Traffic on a link. One connection carries all links between two brokers.
 #[derive(Debug, Clone)]
 pub struct LinkMessage {
-    /// The broker that leads, and has opened the link.
-    pub leader: BrokerId,
+    /// The broker that opened the link.
+    pub dialer: BrokerId,
     /// Counts the links of that one.
     pub number: u64,
     /// The connection that the link goes over.
@@ -86,46 +77,15 @@ pub struct LinkMessage {
 pub enum LinkPart {
     /// It begins.
     Opened {
-        /// The longest frame that the leader takes. Bytes.
+        /// What the link is for.
+        purpose: Purpose,
+        /// The longest frame that the dialer accepts, in bytes.
         takes: usize,
     },
     /// A frame of the broker's own making.
     Frame(Bytes),
     /// It has ended at the other side.
     Closed,
-}
-
-/// What the active controller is asked to do.
-#[derive(Debug, Clone)]
-pub enum Command {
-    /// A process has started; `is_intact` says whether its disk has what it acknowledged.
-    Register {
-        /// The process.
-        command: RegisterBroker,
-        /// Whether its disk has everything that it acknowledged before.
-        is_intact: bool,
-    },
-    /// A process is alive.
-    Heartbeat(BrokerHeartbeat),
-    /// A leader wants other in-sync replicas.
-    Alter {
-        /// The leader's broker.
-        broker: BrokerId,
-        /// Its registration.
-        broker_epoch: i64,
-        /// Which partition.
-        partition: TopicIdPartition,
-        /// What it proposes.
-        proposal: AlterPartition,
-    },
-    /// An administrator's wish.
-    Admin(AdminCommand),
-    /// The controller's own: a broker is silent.
-    Fence(BrokerId, i64),
-    /// The controller's own, when it begins: what has no leader may get one.
-    ElectMissing,
-    /// The controller's own, from time to time: preferred leaders lead again.
-    Balance,
 }
 
 /// What administrators do.
@@ -139,30 +99,6 @@ pub enum AdminCommand {
     Reassign(TopicIdPartition, Option<Vec<BrokerId>>),
     /// Lets the first replica lead.
     ElectPreferred(TopicIdPartition),
-}
-
-/// What became of a command.
-#[derive(Debug, Clone)]
-pub enum Outcome {
-    /// It was done, or there was nothing to do.
-    Done,
-    /// A broker is not who it thinks it is: another process has registered in its place.
-    BrokerStale,
-    /// A leader's proposal was refused.
-    AlterRefused {
-        /// Which partition.
-        partition: TopicIdPartition,
-        /// The state that it was for.
-        leader_epoch: LeaderEpoch,
-        /// The state that it was for.
-        partition_epoch: i32,
-        /// Why.
-        refusal: AlterRefusal,
-    },
-    /// Something else was refused.
-    Refused(CoordError),
-    /// This node is not the active controller.
-    NotController,
 }
 
 /// What a client asks.

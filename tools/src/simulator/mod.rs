@@ -1,4 +1,4 @@
-//! A whole cluster in one thread and in virtual time: the broker's own replication, hosted coordinators and storage, and the real cores of quorum and metadata, on simulated disks
+//! A whole cluster in one thread and in virtual time: the broker's own controller, replication, coordinators and storage, on simulated disks
 //! and a simulated network, with faults drawn from a seed and invariants checked after every event. A seed replays exactly.
 //!
 //! | module | owns |
@@ -8,7 +8,6 @@
 //! | [`world`] | events in the order of virtual time; brokers, clients and network put together |
 //! | [`process`] | one life of a broker: the real parts, and what connects them |
 //! | [`shard`] | its partitions: logs and replicas |
-//! | [`journal`] | its other disk, with the quorum's journal |
 //! | [`network`], [`message`] | connections between brokers, and what goes over them |
 //! | [`client`] | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
 //! | [`faults`] | what goes wrong, and when |
@@ -23,7 +22,6 @@ pub mod cli;
 mod client;
 mod faults;
 mod history;
-mod journal;
 mod message;
 mod network;
 mod oracle;

@@ -1,15 +1,17 @@
 //! What a run is made of.
 
+use std::time::Duration;
+
 use coord::planted::Planted;
 
-/// What clients there are beside producers, consumers and the administrator.
+/// The clients that run in addition to producers, consumers and the admin client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// Groups with many members.
+    /// Consumer groups with several members.
     Groups,
-    /// Copiers in transactions, and a reader of what they commit.
+    /// Transactional consume-transform-produce clients and a read_committed consumer.
     Transactions,
-    /// Sessions of ZooKeeper's clients.
+    /// ZooKeeper client sessions.
     Znodes,
 }
 
@@ -79,16 +81,18 @@ impl Settings {
 
 /// Controllers among the brokers, at most.
 pub const CONTROLLERS: i32 = 3;
-/// A broker's clock strikes. Virtual microseconds, as all that ends with `_us`.
-pub const TICK_US: u64 = 20_000;
-/// Ticks without a leader until a controller stands for election, at least.
-pub const ELECTION_TICKS: usize = 12;
-/// Ticks between heartbeats of the quorum's leader.
-pub const QUORUM_HEARTBEAT_TICKS: usize = 2;
+/// How often a broker checks its wall clock and whether log maintenance is due. Virtual microseconds, like everything that ends with `_us`.
+pub const TICK_US: u64 = 100_000;
+/// `controller.quorum.election.timeout.ms`
+pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);
 /// `broker.heartbeat.interval.ms`
-pub const HEARTBEAT_MS: i64 = 150;
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// `broker.session.timeout.ms`
-pub const SESSION_MS: i64 = 900;
+pub const SESSION_TIMEOUT: Duration = Duration::from_millis(900);
+/// `leader.imbalance.check.interval.seconds`
+pub const LEADER_REBALANCE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long one attempt to open a link waits for a connection.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// `replica.lag.time.max.ms`
 pub const REPLICA_LAG_MAX_MS: i64 = 1_000;
 /// See [`coord::replica::ReplicaConfig`].
@@ -99,8 +103,8 @@ pub const REJOIN_AFTER_MS: i64 = 300;
 pub const ALTER_RETRY_MS: i64 = 150;
 /// Between two looks of a broker after its logs.
 pub const MAINTENANCE_MS: i64 = 500;
-/// Entries of the quorum's log after which a controller takes a snapshot.
-pub const SNAPSHOT_ENTRIES: u64 = 60;
+/// The size of `metadata.log` from which a node takes snapshots.
+pub const SNAPSHOT_BYTES: u64 = 6 << 10;
 /// After so much virtual time without faults everything must be well.
 pub const HEALING_US: u64 = 60_000_000;
 /// `group.consumer.session.timeout.ms`, and the session time-out of classic members.

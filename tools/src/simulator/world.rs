@@ -3,14 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coord::quorum::bootstrap;
 use coord::types::BrokerId;
 
 use super::client::{
     Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Sharer, Transactor,
 };
 use super::faults::{Fault, Profile};
-use super::journal::QuorumJournal;
 use super::message::{Address, LinkMessage, Message, OffsetSpec};
 use super::network::{Network, Place, Sent};
 use super::oracle::Oracle;
@@ -31,10 +29,8 @@ pub(super) enum Event {
     ToClient { to: usize, message: Message },
     /// A broker's clock strikes.
     Tick { node: usize, life: u64 },
-    /// The journal's sync returns.
-    JournalSynced { node: usize, life: u64 },
     /// Something happens in a shard by itself.
-    ShardDue { node: usize, life: u64 },
+    ShardDue { node: usize, life: u64, due_us: u64 },
     /// A paused process goes on.
     Resume { node: usize },
     /// A connection on which nothing gets through is given up.
@@ -58,7 +54,6 @@ pub(super) struct Node {
     clock: Clock,
     /// By how much somebody has set the wall clock ahead. ms.
     pub(super) clock_ahead_ms: i64,
-    pub(super) journal: QuorumJournal,
     pub(super) shard: Logs,
     /// When something happens there by itself, as far as an event says so. µs.
     shard_due_us: Option<u64>,
@@ -98,25 +93,21 @@ impl World {
         let workload = settings.workload.unwrap_or(Workload::of_seed(seed));
         let mut random = Random::new(seed);
         let profile = Profile::draw(&mut random);
-        let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
-        let node = |id: BrokerId, random: &mut Random| {
-            let is_controller = voters.contains(&id);
-            let first = if is_controller { bootstrap(&voters, Default::default()) } else { Vec::new() };
-            Node {
-                id,
-                process: None,
-                life: 0,
-                clock: Clock::new(random),
-                clock_ahead_ms: 0,
-                journal: QuorumJournal::new(random.bits(), &first),
-                shard: Logs::new(id, &profile, &settings, random),
-                shard_due_us: None,
-                is_wiped: false,
-                paused_until_us: 0,
-                postponed: VecDeque::new(),
-                slow_until_us: 0,
-                full_until_us: 0,
-            }
+
+        let node = |id: BrokerId, random: &mut Random| Node {
+            id,
+            process: None,
+            life: 0,
+            clock: Clock::new(random),
+            clock_ahead_ms: 0,
+
+            shard: Logs::new(id, &profile, &settings, random),
+            shard_due_us: None,
+            is_wiped: false,
+            paused_until_us: 0,
+            postponed: VecDeque::new(),
+            slow_until_us: 0,
+            full_until_us: 0,
         };
         let nodes = (0..settings.brokers).map(|id| node(BrokerId(id), &mut random)).collect();
         let mut world = World {
@@ -235,9 +226,7 @@ impl World {
     fn paused(&self, event: &Event) -> Option<usize> {
         let node = match event {
             Event::Between { to, .. } | Event::ToLife { to, .. } => to.0 as usize,
-            Event::Tick { node, .. } | Event::JournalSynced { node, .. } | Event::ShardDue { node, .. } => {
-                *node
-            }
+            Event::Tick { node, .. } | Event::ShardDue { node, .. } => *node,
             _ => return None,
         };
         let Node { paused_until_us, postponed, .. } = &self.nodes[node];
@@ -267,14 +256,13 @@ impl World {
                     self.input(node, Input::Tick);
                 }
             }
-            Event::JournalSynced { node, life } if self.nodes[node].life == life => {
-                self.input(node, Input::JournalSynced);
+            Event::ShardDue { node, life, due_us } => {
+                // An earlier timer supersedes the event; acting on it would schedule the next one twice.
+                if self.nodes[node].life == life && self.nodes[node].shard_due_us == Some(due_us) {
+                    self.nodes[node].shard_due_us = None;
+                    self.input(node, Input::ShardDue);
+                }
             }
-            Event::ShardDue { node, life } if self.nodes[node].life == life => {
-                self.nodes[node].shard_due_us = None;
-                self.input(node, Input::ShardDue);
-            }
-            Event::JournalSynced { .. } | Event::ShardDue { .. } => {}
             Event::GiveUp { a, b, connection } => {
                 if self.network.connection(a, b) == Some(connection) {
                     self.break_connection(a, b, None);
@@ -311,8 +299,6 @@ impl World {
         let mut env = Env {
             now_us: self.now_us,
             clock_ahead_ms: node.clock_ahead_ms,
-            random: &mut self.random,
-            journal: &mut node.journal,
             shard: &mut node.shard,
             oracle: &mut self.oracle,
             trace: &mut self.trace,
@@ -339,7 +325,7 @@ impl World {
         if node.shard_due_us.is_none_or(|known_us| due_us < known_us || known_us < self.now_us) {
             node.shard_due_us = Some(due_us);
             let life = node.life;
-            self.at(due_us, Event::ShardDue { node: at, life });
+            self.at(due_us, Event::ShardDue { node: at, life, due_us });
         }
     }
 
@@ -358,10 +344,6 @@ impl World {
                     let at_us = self.client_arrival_us(Address::Broker(from), Address::Client(to));
                     self.at(at_us, Event::ToClient { to, message });
                 }
-                Out::JournalSync => {
-                    let at_us = self.now_us + self.sync_us(at);
-                    self.at(at_us, Event::JournalSynced { node: at, life });
-                }
                 Out::Exit(why) => {
                     self.trace.note(|| format!("broker {from} ends: {why}"));
                     self.crash(at);
@@ -372,30 +354,22 @@ impl World {
         }
     }
 
-    fn sync_us(&mut self, node: usize) -> u64 {
-        let is_slow = self.nodes[node].slow_until_us > self.now_us;
-        match is_slow {
-            true => self.random.between(40_000, 900_000),
-            false => self.random.between(300, self.profile.sync_us),
-        }
-    }
-
     /// A new process on a node, from what is on its disks.
     pub(super) fn start(&mut self, at: usize) {
         if self.nodes[at].process.is_some() {
             return;
         }
-        let (seed, seed_of_shard) = (self.random.bits(), self.random.bits());
+        let seed = self.random.bits();
         let (conditions, settings) = (self.conditions(at), self.settings);
         let node = &mut self.nodes[at];
         node.life += 1;
         node.shard_due_us = None;
         // The system starts a broker when it has the time.
         node.clock_ahead_ms = 0;
-        node.shard.begin_life(seed_of_shard, conditions);
-        let (id, life, clock, is_intact) = (node.id, node.life, node.clock, !node.is_wiped);
+        node.shard.begin_life(seed, conditions, node.is_wiped);
+        let (id, life, clock) = (node.id, node.life, node.clock);
         self.with_process(at, |process, env| {
-            *process = Some(Process::start(id, settings, clock, is_intact, seed, env));
+            *process = Some(Process::start(id, settings, clock, env));
         });
         self.trace.note(|| format!("broker {id} starts, life {life}"));
         let first_us = self.random.below(settings::TICK_US);
@@ -418,7 +392,6 @@ impl World {
         let id = node.id;
         node.life += 1;
         node.paused_until_us = 0;
-        node.journal.crash(&mut self.random);
         node.shard.crash(self.random.bits());
         self.oracle.count("crashes", 1);
         self.trace.note(|| format!("broker {id} crashes"));
@@ -544,7 +517,6 @@ impl Event {
             Event::ToLife { to, .. } => 2 | (to.0 as u64) << 4,
             Event::ToClient { to, .. } => 3 | (*to as u64) << 4,
             Event::Tick { node, .. } => 4 | (*node as u64) << 4,
-            Event::JournalSynced { node, .. } => 5 | (*node as u64) << 4,
             Event::GiveUp { .. } => 7,
             Event::Connect { .. } => 8,
             Event::ClientTurn { client } => 9 | (*client as u64) << 4,
@@ -558,7 +530,34 @@ impl Event {
 
 #[cfg(test)]
 mod tests {
+    use broker_engine::controller::ControllerHost;
+
     use super::*;
+
+    #[test]
+    fn a_new_observer_restarts_after_a_crash_right_after_it_stored_the_cluster_id() {
+        const OBSERVER: usize = 3;
+        let has_cluster_id = |world: &World| {
+            let identity = world.nodes[OBSERVER].shard.shard().read_identity().unwrap();
+            identity.is_some_and(|identity| identity.cluster_id.is_some())
+        };
+        let is_unfenced = |world: &World| world.oracle.truth.is_active(world.nodes[OBSERVER].id);
+        for seed in 0..8 {
+            let mut world = World::new(seed, Settings { brokers: 4, ..Settings::default() });
+            world.is_ending = true;
+            let run_until = |condition: &dyn Fn(&World) -> bool, world: &mut World| {
+                while !condition(world) {
+                    world.step();
+                    assert_eq!(world.oracle.violation, None, "seed {seed}");
+                    assert!(world.now_us < settings::HEALING_US, "seed {seed} makes no progress");
+                }
+            };
+            run_until(&has_cluster_id, &mut world);
+            world.crash(OBSERVER);
+            world.start(OBSERVER);
+            run_until(&is_unfenced, &mut world);
+        }
+    }
 
     #[test]
     fn a_pause_that_grows_keeps_what_has_come_in_order() {

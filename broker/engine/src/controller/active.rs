@@ -8,30 +8,28 @@
 //! to who waits is that this is not the controller. Whoever takes office begins with everything that is committed.
 
 use std::cell::RefCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
-use broker_runtime as runtime;
-use broker_runtime::clock::monotonic_ms;
 use coord::CoordError;
 use coord::metadata::decide::ClusterView;
 use coord::metadata::{BrokerSessions, DecideContext, Decision, MetadataImage, encode_entry};
-use coord::planted::Planted;
 use coord::quorum::LogPosition;
 use coord::types::BrokerId;
-use tokio::sync::watch;
 
 use super::ControllerError;
-use super::host::ControllerHost;
+use super::host::{ControllerHost, QuorumEvent, fail};
 use super::quorum::Quorum;
+use super::watched::Watched;
 
 const LOGGER: &str = "broker::controller::active";
 
 /// The way to the controller from its own shard.
 pub struct Controller<H: ControllerHost> {
-    shard: Rc<H>,
+    /// Weak because the shard owns the controller.
+    shard: Weak<H>,
     quorum: Rc<Quorum<H>>,
     office: RefCell<Option<Office>>,
-    is_active: watch::Sender<bool>,
+    is_active: Watched<bool>,
 }
 
 /// What the active controller has and nobody else.
@@ -51,28 +49,34 @@ impl<H: ControllerHost> Controller<H> {
     /// A controller that is not active yet.
     pub fn new(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) -> Controller<H> {
         Controller {
-            shard: Rc::clone(shard),
+            shard: Rc::downgrade(shard),
             quorum: Rc::clone(quorum),
             office: RefCell::new(None),
-            is_active: watch::Sender::new(false),
+            is_active: Watched::default(),
         }
+    }
+
+    fn shard(&self) -> Rc<H> {
+        self.shard.upgrade().expect("the shard owns the controller")
     }
 
     /// Becomes the active controller of a term; `image` is after everything that is committed.
     pub(super) fn take_office(&self, term: u64, image: MetadataImage) {
         let last = self.quorum.applied();
-        let sessions = BrokerSessions::new(monotonic_ms());
+        let shard = self.shard();
+        let sessions = BrokerSessions::new(shard.now_ms());
         self.office.replace(Some(Office { term, image, last, sessions }));
         broker_log::info!(term, "this node is the active controller");
-        self.is_active.send_replace(true);
-        super::duties::begin(&self.shard, term);
+        shard.witness_quorum(QuorumEvent::Activated);
+        self.is_active.set(true);
+        super::duties::begin(&shard, term);
     }
 
     /// Decides nothing any more.
     pub(super) fn leave_office(&self) {
         if self.office.take().is_some() {
-            self.is_active.send_replace(false);
-            broker_log::info!("this node is not the active controller any more");
+            self.is_active.set(false);
+            broker_log::info!("this node is no longer the active controller");
         }
     }
 
@@ -83,12 +87,8 @@ impl<H: ControllerHost> Controller<H> {
     }
 
     /// Waits until it is active.
-    pub fn active(&self) -> impl Future<Output = ()> + use<H> {
-        let mut is_active = self.is_active.subscribe();
-        async move {
-            // The sender lives as long as the broker.
-            let _ = is_active.wait_for(|is_active| *is_active).await;
-        }
+    pub async fn active(&self) {
+        self.is_active.wait_for(|is_active| is_active).await;
     }
 
     /// Looks at what was decided; none if it is not active.
@@ -100,7 +100,7 @@ impl<H: ControllerHost> Controller<H> {
 
     /// A heartbeat of a broker has come.
     pub fn heard(&self, broker: BrokerId, broker_epoch: i64) {
-        self.look(|image, sessions| sessions.heard_from(image, broker, broker_epoch, monotonic_ms()));
+        self.look(|image, sessions| sessions.heard_from(image, broker, broker_epoch, self.shard().now_ms()));
     }
 
     /// Decides, and answers when that is committed, with the entry's index. The command is carried out whether or not the answer is awaited.
@@ -128,9 +128,10 @@ impl<H: ControllerHost> Controller<H> {
     where
         F: FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError>,
     {
-        let live = self.shard.live();
+        let shard = self.shard();
+        let planted = shard.controller_config().planted;
         self.commit(move |image: &MetadataImage, _: &mut DecideContext<'_>| {
-            decide(ClusterView { image, defaults: &live.topic_defaults, planted: Planted::default() })
+            shard.with_topic_defaults(|defaults| decide(ClusterView { image, defaults, planted }))
         })
     }
 
@@ -143,7 +144,9 @@ impl<H: ControllerHost> Controller<H> {
         let mut office = self.office.borrow_mut();
         let office =
             office.as_mut().filter(|office| office.term == term).ok_or(ControllerError::NotActive)?;
-        let decision = match decide(&office.image, &mut DecideContext { random: &mut runtime::random_bits }) {
+        let shard = self.shard();
+        let decision = match decide(&office.image, &mut DecideContext { random: &mut || shard.random_bits() })
+        {
             Ok(decision) => decision,
             Err(refusal) => return Ok((Err(refusal), office.last)),
         };
@@ -153,7 +156,7 @@ impl<H: ControllerHost> Controller<H> {
             if let Err(error) = office.image.replay_all(&decision.records) {
                 // What is proposed cannot be taken back, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());
-                self.shard.fail(error.to_string());
+                fail(&*shard, &error);
                 return Err(error);
             }
         }

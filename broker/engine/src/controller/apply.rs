@@ -8,11 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coord::metadata::MetadataImage;
-use tokio::sync::watch;
+use futures::FutureExt;
 
-use super::host::ControllerHost;
+use super::host::{ControllerHost, QuorumEvent};
 use super::journal::encode_image;
 use super::quorum::Quorum;
+use super::watched::Watched;
 use super::{ControllerError, publish};
 use crate::metadata::backlog::{Batch, Committed};
 
@@ -33,17 +34,13 @@ pub enum Stage {
 pub struct Applied {
     stage: Cell<Stage>,
     /// The last entry that all shards have; while loading, that shard 0 has.
-    index: watch::Sender<u64>,
-    is_busy: watch::Sender<bool>,
+    index: Watched<u64>,
+    is_busy: Watched<bool>,
 }
 
 impl Default for Applied {
     fn default() -> Self {
-        Applied {
-            stage: Cell::new(Stage::Loading),
-            index: watch::Sender::new(0),
-            is_busy: watch::Sender::new(false),
-        }
+        Applied { stage: Cell::new(Stage::Loading), index: Watched::default(), is_busy: Watched::default() }
     }
 }
 
@@ -61,22 +58,18 @@ impl Applied {
 
     /// The last entry that all shards have.
     pub fn index(&self) -> u64 {
-        *self.index.borrow()
+        self.index.get()
     }
 
     /// Waits until all shards have the entry.
     pub fn reach(&self, index: u64) -> impl Future<Output = ()> + use<> {
-        let mut reached = self.index.subscribe();
-        async move {
-            // The sender lives as long as the broker.
-            let _ = reached.wait_for(|reached| *reached >= index).await;
-        }
+        self.index.wait_for(move |reached| reached >= index).map(drop)
     }
 
     /// Publishes nothing any more; returns when what is under way is done.
     pub async fn close<H: ControllerHost>(&self, quorum: &Quorum<H>) {
         self.enter(Stage::Closing, quorum);
-        let _ = self.is_busy.subscribe().wait_for(|is_busy| !is_busy).await;
+        self.is_busy.wait_for(|is_busy| !is_busy).await;
     }
 }
 
@@ -92,15 +85,16 @@ pub async fn run<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) -> Resu
         let progressed = match applied.stage() {
             Stage::Loading => take_alone(&shard, &quorum)?,
             Stage::Open => {
-                applied.is_busy.send_replace(true);
+                applied.is_busy.set(true);
                 let published = publish_some(&shard, &quorum).await;
-                applied.is_busy.send_replace(false);
+                applied.is_busy.set(false);
                 published?
             }
             Stage::Opening | Stage::Closing => None,
         };
         if let Some(index) = progressed {
-            applied.index.send_replace(index);
+            applied.index.set(index);
+            shard.witness_quorum(QuorumEvent::Applied(index));
         }
         snapshot_if_due(&shard, &quorum);
         if progressed.is_none() {

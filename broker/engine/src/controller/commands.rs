@@ -20,7 +20,6 @@ use coord::metadata::decide::{
     update_features as decide_update_features,
 };
 use coord::metadata::{DecideContext, Decision, MetadataImage};
-use coord::planted::Planted;
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
 use coord::security::{AclBinding, AclFilter, DelegationToken, Principal};
@@ -37,6 +36,7 @@ use super::control::{PATIENCE, ask_own};
 use super::host::ControllerHost;
 use super::{CONTROLLER_SHARD, ControllerError};
 use crate::coordinators::groups::config::group_config;
+use crate::data::host::DataHost;
 
 const LOGGER: &str = "broker::controller::commands";
 
@@ -65,16 +65,13 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
 }
 
 /// Like [`submit`], for decisions about replicas.
-async fn submit_view<H: ControllerHost, R: Send + 'static>(
+pub async fn submit_view<H: ControllerHost, R: Send + 'static>(
     shard: &Rc<H>,
     decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,
 ) -> Result<R, ControllerError> {
-    let live = shard.live();
-    let defaults = live.topic_defaults.clone();
-    submit(shard, move |image, _| {
-        decide(ClusterView { image, defaults: &defaults, planted: Planted::default() })
-    })
-    .await
+    let defaults = shard.with_topic_defaults(Clone::clone);
+    let planted = shard.controller_config().planted;
+    submit(shard, move |image, _| decide(ClusterView { image, defaults: &defaults, planted })).await
 }
 
 /// Waits until all shards of this node know the entry.
@@ -83,7 +80,7 @@ async fn reach<H: ControllerHost>(shard: &Rc<H>, index: u64) {
 }
 
 /// Creates topics, or only checks that they could be; an outcome for each name.
-pub async fn create_topics<H: ControllerHost>(
+pub async fn create_topics<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
     validate_only: bool,
@@ -101,11 +98,11 @@ pub async fn create_topics<H: ControllerHost>(
 pub type Creation = (String, Result<i32, (ErrorCode, String)>);
 
 /// Creates topics wherever the active controller is: what this broker wants of itself.
-pub async fn create_topics_anywhere<H: ControllerHost>(
+pub async fn create_topics_anywhere<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
 ) -> Result<Vec<Creation>, ControllerError> {
-    if shard.info().cluster.is_none() {
+    if shard.controller_config().is_standalone() {
         let reply = create_topics(shard, topics, false).await?;
         let told = |(name, outcome): (String, Result<CreatedTopic, CoordError>)| {
             let outcome = outcome.map(|created| created.num_partitions);
@@ -151,7 +148,7 @@ fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
 
 /// Creates topics that a client has asked for in passing; returns what clients are told of those that could not be created. One that somebody else
 /// has created meanwhile is as good as created.
-pub async fn auto_create<H: ControllerHost>(
+pub async fn auto_create<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
 ) -> HashMap<String, ErrorCode> {
@@ -163,10 +160,10 @@ pub async fn auto_create<H: ControllerHost>(
     let mut failures = HashMap::new();
     for (name, outcome) in created {
         match outcome {
-            Ok(partitions) => broker_log::info!(topic = name, partitions, "topic created on demand"),
+            Ok(partitions) => broker_log::info!(topic = name, partitions, "auto-created topic"),
             Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) => {}
             Err((code, error)) => {
-                broker_log::warn!(topic = name, error, "topic not created on demand");
+                broker_log::warn!(topic = name, error, "cannot auto-create topic");
                 failures.insert(name, code);
             }
         }
@@ -195,7 +192,7 @@ pub async fn create_partitions<H: ControllerHost>(
 }
 
 /// Changes configs of topics, brokers and groups, or only checks; an outcome for each resource.
-pub async fn alter_configs<H: ControllerHost>(
+pub async fn alter_configs<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     resources: Vec<AlterConfigs>,
     validate_only: bool,
@@ -282,7 +279,7 @@ pub async fn reassign_partitions<H: ControllerHost>(
     reassignments: Vec<(String, PartitionId, Reassignment)>,
     allow_replication_factor_change: bool,
 ) -> Result<Vec<Result<(), CoordError>>, ControllerError> {
-    let moves = shard.info().cluster.is_some();
+    let moves = !shard.controller_config().is_standalone();
     submit_view(shard, move |view| {
         if moves {
             return Ok(decide_reassign_partitions(view, &reassignments, allow_replication_factor_change));
@@ -309,7 +306,7 @@ pub async fn unregister_broker<H: ControllerHost>(
             };
             // It would be sent the log for ever. If this fails, that is all the harm.
             if let Err(error) = quorum.change_members(MemberChange::Remove(broker)).await {
-                broker_log::info!(broker = broker.0, %error, "an unregistered broker is still sent the metadata log");
+                broker_log::info!(broker = broker.0, %error, "cannot remove an unregistered broker from the quorum's observers");
             }
         }
     };
@@ -320,7 +317,7 @@ pub async fn unregister_broker<H: ControllerHost>(
 /// A new block of producer ids for this broker.
 pub async fn producer_id_block<H: ControllerHost>(shard: &Rc<H>) -> Result<ProducerIdBlock, ControllerError> {
     let broker = shard.broker_id();
-    if shard.info().cluster.is_none() {
+    if shard.controller_config().is_standalone() {
         return submit(shard, move |image, _| allocate_producer_ids(image, broker)).await;
     }
     let request = AllocateProducerIdsRequest {

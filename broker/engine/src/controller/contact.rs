@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_runtime as runtime;
 use broker_transport::cluster::Purpose;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 use futures::future::join_all;
 
+use super::config::millis;
 use super::host::ControllerHost;
-use crate::links::dial;
+use crate::replication::ReplicaLink;
 use crate::replication::stale_leader;
 
 const LOGGER: &str = "broker::controller::contact";
@@ -24,25 +24,25 @@ const PROBE: Duration = Duration::from_millis(500);
 /// Tells all shards which brokers are not reached while no active controller has answered for a whole session, by the end of which it has fenced this broker if it
 /// is there; until the broker stops.
 pub(super) async fn watch<H: ControllerHost>(shard: Rc<H>) {
-    let session = Duration::from_millis(shard.config().broker_session_timeout_ms.into());
+    let session_ms = millis(shard.controller_config().session_timeout);
     let mut told = BTreeSet::new();
     while !shard.is_closing() {
-        let is_heard = shard.metadata().membership.unheard_for() < session;
+        let is_heard = shard.now_ms() - shard.metadata().membership.heard_ms() < session_ms;
         let unreachable = if is_heard { BTreeSet::new() } else { unreachable(&shard).await };
         if unreachable != told {
             tell(&shard, &unreachable).await;
             told = unreachable;
         }
-        runtime::sleep(INTERVAL).await;
+        shard.sleep(INTERVAL).await;
     }
 }
 
 async fn tell<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>) {
     match unreachable.is_empty() {
-        true => broker_log::info!("an active controller, or every other broker, is reached again"),
+        true => broker_log::info!("the active controller or all other brokers are reachable again"),
         false => broker_log::warn!(
             brokers = ?unreachable.iter().map(|id| id.0).collect::<Vec<_>>(),
-            "neither an active controller nor these brokers are reached: this broker is a stale leader of what it leads with one of them in sync, and sends clients away"
+            "cannot reach the active controller or these brokers: rejecting client requests for partitions led by this broker that have one of them in the ISR"
         ),
     }
     let told = unreachable.clone();
@@ -66,7 +66,7 @@ pub fn others<'i, H: ControllerHost>(
 async fn unreachable<H: ControllerHost>(shard: &Rc<H>) -> BTreeSet<BrokerId> {
     let image = shard.image();
     let probes = others(shard, &image).map(|id| async move {
-        match runtime::timeout(PROBE, dial(shard, id, Purpose::Control)).await {
+        match shard.timeout(PROBE, shard.dial(id, Purpose::Control)).await {
             Some(Ok(link)) => {
                 link.close();
                 None

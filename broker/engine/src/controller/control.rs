@@ -13,10 +13,9 @@
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use broker_runtime as runtime;
-use broker_transport::cluster::{Link, LinkError, Purpose};
+use broker_transport::cluster::{LinkError, Purpose};
 use broker_transport::net::LENGTH_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::CoordError;
@@ -25,9 +24,12 @@ use futures::future::{Either, select};
 use protocol::Request;
 use protocol::frame::{decode_response, encode_request};
 
+use super::config::millis;
 use super::host::ControllerHost;
 use super::{CONTROLLER_SHARD, ControllerError, registration};
-use crate::links::asking::{AskedNodes, answer_all};
+use crate::links::NodeLink;
+use crate::links::asking::{AskedNodes, serve_requests};
+use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::control";
 
@@ -69,11 +71,11 @@ async fn answer<H: ControllerHost>(shard: &Rc<H>, asker: BrokerId, frame: Bytes)
     let answered = match registration::answer(shard, asker, &frame).await {
         Some(Err(ControllerError::NotActive)) => return not_active(),
         Some(Err(error)) => {
-            broker_log::warn!(node = asker.0, %error, "a request of a node was refused");
+            broker_log::warn!(node = asker.0, %error, "rejected a controller request from a node");
             return Attempt::Refused;
         }
         Some(Ok(answered)) => answered,
-        None => match shard.answer(asker, frame).await {
+        None => match shard.handle_forwarded(asker, frame).await {
             Some(segments) => {
                 let index = shard.metadata().quorum().map_or(0, |quorum| quorum.applied().index);
                 Answered { response: Bytes::from(segments.concat()), index }
@@ -90,34 +92,39 @@ async fn answer<H: ControllerHost>(shard: &Rc<H>, asker: BrokerId, frame: Bytes)
 /// Answers the requests that come over links of this shard.
 pub fn serve<H: ControllerHost>(shard: &Rc<H>) {
     let shard_of_links = Rc::downgrade(shard);
-    shard.cluster().serve(Purpose::Control, move |link| {
+    shard.accept_links(Purpose::Control, move |link| {
         if let Some(shard) = shard_of_links.upgrade() {
-            runtime::spawn(serve_link(shard, link));
+            shard.spawn(Box::pin(serve_link(Rc::clone(&shard), link)));
         }
     });
 }
 
-async fn serve_link<H: ControllerHost>(shard: Rc<H>, link: Rc<Link>) {
+async fn serve_link<H: ControllerHost>(shard: Rc<H>, link: Rc<H::PeerLink>) {
     let asker = link.peer();
     let refused = answer_head(REFUSED, 0);
     // What a decision depends on is in the order of their arrival.
-    let answered = answer_all(link, refused, |frame| {
-        let attempt = shard.mesh().call(CONTROLLER_SHARD, move |controller: &Rc<H>| {
-            let controller = Rc::clone(controller);
-            async move { answer(&controller, asker, frame).await }
-        });
-        async move {
-            match attempt.await {
-                Attempt::Answered(Answered { response, index }) => {
-                    vec![answer_head(ANSWERED, index), response]
+    let answered = serve_requests(
+        link,
+        |task| shard.spawn(task),
+        refused,
+        |frame| {
+            let attempt = shard.mesh().call(CONTROLLER_SHARD, move |controller: &Rc<H>| {
+                let controller = Rc::clone(controller);
+                async move { answer(&controller, asker, frame).await }
+            });
+            async move {
+                match attempt.await {
+                    Attempt::Answered(Answered { response, index }) => {
+                        vec![answer_head(ANSWERED, index), response]
+                    }
+                    Attempt::NotActive(leader) => {
+                        vec![answer_head(NOT_ACTIVE, leader.map_or(0, |leader| leader.0 as u64 + 1))]
+                    }
+                    Attempt::Refused => vec![answer_head(REFUSED, 0)],
                 }
-                Attempt::NotActive(leader) => {
-                    vec![answer_head(NOT_ACTIVE, leader.map_or(0, |leader| leader.0 as u64 + 1))]
-                }
-                Attempt::Refused => vec![answer_head(REFUSED, 0)],
             }
-        }
-    });
+        },
+    );
     answered.await;
 }
 
@@ -131,20 +138,20 @@ fn answer_head(status: u8, number: u64) -> Bytes {
 // ---- the asking side
 
 /// Links to nodes that are asked; lives on shard 0.
-pub struct ControlLinks {
-    nodes: AskedNodes,
+pub struct ControlLinks<L> {
+    nodes: AskedNodes<L>,
     /// Which voter is asked next by who knows nobody.
     next_voter: Cell<usize>,
 }
 
-impl Default for ControlLinks {
+impl<L: NodeLink> Default for ControlLinks<L> {
     fn default() -> Self {
         ControlLinks { nodes: AskedNodes::new(Purpose::Control), next_voter: Cell::new(0) }
     }
 }
 
-impl ControlLinks {
-    async fn ask<H: ControllerHost>(
+impl<L: NodeLink> ControlLinks<L> {
+    async fn ask<H: ControllerHost<PeerLink = L>>(
         &self,
         shard: &Rc<H>,
         node: BrokerId,
@@ -152,7 +159,7 @@ impl ControlLinks {
     ) -> Result<Attempt, LinkError> {
         let mut answer = self.nodes.ask(shard, node, frame).await?;
         if answer.len() < ANSWER_HEAD_BYTES {
-            return Err(LinkError::Garbage("an answer without a status".to_owned()));
+            return Err(LinkError::Garbage("response has no status".to_owned()));
         }
         let (status, number) = (answer.get_u8(), answer.get_u64());
         Ok(match status {
@@ -169,7 +176,7 @@ async fn ask_here<H: ControllerHost>(
     frame: Bytes,
     patience: Duration,
 ) -> Result<Answered, ControllerError> {
-    let deadline = Instant::now() + patience;
+    let deadline = shard.now_ms() + millis(patience);
     let me = shard.broker_id();
     let mut hint = None;
     loop {
@@ -195,14 +202,14 @@ async fn ask_here<H: ControllerHost>(
             }
             // It will not be smaller the next time.
             Err(error @ LinkError::TooLarge { .. }) => {
-                broker_log::warn!(node = node.0, %error, "a request is too large for the active controller");
+                broker_log::warn!(node = node.0, %error, "request to the active controller is too large");
                 return Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string())));
             }
             Err(error) => {
-                broker_log::debug!(node = node.0, %error, "the active controller could not be asked")
+                broker_log::debug!(node = node.0, %error, "request to the active controller failed")
             }
         }
-        if Instant::now() >= deadline || shard.is_closing() {
+        if shard.now_ms() >= deadline || shard.is_closing() {
             return Err(ControllerError::NotActive);
         }
         if hint.is_none() {
@@ -213,32 +220,27 @@ async fn ask_here<H: ControllerHost>(
 
 /// Who leads the quorum, as shard 0 knows.
 fn leader<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
-    shard.metadata().quorum().map_or(BrokerId::NONE, |quorum| quorum.leadership().borrow().leader)
+    shard.metadata().quorum().map_or(BrokerId::NONE, |quorum| quorum.leadership().leader)
 }
 
 /// Returns when another node than this one leads the quorum.
 async fn replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
     let Some(quorum) = shard.metadata().quorum() else { return std::future::pending().await };
-    let mut leadership = quorum.leadership();
-    let replaced = leadership.wait_for(|now| now.leader.is_some() && now.leader != node).await.is_ok();
-    if !replaced {
-        std::future::pending().await
-    }
+    quorum.wait_for_leadership(move |now| now.leader.is_some() && now.leader != node).await;
 }
 
 async fn wait_for_news<H: ControllerHost>(shard: &Rc<H>) {
-    let Some(quorum) = shard.metadata().quorum() else { return runtime::sleep(PAUSE).await };
-    let mut leadership = quorum.leadership();
-    let changed = pin!(leadership.changed());
-    select(changed, pin!(runtime::sleep(PAUSE))).await;
+    let Some(quorum) = shard.metadata().quorum() else { return shard.sleep(PAUSE).await };
+    let known = quorum.leadership();
+    shard.timeout(PAUSE, quorum.wait_for_leadership(move |now| now != known)).await;
 }
 
 /// Who knows nobody asks the voters in turn.
 fn some_voter<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
-    let voters = &shard.config().controller_quorum_voters.0;
+    let voters = &shard.controller_config().voters;
     let next = &shard.metadata().control.next_voter;
     let at = next.replace(next.get().wrapping_add(1));
-    voters.get(at % voters.len().max(1)).map_or(shard.broker_id(), |voter| BrokerId(voter.id))
+    voters.get(at % voters.len().max(1)).copied().unwrap_or(shard.broker_id())
 }
 
 /// Asks the active controller from any shard, and answers when all shards of this node know what the answer is about.
@@ -276,7 +278,7 @@ where
     let Answered { response, index } = answered.await?;
     let body = response.get(LENGTH_BYTES..).unwrap_or_default();
     let (_, message) = decode_response::<Q::Response<'_>>(body, version).map_err(|error| {
-        broker_log::warn!(%error, "the active controller's answer cannot be read");
+        broker_log::warn!(%error, "cannot decode the active controller's response");
         ControllerError::NotActive
     })?;
     Ok((read(message), index))
@@ -284,6 +286,6 @@ where
 
 fn own_request<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, ControllerError> {
     let segments = encode_request(0, None, request, version)
-        .map_err(|error| ControllerError::Failed(format!("a request could not be encoded: {error}")))?;
+        .map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
     Ok(Bytes::from(segments.concat()).slice(LENGTH_BYTES..))
 }

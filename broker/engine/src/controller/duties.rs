@@ -3,8 +3,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_runtime as runtime;
-use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use coord::CoordError;
 use coord::metadata::decide::{
     AlterCredential, alter_credentials, balance_leaders, create_cluster, elect_missing_leaders, fence_broker,
@@ -14,6 +12,7 @@ use coord::metadata::{Decision, MetadataImage};
 use coord::security::UserLine;
 use coord::types::BrokerId;
 
+use super::config::millis;
 use super::host::ControllerHost;
 use super::{Controller, ControllerError};
 
@@ -23,24 +22,23 @@ const LOGGER: &str = "broker::controller::duties";
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A controller whose rest between two looks has lasted for this part of a session stood still (its process was stopped, its machine overloaded).
 const STANDSTILL_SHARE: i64 = 3;
-/// Leaders that move at once when they are balanced.
-const MOVES_MAX: usize = 1000;
 
 /// The duties of a term, which end with it.
 pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
-    let (shard_of_first, shard_of_watch) = (Rc::clone(shard), Rc::clone(shard));
-    runtime::spawn(async move {
+    let config = shard.controller_config();
+    let shard_of_first = Rc::clone(shard);
+    shard.spawn(Box::pin(async move {
         if let Err(error) = take_stock(&shard_of_first).await {
-            broker_log::info!(term, %error, "a new controller could not finish its first duties");
+            broker_log::info!(term, %error, "the new active controller could not complete its initialization");
         }
-    });
-    if shard.info().token_key.is_some() {
-        runtime::spawn(expire_tokens(Rc::clone(shard), term));
+    }));
+    if let Some(interval) = config.token_expiry_interval {
+        shard.spawn(Box::pin(expire_tokens(Rc::clone(shard), term, interval)));
     }
-    if shard.info().cluster.is_some() {
-        runtime::spawn(watch_sessions(shard_of_watch, term));
-        if shard.config().auto_leader_rebalance_enable {
-            runtime::spawn(balance(Rc::clone(shard), term));
+    if !config.is_standalone() {
+        shard.spawn(Box::pin(watch_sessions(Rc::clone(shard), term)));
+        if let Some(interval) = config.leader_rebalance_interval {
+            shard.spawn(Box::pin(balance(Rc::clone(shard), term, interval)));
         }
     }
 }
@@ -51,11 +49,11 @@ async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
     let elected = controller.commit_view(|view| Ok(elect_missing_leaders(view)));
     named.await?;
-    let users = shard.info().first_users.clone();
+    let users = shard.controller_config().bootstrap_users.clone();
     let entered = controller.commit(move |image, _| enter_first_users(image, users));
     match entered.await?.0 {
         0 => {}
-        users => broker_log::info!(users, "the cluster has its first users, those of bootstrap_users_file"),
+        users => broker_log::info!(users, "created the initial users from bootstrap_users_file"),
     }
     elected.await.map(|_| ())
 }
@@ -82,15 +80,15 @@ fn is_in_office<H: ControllerHost>(shard: &Rc<H>, term: u64) -> bool {
 }
 
 async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
-    let session_ms = i64::from(shard.config().broker_session_timeout_ms);
+    let session_ms = millis(shard.controller_config().session_timeout);
     while is_in_office(&shard, term) {
-        let rests_from_ms = monotonic_ms();
-        runtime::sleep(LOOK_INTERVAL).await;
+        let rests_from_ms = shard.now_ms();
+        shard.sleep(LOOK_INTERVAL).await;
         let Some(controller) = shard.metadata().controller.get() else { return };
         let gone = shard.metadata().quorum().map(|quorum| quorum.gone_members()).unwrap_or_default();
         let (left, silent) = controller
             .look(|image, sessions| {
-                let now_ms = monotonic_ms();
+                let now_ms = shard.now_ms();
                 if now_ms - rests_from_ms > session_ms / STANDSTILL_SHARE {
                     sessions.begin_anew(now_ms);
                 }
@@ -101,10 +99,10 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
             })
             .unwrap_or_default();
         for (broker, broker_epoch) in left {
-            fence(controller, broker, broker_epoch, "nobody listens at its address any more").await;
+            fence(controller, broker, broker_epoch, "connection refused at its address").await;
         }
         for (broker, broker_epoch) in silent {
-            fence(controller, broker, broker_epoch, "it has been silent for broker_session_timeout_ms").await;
+            fence(controller, broker, broker_epoch, "no heartbeat within broker_session_timeout_ms").await;
         }
     }
 }
@@ -115,42 +113,41 @@ async fn fence<H: ControllerHost>(
     broker_epoch: i64,
     reason: &'static str,
 ) {
-    broker_log::warn!(broker = broker.0, reason, "a broker is fenced");
+    broker_log::warn!(broker = broker.0, reason, "fencing broker");
     let fenced = controller.commit_view(move |view| fence_broker(view, broker, broker_epoch));
     if let Err(error) = fenced.await {
-        broker_log::warn!(broker = broker.0, %error, "a broker could not be fenced");
+        broker_log::warn!(broker = broker.0, %error, "cannot fence broker");
     }
 }
 
-async fn balance<H: ControllerHost>(shard: Rc<H>, term: u64) {
-    let pause = Duration::from_secs(u64::from(shard.config().leader_imbalance_check_interval_seconds));
+async fn balance<H: ControllerHost>(shard: Rc<H>, term: u64, interval: Duration) {
+    let moves_max = shard.controller_config().leader_moves_max;
     loop {
-        runtime::sleep(pause).await;
+        shard.sleep(interval).await;
         if !is_in_office(&shard, term) {
             return;
         }
         let Some(controller) = shard.metadata().controller.get() else { return };
         let full = controller.look(|_, sessions| sessions.full().clone()).unwrap_or_default();
-        let balanced = controller.commit_view(|view| Ok(balance_leaders(view, &full, MOVES_MAX)));
+        let balanced = controller.commit_view(|view| Ok(balance_leaders(view, &full, moves_max)));
         match balanced.await {
             Ok((0, _)) => {}
-            Ok((moved, _)) => broker_log::info!(moved, "partitions went back to their preferred leaders"),
-            Err(error) => broker_log::info!(%error, "leaders could not be balanced"),
+            Ok((moved, _)) => broker_log::info!(moved, "moved partition leadership to preferred replicas"),
+            Err(error) => broker_log::info!(%error, "cannot rebalance partition leaders"),
         }
     }
 }
 
 /// Removes expired delegation tokens, at first those that have expired under another controller.
-async fn expire_tokens<H: ControllerHost>(shard: Rc<H>, term: u64) {
-    let pause = Duration::from_millis(shard.config().delegation_token_expiry_check_interval_ms);
+async fn expire_tokens<H: ControllerHost>(shard: Rc<H>, term: u64, interval: Duration) {
     while is_in_office(&shard, term) {
         let Some(controller) = shard.metadata().controller.get() else { return };
-        let expired = controller.commit(|image, _| Ok(remove_expired_tokens(image, wall_clock_ms().0)));
+        let expired = controller.commit(|image, _| Ok(remove_expired_tokens(image, shard.wall_clock_ms().0)));
         match expired.await {
             Ok((0, _)) => {}
-            Ok((removed, _)) => broker_log::info!(removed, "delegation tokens have expired"),
-            Err(error) => broker_log::info!(%error, "expired delegation tokens could not be removed"),
+            Ok((removed, _)) => broker_log::info!(removed, "removed expired delegation tokens"),
+            Err(error) => broker_log::info!(%error, "cannot remove expired delegation tokens"),
         }
-        runtime::sleep(pause).await;
+        shard.sleep(interval).await;
     }
 }

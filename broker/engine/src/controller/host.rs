@@ -1,40 +1,113 @@
-//! What a shard is to the controller.
+//! What the controller shell needs from a shard.
+//!
+//! The shell reaches the disk, links, clocks, randomness and tasks only through its host, so the simulator runs it unchanged. Code in this
+//! directory must also stay deterministic in other ways: no `Instant::now`, no iteration over hash maps, no `tokio::sync::watch`.
 
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use broker_config::identity::Identity;
 use broker_runtime::mesh::HasMesh;
+use broker_transport::cluster::Purpose;
 use bytes::Bytes;
+use coord::config::TopicDefaults;
 use coord::metadata::{MetadataImage, MetadataRecord};
+use coord::quorum::{CommittedEntry, LeaderChange, LogPosition, MessageError};
 use coord::types::BrokerId;
 use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
-use storage::disk::DirectDisk;
+use uuid::Uuid;
 
-use super::{ControllerError, ShardMetadata};
-use crate::links::ClusterHost;
+use super::{ControllerConfig, ControllerError, ShardMetadata};
+use crate::data::host::AppendHost;
+use crate::links::DialHost;
 use crate::node::Error;
 
-/// A shard of a node; the first one also has the node's side of the quorum.
-pub trait ControllerHost: ClusterHost + HasMesh {
-    /// What it has of the metadata.
+/// A step of the metadata quorum, as reported to [`ControllerHost::witness_quorum`].
+#[derive(Debug, Clone, Copy)]
+pub enum QuorumEvent<'a> {
+    /// This node learned of a new leader or term.
+    Leader(LeaderChange),
+    /// This node became the active controller.
+    Activated,
+    /// This node learned that an entry is committed.
+    Committed(&'a CommittedEntry),
+    /// This node replaced its log with a snapshot from the leader.
+    SnapshotRestored(LogPosition),
+    /// The shards have applied the log up to this index.
+    Applied(u64),
+    /// This node rejected a message from another member.
+    Rejected(&'a MessageError),
+    /// The shell cannot continue and is about to stop the node.
+    Failed(&'a ControllerError),
+}
+
+/// A shard of a node. Shard 0 also runs the node's side of the quorum.
+pub trait ControllerHost: AppendHost + DialHost + HasMesh {
+    /// The shard's metadata state.
     fn metadata(&self) -> &ShardMetadata<Self>;
 
-    /// Takes records that are committed: its logs follow them.
+    /// The settings that the state was created with.
+    fn controller_config(&self) -> &ControllerConfig {
+        &self.metadata().config
+    }
+
+    /// Calls `f` with the current defaults of topic configs, including dynamic changes.
+    fn with_topic_defaults<R>(&self, f: impl FnOnce(&TopicDefaults) -> R) -> R;
+
+    /// Uniformly distributed random bits.
+    fn random_bits(&self) -> u64;
+
+    /// From now on passes the links that other nodes open for `purpose` to `handler`.
+    fn accept_links(&self, purpose: Purpose, handler: impl Fn(Rc<Self::PeerLink>) + 'static);
+
+    /// The cluster id that links are checked against; nil until it is known.
+    fn known_cluster_id(&self) -> Uuid;
+
+    /// From now on rejects links from other clusters.
+    fn set_cluster_id(&self, cluster_id: Uuid);
+
+    /// Reads `meta.properties`; `None` if it does not exist.
+    fn read_identity(&self) -> io::Result<Option<Identity>>;
+
+    /// Replaces `meta.properties` atomically and durably.
+    fn write_identity(&self, identity: &Identity) -> io::Result<()>;
+
+    /// Whether the partition logs are lost although the metadata log is intact. A broker keeps both in one directory; the simulator keeps
+    /// them on separate disks.
+    fn has_lost_logs(&self) -> bool {
+        false
+    }
+
+    /// Applies committed records to the shard's image and logs.
     fn take_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
 
-    /// Takes an image in the place of its own.
+    /// Replaces the shard's image, and creates or deletes logs to match.
     fn take_image(
         self: &Rc<Self>,
         image: MetadataImage,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
 
-    /// Removes what is left of partitions that were deleted, before the logs are opened.
-    fn remove_deleted(self: &Rc<Self>, disk: DirectDisk) -> LocalBoxFuture<'static, Result<(), Error>>;
+    /// Removes leftovers of deleted partitions before the logs are opened.
+    fn remove_deleted(self: &Rc<Self>, disk: Self::Disk) -> LocalBoxFuture<'static, Result<(), Error>>;
 
-    /// Answers a request that another node has passed on to the active controller; none if it is not for the controller.
-    fn answer(self: &Rc<Self>, asker: BrokerId, frame: Bytes) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
+    /// Handles a request that another node forwarded to the active controller; `None` if it is not a controller request.
+    fn handle_forwarded(
+        self: &Rc<Self>,
+        asker: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
+
+    /// Reports a step of the quorum. The simulator checks these; a broker ignores them.
+    fn witness_quorum(&self, _event: QuorumEvent<'_>) {}
+}
+
+/// Stops the node because the shell cannot continue.
+pub(super) fn fail(shard: &impl ControllerHost, error: &ControllerError) {
+    shard.witness_quorum(QuorumEvent::Failed(error));
+    shard.fail(error.to_string());
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use coord::metadata::{MetadataImage, decode_entry, encode_entry};
 use coord::quorum::{JournalRecord, Persist, Recovered, bootstrap, recover};
 use coord::types::BrokerId;
-use storage::disk::DirectDisk;
+use storage::disk::Disk;
 use storage::record_log::RecordLog;
 use tokio::sync::mpsc;
 
@@ -22,8 +22,7 @@ const LOGGER: &str = "broker::controller::journal";
 
 /// The file's name in the data directory.
 pub const FILE: &str = "metadata.log";
-/// A snapshot takes the place of the entries when the journal is this large and has doubled since the last one.
-const COMPACT_BYTES_MIN: u64 = 1 << 20;
+
 /// Records that are written in one go.
 const BATCH_MAX: usize = 1000;
 
@@ -35,29 +34,29 @@ pub struct JournalSize {
 }
 
 impl JournalSize {
-    /// Whether a snapshot would make the journal much smaller.
-    pub fn has_grown(&self) -> bool {
-        self.bytes.get() >= 2 * self.after_snapshot.get().max(COMPACT_BYTES_MIN / 2)
+    /// Whether the journal has at least `bytes_min` and has doubled since the last snapshot.
+    pub fn has_grown(&self, bytes_min: u64) -> bool {
+        self.bytes.get() >= 2 * self.after_snapshot.get().max(bytes_min / 2)
     }
 }
 
 /// The journal on disk.
-pub struct Journal {
-    log: RecordLog<DirectDisk>,
+pub struct Journal<D: Disk> {
+    log: RecordLog<D>,
     size: Rc<JournalSize>,
 }
 
 /// What was found on disk.
-pub struct Found {
+pub struct Found<D: Disk> {
     /// The journal, to be written to.
-    pub journal: Journal,
+    pub journal: Journal<D>,
     /// What it says.
     pub recovered: Recovered,
     /// Whether there was nothing: this node is new, or its disk is.
     pub is_new: bool,
 }
 
-impl Found {
+impl<D: Disk> Found<D> {
     /// Begins the quorum of these voters in a journal that is new. Without voters it stays empty: the log comes from the others.
     pub async fn begin(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
         if !self.is_new || voters.is_empty() {
@@ -70,9 +69,9 @@ impl Found {
     }
 }
 
-impl Journal {
+impl<D: Disk> Journal<D> {
     /// Opens the journal, or makes an empty one; see [`Found::begin`].
-    pub async fn open(disk: DirectDisk, data_dir: &Path, me: BrokerId) -> Result<Found, ControllerError> {
+    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, ControllerError> {
         let path = data_dir.join(FILE);
         let (log, kept) = RecordLog::open(disk, &path).await.map_err(failed)?;
         let size = Rc::new(JournalSize { bytes: Cell::new(log.size_bytes()), ..JournalSize::default() });
@@ -83,7 +82,7 @@ impl Journal {
             let image = replay_former_format(&kept).map_err(damaged)?;
             let records = bootstrap(&[me], encode_image(&image));
             journal.rewrite(&records).await?;
-            broker_log::info!(entries = kept.len(), "the metadata log is taken over as that of a quorum");
+            broker_log::info!(entries = kept.len(), "converted the metadata log to the quorum format");
             records
         } else {
             let decoded: Result<Vec<_>, _> = kept.iter().map(|bytes| JournalRecord::decode(bytes)).collect();
@@ -173,7 +172,7 @@ pub fn decode_image(data: &[u8]) -> Result<MetadataImage, ControllerError> {
     let mut image = MetadataImage::new();
     if !data.is_empty() {
         let unreadable = |error: &dyn std::fmt::Display| {
-            ControllerError::Failed(format!("a snapshot of the metadata cannot be used: {error}"))
+            ControllerError::Failed(format!("invalid metadata snapshot: {error}"))
         };
         let records = decode_entry(data).map_err(|error| unreadable(&error))?;
         image.replay_all(&records).map_err(|error| unreadable(&error))?;

@@ -5,12 +5,10 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use broker_config::{HostPort, SecurityProtocol};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{self as runtime, clock};
-use broker_transport::cluster::CLUSTER_LISTENER;
+use coord::metadata::Endpoint;
 use coord::metadata::decide::FEATURES;
 use coord::types::BrokerId;
 use futures::future::select;
@@ -23,6 +21,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::ControllerError;
+use super::config::millis;
 use super::control::ask_own;
 use super::host::ControllerHost;
 
@@ -41,7 +40,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 pub struct Membership {
     incarnation_id: Cell<Uuid>,
     broker_epoch: Cell<i64>,
-    /// When the last heartbeat was sent that the active controller has answered ([`clock::monotonic_ms`]).
+    /// When the last heartbeat was sent that the active controller has answered.
     heard_ms: Cell<MonotonicMs>,
     /// The broker wants to stop.
     is_leaving: Cell<bool>,
@@ -67,9 +66,14 @@ impl Membership {
         !self.full_shards.borrow().is_empty()
     }
 
-    /// How long ago the last heartbeat was sent that the active controller has answered.
-    pub(super) fn unheard_for(&self) -> Duration {
-        Duration::from_millis((clock::monotonic_ms() - self.heard_ms.get()).unsigned_abs())
+    /// The id under which this process registers; nil before its first attempt.
+    pub fn incarnation_id(&self) -> Uuid {
+        self.incarnation_id.get()
+    }
+
+    /// When the last heartbeat that got a response was sent.
+    pub(super) fn heard_ms(&self) -> MonotonicMs {
+        self.heard_ms.get()
     }
 }
 
@@ -77,8 +81,9 @@ impl Membership {
 /// which that is committed.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> u64 {
     let membership = &shard.metadata().membership;
-    membership.incarnation_id.set(Uuid::new_v4());
-    let began = Instant::now();
+    let random = Uuid::from_u64_pair(shard.random_bits(), shard.random_bits());
+    membership.incarnation_id.set(uuid::Builder::from_random_bytes(random.into_bytes()).into_uuid());
+    let began_ms = shard.now_ms();
     let mut is_told = false;
     loop {
         match try_to_register(shard, is_new).await {
@@ -89,23 +94,24 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> 
             }
             Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => {
                 broker_log::error!(
-                    "this node votes in the metadata quorum with another data directory: it has lost that, and with it what it has promised. Remove it from \
-                     the quorum ('brokerctl quorum remove'), then it joins anew, and can be added again"
+                    "this node is a voter in the metadata quorum with another data directory, so its votes and \
+                     acknowledged entries are lost; remove it with 'brokerctl quorum remove', let it rejoin as an \
+                     observer, then add it again"
                 );
-                runtime::sleep(ATTEMPT).await;
+                shard.sleep(ATTEMPT).await;
             }
             Ok((Err(error), _)) => broker_log::warn!(
                 error = error.name(),
-                "the active controller refuses this broker; trying again"
+                "the active controller rejected this broker's registration; retrying"
             ),
             Err(error) => {
-                if !is_told && began.elapsed() > ATTEMPT {
+                if !is_told && shard.now_ms() - began_ms > millis(ATTEMPT) {
                     is_told = true;
                     broker_log::warn!(%error, "waiting for a majority of controller_quorum_voters");
                 }
             }
         }
-        runtime::sleep(PAUSE).await;
+        shard.sleep(PAUSE).await;
     }
 }
 
@@ -113,18 +119,15 @@ async fn try_to_register<H: ControllerHost>(
     shard: &Rc<H>,
     is_new: bool,
 ) -> Result<(Result<i64, ErrorCode>, u64), ControllerError> {
-    let cluster = shard.info().cluster.as_ref().expect("only a node of a cluster registers");
-    let cluster_id = shard.cluster().cluster_id();
-    let listener = |name: &str, address: &HostPort, protocol: SecurityProtocol| Listener {
-        name: Cow::Owned(name.to_owned()),
-        host: Cow::Owned(address.host.clone()),
-        port: address.port,
-        security_protocol: protocol.number(),
+    let config = shard.controller_config();
+    let cluster_id = shard.known_cluster_id();
+    let listener = |endpoint: &Endpoint| Listener {
+        name: Cow::Owned(endpoint.listener.clone()),
+        host: Cow::Owned(endpoint.host.clone()),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
         ..Default::default()
     };
-    let clients = &shard.info().listeners;
-    let of_clients = clients.iter().map(|known| listener(&known.name, &known.advertised, known.protocol));
-    let internal = listener(CLUSTER_LISTENER, &cluster.advertised, SecurityProtocol::Plaintext);
     let features = FEATURES.iter().map(|feature| Feature {
         name: Cow::Borrowed(feature.name),
         min_supported_version: feature.min_level,
@@ -139,9 +142,9 @@ async fn try_to_register<H: ControllerHost>(
             false => Cow::Owned(protocol::uuid_text(cluster_id)),
         },
         incarnation_id: shard.metadata().membership.incarnation_id.get(),
-        listeners: of_clients.chain([internal]).collect(),
+        listeners: config.client_endpoints.iter().chain(&config.cluster_endpoint).map(listener).collect(),
         features: features.collect(),
-        rack: shard.config().broker_rack.as_deref().map(Cow::Borrowed),
+        rack: config.rack.as_deref().map(Cow::Borrowed),
         log_dirs: vec![shard.metadata().directory_id.get()],
         previous_broker_epoch: if is_new { -1 } else { known },
         ..Default::default()
@@ -155,7 +158,7 @@ async fn try_to_register<H: ControllerHost>(
 
 /// Tells the active controller where this node, which is no broker, keeps its data, until that is known.
 pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
-    let Some(cluster) = shard.info().cluster.as_ref() else { return };
+    let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();
     while !shard.is_closing() {
         let is_known =
@@ -169,9 +172,9 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
             voter_id: shard.broker_id().0,
             voter_directory_id: directory,
             listeners: vec![update_raft_voter::Listener {
-                name: Cow::Borrowed(CLUSTER_LISTENER),
-                host: Cow::Owned(cluster.advertised.host.clone()),
-                port: cluster.advertised.port,
+                name: Cow::Borrowed(&endpoint.listener),
+                host: Cow::Borrowed(&endpoint.host),
+                port: endpoint.port,
                 ..Default::default()
             }],
             ..Default::default()
@@ -184,47 +187,47 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
             Ok((error, _)) => {
                 broker_log::error!(
                     error = error.name(),
-                    "the active controller refuses this voter's data directory"
+                    "the active controller rejected this voter's data directory"
                 );
-                runtime::sleep(ATTEMPT).await;
+                shard.sleep(ATTEMPT).await;
             }
             Err(error) => {
-                broker_log::debug!(%error, "no active controller to tell where this node keeps its data")
+                broker_log::debug!(%error, "cannot report this node's directory id: no active controller")
             }
         }
-        runtime::sleep(ATTEMPT).await;
+        shard.sleep(ATTEMPT).await;
     }
 }
 
 /// Says at regular intervals that this broker is alive, until it stops.
 pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
-    let interval = Duration::from_millis(u64::from(shard.config().broker_heartbeat_interval_ms));
-    let patience = Duration::from_millis(u64::from(shard.config().broker_session_timeout_ms) / 2);
-    shard.metadata().membership.heard_ms.set(clock::monotonic_ms());
+    let interval = shard.controller_config().heartbeat_interval;
+    let patience = shard.controller_config().session_timeout / 2;
+    shard.metadata().membership.heard_ms.set(shard.now_ms());
     let mut is_fenced = true;
     while !shard.is_closing() {
         // An answer that was lost on its way does not come any more, and nothing else may be said on that link that would show it to be dead.
-        let answered = runtime::timeout(patience, heartbeat(&shard)).await;
+        let answered = shard.timeout(patience, heartbeat(&shard)).await;
         match answered.unwrap_or(Err(ControllerError::NotActive)) {
             Ok(Ok(now_fenced)) => {
                 if is_fenced && !now_fenced {
-                    broker_log::info!("this broker takes part in the cluster");
+                    broker_log::info!("this broker is unfenced");
                 }
                 is_fenced = now_fenced;
             }
             Ok(Err(ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED)) => {
-                broker_log::warn!("this broker's registration does not count any more: it registers again");
+                broker_log::warn!("this broker's registration is no longer valid; registering again");
                 register(&shard, false).await;
             }
             Ok(Err(error)) => {
-                broker_log::warn!(error = error.name(), "the active controller refuses a heartbeat")
+                broker_log::warn!(error = error.name(), "the active controller rejected a heartbeat")
             }
-            Err(error) => broker_log::warn!(%error, "no active controller takes this broker's heartbeat"),
+            Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }
         let pause = if is_fenced { interval.min(PAUSE) } else { interval };
         let membership = &shard.metadata().membership;
         let hurried = std::pin::pin!(membership.hurry.notified());
-        select(hurried, std::pin::pin!(runtime::sleep(pause))).await;
+        select(hurried, shard.sleep(pause)).await;
     }
 }
 
@@ -243,7 +246,7 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
         },
         ..Default::default()
     };
-    let sent_ms = clock::monotonic_ms();
+    let sent_ms = shard.now_ms();
     let answered = ask_own(shard, &request, HEARTBEAT_VERSION, ATTEMPT, |response| {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok((response.is_fenced, response.should_shut_down)),
@@ -267,37 +270,39 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
 
 /// Asks for leave: returns when everything that others can lead is led by others, or `patience` is over. A controller that leads the quorum hands that over.
 pub async fn leave<H: ControllerHost>(shard: &Rc<H>, patience: Duration) {
-    if shard.info().cluster.is_none() {
+    let config = shard.controller_config();
+    if config.is_standalone() {
         return;
     }
     let Some(quorum) = shard.metadata().quorum() else { return };
-    let deadline = Instant::now() + patience;
+    let deadline = shard.now_ms() + millis(patience);
     let membership = &shard.metadata().membership;
-    if shard.config().process_roles.broker() {
+    if config.is_broker {
         membership.is_leaving.set(true);
         membership.hurry.notify_one();
-        let mut last_led = Instant::now();
-        let election = Duration::from_millis(shard.config().controller_quorum_election_timeout_ms.into());
-        while !membership.may_stop.get() && Instant::now() < deadline {
-            runtime::sleep(PAUSE / 10).await;
-            if quorum.leadership().borrow().leader.is_some() {
-                last_led = Instant::now();
-            } else if last_led.elapsed() > 3 * election {
+        let mut last_led = shard.now_ms();
+
+        while !membership.may_stop.get() && shard.now_ms() < deadline {
+            shard.sleep(PAUSE / 10).await;
+            if quorum.leadership().leader.is_some() {
+                last_led = shard.now_ms();
+            } else if shard.now_ms() - last_led > 3 * millis(config.election_timeout) {
                 // The others are gone: there is nobody to take over.
                 break;
             }
         }
         if !membership.may_stop.get() {
-            broker_log::warn!("the active controller does not give leave; stopping all the same");
+            broker_log::warn!(
+                "the active controller did not approve the controlled shutdown; stopping anyway"
+            );
         }
     }
     if let Some(heir) = quorum.hand_over() {
         let me: BrokerId = shard.broker_id();
-        let mut leadership = quorum.leadership();
-        let handed = leadership.wait_for(|now| now.leader != me);
-        let _ =
-            runtime::timeout(deadline.saturating_duration_since(Instant::now()).min(ATTEMPT), handed).await;
-        broker_log::info!(heir = heir.0, "the metadata quorum is led by another node");
+        let handed = quorum.wait_for_leadership(move |now| now.leader != me);
+        let remaining = Duration::from_millis((deadline - shard.now_ms()).max(0).unsigned_abs());
+        shard.timeout(remaining.min(ATTEMPT), handed).await;
+        broker_log::info!(heir = heir.0, "transferred leadership of the metadata quorum");
     }
     shard.metadata().applied.close(&quorum).await;
 }

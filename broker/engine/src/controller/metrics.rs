@@ -1,4 +1,4 @@
-//! What operators watch of the metadata quorum and of the cluster, under the names that Kafka's metrics have in Prometheus. H 0 has all of it.
+//! What operators watch of the metadata quorum and of the cluster, under the names that Kafka's metrics have in Prometheus. Shard 0 has all of it.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ pub fn collect<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
     let Some(quorum) = shard.metadata().quorum() else { return };
     collect_quorum(shard, &quorum, samples);
     // Only controllers tell how the cluster is, so that a sum over all nodes does not count brokers that do not vote.
-    if shard.config().process_roles.controller() {
+    if shard.controller_config().is_controller {
         collect_cluster(shard, samples);
     }
 }
@@ -24,43 +24,47 @@ fn collect_quorum<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>, samples:
     let gauges = [
         (
             "kafka_server_raft_metrics_current_leader",
-            "The active controller, or -1.",
+            "Node id of the metadata quorum leader, or -1 if unknown.",
             f64::from(status.leader.0),
         ),
         (
             "kafka_server_raft_metrics_current_epoch",
-            "The newest term of the metadata quorum that this node knows.",
+            "Current epoch of the metadata quorum.",
             status.term as f64,
         ),
         (
             "kafka_server_raft_metrics_high_watermark",
-            "The last entry of the metadata log that this node knows to be committed.",
+            "Index of the last metadata log entry known to be committed.",
             status.committed as f64,
         ),
         (
             "kafka_server_raft_metrics_log_end_offset",
-            "The last entry of this node's metadata log.",
+            "Index of the last entry in this node's metadata log.",
             status.last as f64,
         ),
-        ("kafka_server_raft_metrics_number_of_voters", "Controllers that vote.", members.voters.len() as f64),
+        (
+            "kafka_server_raft_metrics_number_of_voters",
+            "Number of voters in the metadata quorum.",
+            members.voters.len() as f64,
+        ),
         (
             "kafka_server_raft_metrics_number_of_observers",
-            "Nodes that follow the metadata log and do not vote.",
+            "Number of observers of the metadata quorum.",
             members.learners.len() as f64,
         ),
         (
             "kafka_server_raft_metrics_is_voter",
-            "1 if this node votes.",
+            "1 if this node is a voter.",
             f64::from(members.voters.contains(&me)),
         ),
         (
             "broker_quorum_applied_index",
-            "The last entry that all shards have.",
+            "Index of the last metadata log entry applied by all shards.",
             shard.metadata().applied.index() as f64,
         ),
         (
             "broker_quorum_links",
-            "Members of the quorum that this node is linked to.",
+            "Number of quorum members this node has a link to.",
             quorum.linked().len() as f64,
         ),
     ];
@@ -74,17 +78,17 @@ fn collect_cluster<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
     let gauges = [
         (
             "active_controller_count",
-            "1 on the active controller: 1 in the sum over all nodes.",
+            "1 on the active controller, otherwise 0. The sum over all nodes should be 1.",
             usize::from(shard.metadata().is_active()),
         ),
-        ("active_broker_count", "Brokers that take part.", census.active_brokers),
-        ("fenced_broker_count", "Brokers that are registered, and silent or stopped.", census.fenced_brokers),
-        ("global_topic_count", "Topics.", census.topics),
-        ("global_partition_count", "Partitions of all topics.", census.partitions),
-        ("offline_partitions_count", "Partitions without a leader.", census.offline),
+        ("active_broker_count", "Number of unfenced brokers.", census.active_brokers),
+        ("fenced_broker_count", "Number of registered brokers that are fenced.", census.fenced_brokers),
+        ("global_topic_count", "Number of topics in the cluster.", census.topics),
+        ("global_partition_count", "Number of partitions in the cluster.", census.partitions),
+        ("offline_partitions_count", "Number of partitions without a leader.", census.offline),
         (
             "preferred_replica_imbalance_count",
-            "Partitions that are not led by their first replica.",
+            "Number of partitions whose leader is not the preferred replica.",
             census.not_preferred,
         ),
     ];

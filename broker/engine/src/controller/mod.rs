@@ -1,31 +1,31 @@
-//! The cluster's metadata: one log that a quorum of controllers agrees on, one active controller that decides what comes next, and how every shard of every
-//! node hears of it.
+//! The controller shell: the I/O around `coord::quorum` and `coord::metadata`. It runs in the broker and, unchanged, in the simulator.
 //!
-//! - [`quorum`]: this node's side of the quorum: the shell of `coord::quorum` on shard 0, with [`journal`] (what it has on disk) and [`peers`] (its
-//!   messages to other nodes);
-//! - [`apply`]: what is committed reaches the shards, one batch after the other, by [`publish`];
-//! - [`shard_metadata`]: what it has of the metadata;
-//! - [`host`]: what a shard is to the controller;
-//! - [`active`]: decides on commands, if this node is the active controller; [`duties`]: what it does of itself;
-//! - [`control`]: requests of other nodes to the active controller, and this node's own; [`registration`]: those that only brokers send;
-//! - [`membership`]: this broker registers, is alive, asks for leave;
-//! - [`contact`]: whether it hears an active controller, and whom it reaches if not;
-//! - [`commands`]: what handlers on any shard ask of the controller;
-//! - [`start`]: loading at start, before clients are let in;
-//! - [`producer_ids`]: a shard's block of producer ids;
-//! - [`voters`]: who votes in the quorum, and with which data directory;
-//! - [`metrics`]: what operators watch.
+//! - `host`: what the shell needs from a shard; `config`: its settings; `shard_metadata`: its state on one shard;
+//! - `quorum`: this node's side of the metadata quorum, on shard 0, with `journal` (`metadata.log`) and `peers` (outgoing messages);
+//! - `apply`, `publish`: deliver committed entries to all shards, in order;
+//! - `active`: decides on commands while this node is the active controller; `duties`: its background tasks;
+//! - `control`: requests to the active controller; `registration`: the handlers of those that only nodes send;
+//! - `membership`: this broker's registration, heartbeats and controlled shutdown;
+//! - `contact`: which brokers are reachable while no active controller is;
+//! - `commands`: what handlers on any shard ask of the controller; `isr_proposals`: what partition leaders ask of it;
+//! - `start`: loads the metadata before clients are accepted;
+//! - `producer_ids`: a shard's block of producer ids;
+//! - `voters`: adds and removes voters;
+//! - `watched`: a value that tasks wait on;
+//! - `metrics`: gauges of the quorum and the cluster.
 //!
-//! A node by itself is a quorum of one: it elects itself at its start, has no links, no ticks and no heartbeats, and an entry is committed when it is in its
-//! own journal.
+//! A standalone node is a quorum of one: it elects itself at startup, has no links, ticks or heartbeats, and commits an entry as soon as its own
+//! journal has it.
 
 mod active;
 mod apply;
 pub mod commands;
+mod config;
 pub mod contact;
 pub mod control;
 pub mod duties;
 mod host;
+mod isr_proposals;
 mod journal;
 pub mod membership;
 pub mod metrics;
@@ -37,6 +37,7 @@ mod registration;
 mod shard_metadata;
 pub mod start;
 pub mod voters;
+mod watched;
 
 pub use crate::metadata::ControllerError;
 pub use active::Controller;
@@ -44,7 +45,9 @@ pub use commands::{
     alter_configs, alter_partition, auto_create, create_partitions, create_topics, delete_topics,
     elect_leaders, reassign_partitions, unregister_broker, update_features,
 };
-pub use host::ControllerHost;
+pub use config::ControllerConfig;
+pub use host::{ControllerHost, QuorumEvent};
+pub use isr_proposals::propose_isr;
 pub use producer_ids::ProducerIds;
 pub use quorum::Quorum;
 pub use quorum::QuorumStatus;

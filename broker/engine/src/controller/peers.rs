@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::rc::{Rc, Weak};
 
-use broker_runtime as runtime;
-use broker_runtime::clock::monotonic_ms;
-use broker_transport::cluster::{Backoff, Link, LinkError, Purpose};
+use broker_transport::cluster::{Backoff, LinkError, Purpose};
 use bytes::Bytes;
 use coord::quorum::QuorumMessage;
 use coord::types::BrokerId;
@@ -20,7 +18,7 @@ use uuid::Uuid;
 
 use super::host::ControllerHost;
 use super::quorum::Quorum;
-use crate::links::dial;
+use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::peers";
 
@@ -54,7 +52,7 @@ impl Peers {
         let to = message.to();
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_insert_with(|| {
             let queue = Rc::new(Queue::default());
-            runtime::spawn(serve(Rc::clone(shard), Rc::downgrade(quorum), to, Rc::clone(&queue)));
+            shard.spawn(Box::pin(serve(Rc::clone(shard), Rc::downgrade(quorum), to, Rc::clone(&queue))));
             queue
         }));
         let mut messages = queue.messages.borrow_mut();
@@ -100,14 +98,14 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
         while queue.messages.borrow().is_empty() && !was_linked {
             queue.arrived.notified().await;
         }
-        let dialed = dial(&shard, to, Purpose::Quorum).await;
-        note_presence(&queue, dialed.as_ref().err());
+        let dialed = shard.dial(to, Purpose::Quorum).await;
+        note_presence(&queue, dialed.as_ref().err(), shard.now_ms());
         was_linked |= dialed.is_ok();
         match dialed {
             Ok(link) => {
-                let opened_ms = monotonic_ms();
+                let opened_ms = shard.now_ms();
                 queue.is_linked.set(true);
-                broker_log::info!(node = to.0, "linked to a member of the metadata quorum");
+                broker_log::info!(node = to.0, "connected to metadata quorum member");
                 let opening = encode_opening(shard.metadata().directory_id.get());
                 if let Some(quorum) = quorum.upgrade()
                     && link.send(vec![opening]).await.is_ok()
@@ -115,20 +113,20 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
                     send_all(&quorum, &link, &queue).await;
                 }
                 queue.is_linked.set(false);
-                broker_log::info!(node = to.0, "the link to a member of the metadata quorum has ended");
-                if monotonic_ms() - opened_ms >= LASTING_MS {
+                broker_log::info!(node = to.0, "disconnected from metadata quorum member");
+                if shard.now_ms() - opened_ms >= LASTING_MS {
                     backoff.reset();
                 } else {
                     // Taken, and not wanted.
-                    runtime::sleep(backoff.failed()).await;
+                    shard.sleep(shard.redial_delay(&mut backoff)).await;
                 }
             }
             Err(error) => {
-                let pause = backoff.failed();
+                let pause = shard.redial_delay(&mut backoff);
                 if backoff.is_first() {
-                    broker_log::info!(node = to.0, %error, "a member of the metadata quorum cannot be reached; trying again");
+                    broker_log::info!(node = to.0, %error, "cannot reach metadata quorum member; retrying");
                 }
-                runtime::sleep(pause).await;
+                shard.sleep(pause).await;
             }
         }
         let Some(quorum) = quorum.upgrade() else { return };
@@ -142,15 +140,15 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
 }
 
 /// A process that has ended has taken its listener with it. Any other failure says nothing: the member may be slow, or cut off.
-fn note_presence(queue: &Queue, failure: Option<&LinkError>) {
+fn note_presence(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs) {
     let is_refused =
         matches!(failure, Some(LinkError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused);
-    let since_ms = queue.gone_since_ms.get().unwrap_or_else(monotonic_ms);
+    let since_ms = queue.gone_since_ms.get().unwrap_or(now_ms);
     queue.gone_since_ms.set(is_refused.then_some(since_ms));
 }
 
 /// Sends until the link ends, on whichever side.
-async fn send_all<H: ControllerHost>(quorum: &Quorum<H>, link: &Link, queue: &Queue) {
+async fn send_all<H: ControllerHost>(quorum: &Quorum<H>, link: &H::PeerLink, queue: &Queue) {
     // The other side sends nothing, so this ends with the link.
     let mut ended = std::pin::pin!(link.recv());
     loop {
@@ -169,7 +167,7 @@ async fn send_all<H: ControllerHost>(quorum: &Quorum<H>, link: &Link, queue: &Qu
         match sent {
             // Everything else goes on: without heartbeats the member would stand for election.
             Err(error @ LinkError::TooLarge { .. }) => {
-                broker_log::error!(node = link.peer().0, %error, "a member of the metadata quorum does not take a message");
+                broker_log::error!(node = link.peer().0, %error, "message to metadata quorum member is too large");
             }
             Err(_) => return,
             Ok(()) => {}

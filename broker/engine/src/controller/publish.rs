@@ -4,11 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coord::metadata::{MetadataImage, MetadataRecord};
-use coord::quorum::LeaderChange;
-use tokio::sync::watch;
 
 use super::ControllerError;
 use super::host::ControllerHost;
+use super::quorum::Quorum;
 
 /// Has every shard take the records; returns when all have.
 pub async fn to_all_shards<H: ControllerHost>(
@@ -35,16 +34,14 @@ pub async fn image_to_all_shards<H: ControllerHost>(
 }
 
 /// Tells all shards who the active controller is, whenever that changes.
-pub async fn tell_leadership<H: ControllerHost>(shard: Rc<H>, mut leadership: watch::Receiver<LeaderChange>) {
+pub async fn tell_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
     loop {
-        let now = *leadership.borrow_and_update();
+        let now = quorum.leadership();
         let tell = move |shard: &Rc<H>| {
             shard.metadata().leadership.set(now);
             std::future::ready(())
         };
         shard.mesh().call_all(tell).await;
-        if leadership.changed().await.is_err() {
-            return;
-        }
+        quorum.wait_for_leadership(move |next| next != now).await;
     }
 }

@@ -7,10 +7,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
-use std::rc::Rc;
-use std::time::Duration;
+use std::rc::{Rc, Weak};
 
-use broker_runtime as runtime;
 use bytes::Bytes;
 use coord::metadata::decode_entry;
 use coord::quorum::{
@@ -19,13 +17,14 @@ use coord::quorum::{
 };
 use coord::types::BrokerId;
 use storage::MonotonicMs;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot};
 use uuid::Uuid;
 
 use super::ControllerError;
-use super::host::ControllerHost;
+use super::host::{ControllerHost, QuorumEvent, fail};
 use super::journal::{JournalSize, decode_image};
 use super::peers::Peers;
+use super::watched::Watched;
 use crate::metadata::backlog::{Batch, Committed, next_batch};
 
 const LOGGER: &str = "broker::controller::quorum";
@@ -34,8 +33,7 @@ const LOGGER: &str = "broker::controller::quorum";
 const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats of the leader.
 const HEARTBEAT_TICKS: usize = 2;
-/// Entries that one message holds, in bytes.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+
 /// Bytes of proposals that may wait for a majority.
 const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
 
@@ -77,18 +75,23 @@ struct Waiting {
 
 /// This node's side of the metadata quorum; lives on shard 0.
 pub struct Quorum<H: ControllerHost> {
-    shard: Rc<H>,
+    /// Weak because the shard owns the quorum.
+    shard: Weak<H>,
     me: BrokerId,
     node: RefCell<QuorumNode>,
     journal: mpsc::UnboundedSender<Persist>,
     journal_size: Rc<JournalSize>,
+    /// The number of the last [`Persist`] handed to the journal.
+    submitted: Cell<u64>,
+    /// The number of the last one that is durable.
+    durable: Watched<u64>,
     peers: Peers,
     committed: RefCell<VecDeque<Committed>>,
     /// Told of everything that the applying task may have to look at.
     pub(super) news: Notify,
     wants_snapshot: Cell<bool>,
     waiting: RefCell<VecDeque<Waiting>>,
-    leadership: watch::Sender<LeaderChange>,
+    leadership: Watched<LeaderChange>,
     /// Messages of others are taken from now on.
     is_open: Cell<bool>,
     /// Directories whose nodes' messages were refused, to be told of once.
@@ -109,23 +112,25 @@ impl<H: ControllerHost> Quorum<H> {
             me,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
-            message_bytes_max: MESSAGE_BYTES_MAX,
+            message_bytes_max: shard.controller_config().message_bytes_max,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
-            seed: runtime::random_bits(),
+            seed: shard.random_bits(),
         };
         let (journal, persists) = mpsc::unbounded_channel();
         let quorum = Quorum {
-            shard: Rc::clone(shard),
+            shard: Rc::downgrade(shard),
             me,
             node: RefCell::new(QuorumNode::new(config, recovered)?),
             journal,
             journal_size,
+            submitted: Cell::new(0),
+            durable: Watched::default(),
             peers: Peers::default(),
             committed: RefCell::default(),
             news: Notify::new(),
             wants_snapshot: Cell::new(false),
             waiting: RefCell::default(),
-            leadership: watch::Sender::new(LeaderChange::default()),
+            leadership: Watched::default(),
             is_open: Cell::new(false),
             strangers: RefCell::default(),
             has_lost_entries: Cell::new(false),
@@ -133,18 +138,22 @@ impl<H: ControllerHost> Quorum<H> {
         Ok((Rc::new(quorum), persists))
     }
 
+    fn shard(&self) -> Rc<H> {
+        self.shard.upgrade().expect("the shard owns the quorum")
+    }
+
     // ---- inputs
 
     /// Lets time pass until the node ends. A node by itself needs one tick only: it elects itself.
     pub async fn run_clock(self: Rc<Self>) {
-        let election_timeout = self.shard.config().controller_quorum_election_timeout_ms;
-        let tick = Duration::from_millis(u64::from(election_timeout)) / ELECTION_TICKS as u32;
+        let shard = self.shard();
+        let tick = shard.controller_config().election_timeout / ELECTION_TICKS as u32;
         self.input(QuorumNode::tick);
-        if self.shard.info().cluster.is_none() {
+        if shard.controller_config().is_standalone() {
             return;
         }
-        while !self.shard.is_closing() {
-            runtime::sleep(tick).await;
+        while !shard.is_closing() {
+            shard.sleep(tick).await;
             self.input(QuorumNode::tick);
         }
     }
@@ -164,7 +173,8 @@ impl<H: ControllerHost> Quorum<H> {
         let message = match QuorumMessage::decode(frame) {
             Ok(message) => message,
             Err(error) => {
-                broker_log::warn!(node = from.0, %error, "a message of the metadata quorum was refused");
+                self.shard().witness_quorum(QuorumEvent::Rejected(&error));
+                broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
                 return false;
             }
         };
@@ -172,25 +182,28 @@ impl<H: ControllerHost> Quorum<H> {
             return true;
         }
         let taken = self.input(|node| node.receive(from, message));
+        if let Err(error) = &taken {
+            self.shard().witness_quorum(QuorumEvent::Rejected(error));
+        }
         if let Err(error @ MessageError::LostEntries { .. }) = &taken {
             if !self.has_lost_entries.replace(true) {
-                broker_log::error!(node = from.0, %error, "the metadata quorum counts on what this node does not have");
+                broker_log::error!(node = from.0, %error, "this node has lost metadata log entries that it acknowledged");
             }
             return true;
         }
         if let Err(error) = &taken {
-            broker_log::warn!(node = from.0, %error, "a message of the metadata quorum was refused");
+            broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
         }
         taken.is_ok()
     }
 
     fn is_known(&self, sender: Sender) -> bool {
-        let image = self.shard.image();
+        let image = self.shard().image();
         let is_other = image.node(sender.node).is_some_and(|known| known.directory != sender.directory);
         if is_other && self.strangers.borrow_mut().insert(sender.directory) {
             broker_log::warn!(
                 node = sender.node.0,
-                "a node has another data directory than the one that it is known by: its vote in the metadata quorum does not count"
+                "a node's directory id differs from the registered one; ignoring its votes in the metadata quorum"
             );
         }
         !is_other
@@ -199,6 +212,13 @@ impl<H: ControllerHost> Quorum<H> {
     /// The journal has everything up to this number.
     pub fn persisted(self: &Rc<Self>, number: u64) {
         self.input(|node| node.persisted(number));
+        self.durable.set(number);
+    }
+
+    /// Waits until everything handed to the journal so far is durable.
+    pub(super) async fn synced(&self) {
+        let submitted = self.submitted.get();
+        self.durable.wait_for(|durable| durable >= submitted).await;
     }
 
     /// The link to a member is gone, or cannot be made.
@@ -240,7 +260,7 @@ impl<H: ControllerHost> Quorum<H> {
     fn input<R>(self: &Rc<Self>, input: impl FnOnce(&mut QuorumNode) -> R) -> R {
         let result = input(&mut self.node.borrow_mut());
         if let Err(error) = self.settle() {
-            self.shard.fail(error.to_string());
+            fail(&*self.shard(), &error);
         }
         result
     }
@@ -249,26 +269,28 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// Hands on what the node wants done.
     fn settle(self: &Rc<Self>) -> Result<(), ControllerError> {
+        let shard = self.shard();
         let output = self.node.borrow_mut().output();
         for persist in output.persist {
+            self.submitted.set(persist.number);
             // The receiver ends with the broker.
             let _ = self.journal.send(persist);
         }
         for message in output.messages {
-            self.peers.send(&self.shard, self, message);
+            self.peers.send(&shard, self, message);
         }
         if let Some(snapshot) = output.snapshot {
+            shard.witness_quorum(QuorumEvent::SnapshotRestored(snapshot.position));
             let image = Box::new(decode_image(&snapshot.data)?);
             self.committed.borrow_mut().push_back(Committed::Snapshot(snapshot.position.index, image));
         }
         for entry in &output.committed {
+            shard.witness_quorum(QuorumEvent::Committed(entry));
             let index = entry.position.index;
             let records = match entry.data.is_empty() {
                 true => Vec::new(),
                 false => decode_entry(&entry.data).map_err(|error| {
-                    ControllerError::Failed(format!(
-                        "entry {index} of the metadata log cannot be used: {error}"
-                    ))
+                    ControllerError::Failed(format!("invalid metadata log entry {index}: {error}"))
                 })?,
             };
             self.committed.borrow_mut().push_back(Committed::Entry(index, records));
@@ -296,13 +318,13 @@ impl<H: ControllerHost> Quorum<H> {
     fn note_leader(&self) {
         let node = self.node.borrow();
         let now = LeaderChange { leader: node.leader(), term: node.term() };
-        let changed = self.leadership.send_if_modified(|known| {
-            let changed = *known != now;
-            *known = now;
-            changed
-        });
-        if changed {
-            broker_log::info!(leader = now.leader.0, term = now.term, "metadata quorum");
+        if self.leadership.set(now) {
+            self.shard().witness_quorum(QuorumEvent::Leader(now));
+            broker_log::info!(
+                leader = now.leader.0,
+                term = now.term,
+                "metadata quorum leader or term changed"
+            );
         }
         if now.leader != self.me {
             // Whether their entries survive is known to nobody here.
@@ -340,9 +362,14 @@ impl<H: ControllerHost> Quorum<H> {
         self.node.borrow().applied()
     }
 
-    /// Who leads, to be watched.
-    pub fn leadership(&self) -> watch::Receiver<LeaderChange> {
-        self.leadership.subscribe()
+    /// The current leader and term.
+    pub fn leadership(&self) -> LeaderChange {
+        self.leadership.get()
+    }
+
+    /// Waits until the leader and term satisfy `condition`.
+    pub(super) async fn wait_for_leadership(&self, condition: impl Fn(LeaderChange) -> bool) {
+        self.leadership.wait_for(condition).await;
     }
 
     /// The members of the quorum.
@@ -389,8 +416,9 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// Whether a snapshot should be taken as soon as this node's image is that of the last committed entry.
     pub(super) fn wants_snapshot(&self) -> bool {
+        let bytes_min = self.shard().controller_config().snapshot_bytes_min;
         self.wants_snapshot.get()
-            || self.journal_size.has_grown() && self.node.borrow().entries_since_snapshot() > 0
+            || self.journal_size.has_grown(bytes_min) && self.node.borrow().entries_since_snapshot() > 0
     }
 
     /// The image after everything that is committed.

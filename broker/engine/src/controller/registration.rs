@@ -68,7 +68,7 @@ fn told<R>(outcome: Result<(R, u64), ControllerError>) -> Outcome<R> {
     match outcome {
         Ok((reply, index)) => Ok((Ok(reply), index)),
         Err(ControllerError::Refused(refusal)) => {
-            broker_log::info!(%refusal, "a broker's request was refused");
+            broker_log::info!(%refusal, "rejected a broker's request");
             Ok((Err(refusal.code()), 0))
         }
         Err(error) => Err(error),
@@ -86,7 +86,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
 
     fn answered<'m, M: Message<'m>>(&self, response: &M, index: u64) -> Result<Answered, ControllerError> {
         let segments = encode_response(self.correlation_id, response, self.version)
-            .map_err(|error| ControllerError::Failed(format!("an answer could not be encoded: {error}")))?;
+            .map_err(|error| ControllerError::Failed(format!("cannot encode response: {error}")))?;
         Ok(Answered { response: segments.concat().into(), index })
     }
 
@@ -95,7 +95,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         if self.asker.0 == broker_id {
             return Ok(());
         }
-        let text = format!("node {} speaks for broker {broker_id}", self.asker);
+        let text = format!("Node {} cannot send requests on behalf of broker {broker_id}.", self.asker);
         Err(ControllerError::Refused(CoordError::InvalidRequest(text)))
     }
 
@@ -130,7 +130,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             broker_log::info!(
                 broker = request.broker_id,
                 epoch = outcome.0.unwrap_or(-1),
-                "a broker has registered"
+                "registered broker"
             );
         }
         let (error_code, broker_epoch) = match outcome.0 {
@@ -160,7 +160,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.check_sender(request.voter_id)?;
         let listener = request.listeners.first();
         let listener = listener.ok_or_else(|| {
-            ControllerError::Refused(CoordError::InvalidRequest("a voter without a listener".to_owned()))
+            ControllerError::Refused(CoordError::InvalidRequest("The voter has no listener.".to_owned()))
         })?;
         let node = NodeDirectory {
             id: self.asker,
@@ -233,7 +233,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             broker_log::warn!(
                 broker = self.asker.0,
                 moved,
-                "a broker's disk is full: others lead what they can"
+                "a broker's disk is full; moved its partition leadership to other replicas where possible"
             );
         }
         Ok(())

@@ -5,19 +5,23 @@ use std::rc::Rc;
 
 use coord::metadata::MetadataImage;
 use coord::quorum::LeaderChange;
-use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::config::ControllerConfig;
 use super::host::ControllerHost;
+use super::isr_proposals::IsrProposals;
+use super::watched::Watched;
 use super::{Controller, ProducerIds, Quorum, apply, control, membership};
 use crate::metadata::shard_image::ShardImage;
 
 /// What one shard has of the metadata.
 pub struct ShardMetadata<H: ControllerHost> {
+    pub(super) config: ControllerConfig,
     /// The metadata as far as the shard has heard. It is empty until [`super::start::load`] has filled it.
     pub image: ShardImage,
     /// This shard's producer ids.
     pub producer_ids: ProducerIds,
+    pub(super) isr_proposals: IsrProposals,
     /// Who leads the quorum, as this shard was told last.
     pub(super) leadership: Cell<LeaderChange>,
     // What follows is used on shard 0 only.
@@ -25,20 +29,23 @@ pub struct ShardMetadata<H: ControllerHost> {
     pub(super) controller: OnceCell<Controller<H>>,
     /// How far this node's shards have come with what is committed.
     pub applied: apply::Applied,
-    pub(super) control: control::ControlLinks,
+    pub(super) control: control::ControlLinks<H::PeerLink>,
     /// This broker's registration.
     pub membership: membership::Membership,
     /// The id of this node's data directory.
     pub(super) directory_id: Cell<Uuid>,
     /// Whether the image has been loaded.
-    pub(super) is_loaded: watch::Sender<bool>,
+    pub(super) is_loaded: Watched<bool>,
     /// Shards that follow what is published.
     pub(super) open_shards: Cell<usize>,
 }
 
-impl<H: ControllerHost> Default for ShardMetadata<H> {
-    fn default() -> Self {
+impl<H: ControllerHost> ShardMetadata<H> {
+    /// The state before the metadata is loaded.
+    pub fn new(config: ControllerConfig) -> Self {
         ShardMetadata {
+            config,
+            isr_proposals: IsrProposals::default(),
             image: ShardImage::default(),
             producer_ids: ProducerIds::default(),
             leadership: Cell::default(),
@@ -48,13 +55,11 @@ impl<H: ControllerHost> Default for ShardMetadata<H> {
             control: control::ControlLinks::default(),
             membership: membership::Membership::default(),
             directory_id: Cell::default(),
-            is_loaded: watch::Sender::default(),
+            is_loaded: Watched::default(),
             open_shards: Cell::default(),
         }
     }
-}
 
-impl<H: ControllerHost> ShardMetadata<H> {
     /// The id of this node's data directory. Only the controller's shard has it.
     pub fn directory_id(&self) -> Uuid {
         self.directory_id.get()

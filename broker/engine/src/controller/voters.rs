@@ -5,14 +5,15 @@
 //! is gone is forgotten.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use broker_runtime as runtime;
 use coord::CoordError;
 use coord::quorum::{MemberChange, MemberStatus};
 use coord::types::BrokerId;
+use storage::MonotonicMs;
 use uuid::Uuid;
 
+use super::config::millis;
 use super::host::ControllerHost;
 use super::{ControllerError, Quorum};
 
@@ -35,28 +36,28 @@ pub async fn add<H: ControllerHost>(
     let quorum = office(shard)?;
     let members = quorum.members();
     if members.voters.contains(&node) {
-        let text = format!("Node {node} is a voter already.");
+        let text = format!("Node {node} is already a voter.");
         return Err(CoordError::DuplicateVoter(text).into());
     }
     let known = shard.image().node(node).map(|known| known.directory);
     if known != Some(directory) || !members.learners.contains(&node) {
         let text = match known {
             Some(known) if known != directory => format!(
-                "Node {node} keeps its data in directory {}, not in {}.",
+                "Node {node} has directory id {}, not {}.",
                 protocol::uuid_text(known),
                 protocol::uuid_text(directory)
             ),
-            _ => format!("Node {node} does not follow the metadata log: start it first."),
+            _ => format!("Node {node} is not an observer of the metadata quorum. Start it first."),
         };
         return Err(CoordError::InvalidVoterKey(text).into());
     }
-    let deadline = Instant::now() + patience;
+    let deadline = shard.now_ms() + millis(patience);
     // One that has everything and is gone would be counted on, and missing.
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
-        wait(deadline).await?;
+        wait(shard, deadline).await?;
     }
-    change(&quorum, MemberChange::Promote(node), deadline).await?;
-    broker_log::info!(node = node.0, "a node votes in the metadata quorum");
+    change(shard, &quorum, MemberChange::Promote(node), deadline).await?;
+    broker_log::info!(node = node.0, "added voter to the metadata quorum");
     Ok(())
 }
 
@@ -71,29 +72,31 @@ pub async fn remove<H: ControllerHost>(
     let members = quorum.members();
     let known = shard.image().node(node).map(|known| known.directory);
     if !members.voters.contains(&node) || known.is_some_and(|known| known != directory) {
-        let text = format!("There is no voter {node} with directory {}.", protocol::uuid_text(directory));
+        let text = format!("There is no voter {node} with directory id {}.", protocol::uuid_text(directory));
         return Err(CoordError::VoterNotFound(text).into());
     }
     let left: Vec<BrokerId> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
     let me = shard.broker_id();
     let count_alive = || left.iter().filter(|voter| **voter == me || is_alive(&quorum, **voter)).count();
     // Who has just begun to lead has yet to hear from the others.
-    let deadline = Instant::now() + ROLL_CALL;
+    let deadline = shard.now_ms() + millis(ROLL_CALL);
     while count_alive() * 2 <= left.len() {
-        if wait(deadline).await.is_err() {
+        if wait(shard, deadline).await.is_err() {
             let alive = count_alive();
-            let text =
-                format!("Without node {node}, {alive} of {} voters would be there: no majority.", left.len());
+            let text = format!(
+                "Removing node {node} would leave {alive} of {} voters reachable, which is not a majority.",
+                left.len()
+            );
             return Err(CoordError::InvalidRequest(text).into());
         }
     }
     if node == me {
-        return Err(hand_over(&quorum, node).await);
+        return Err(hand_over(shard, &quorum).await);
     }
     let follows_on = is_alive(&quorum, node) || shard.image().is_active(node);
     let removal = if follows_on { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
-    change(&quorum, removal, Instant::now() + patience).await?;
-    broker_log::info!(node = node.0, follows_on, "a node votes no more in the metadata quorum");
+    change(shard, &quorum, removal, shard.now_ms() + millis(patience)).await?;
+    broker_log::info!(node = node.0, follows_on, "removed voter from the metadata quorum");
     Ok(())
 }
 
@@ -110,36 +113,36 @@ fn is_alive<H: ControllerHost>(quorum: &Quorum<H>, node: BrokerId) -> bool {
     status(quorum, node).is_some_and(|status| status.is_active)
 }
 
-async fn wait(deadline: Instant) -> Result<(), ControllerError> {
-    if Instant::now() >= deadline {
+async fn wait<H: ControllerHost>(shard: &Rc<H>, deadline: MonotonicMs) -> Result<(), ControllerError> {
+    if shard.now_ms() >= deadline {
         return Err(ControllerError::Busy);
     }
-    runtime::sleep(PAUSE).await;
+    shard.sleep(PAUSE).await;
     Ok(())
 }
 
 /// Makes the change as soon as no other is under way and the node has caught up.
 async fn change<H: ControllerHost>(
+    shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     change: MemberChange,
-    deadline: Instant,
+    deadline: MonotonicMs,
 ) -> Result<(), ControllerError> {
     loop {
         match quorum.change_members(change).await {
-            Err(ControllerError::Busy) => wait(deadline).await?,
+            Err(ControllerError::Busy) => wait(shard, deadline).await?,
             outcome => return outcome.map(|_| ()),
         }
     }
 }
 
-async fn hand_over<H: ControllerHost>(quorum: &Rc<Quorum<H>>, me: BrokerId) -> ControllerError {
+async fn hand_over<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) -> ControllerError {
     let Some(heir) = quorum.hand_over() else { return ControllerError::Busy };
     broker_log::info!(
         heir = heir.0,
-        "the leader of the metadata quorum is to be removed: another one leads first"
+        "transferring leadership of the metadata quorum before removing this voter"
     );
-    let mut leadership = quorum.leadership();
-    let handed = leadership.wait_for(|now| now.leader != me);
-    let _ = runtime::timeout(HAND_OVER_PATIENCE, handed).await;
+    let handed = quorum.wait_for_leadership(|now| now.leader != shard.broker_id());
+    shard.timeout(HAND_OVER_PATIENCE, handed).await;
     ControllerError::NotActive
 }

@@ -7,7 +7,7 @@
 //! Integers are big-endian. A link that breaks takes the answers along: who has asked decides whether to ask again.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ use broker_runtime as runtime;
 use broker_transport::cluster::{Link, LinkError, Purpose};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::types::BrokerId;
+use futures::future::LocalBoxFuture;
 use tokio::sync::{Mutex, oneshot};
 
-use super::{ClusterHost, dial};
+use super::{DialHost, NodeLink};
+use crate::replication::Host;
 
 const LOGGER: &str = "broker::cluster::asking";
 
@@ -29,21 +31,22 @@ const CORRELATION_BYTES: usize = 8;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Links to nodes that one shard asks for one purpose.
-pub struct AskedNodes {
+pub struct AskedNodes<L = Link> {
     purpose: Purpose,
-    nodes: RefCell<HashMap<BrokerId, Rc<Known>>>,
+    nodes: RefCell<BTreeMap<BrokerId, Rc<Known<L>>>>,
 }
 
 /// The link to a node, if there is one. Whoever opens it holds the lock.
-type Known = Mutex<Option<Rc<AskedNode>>>;
+type Known<L> = Mutex<Option<Rc<AskedNode<L>>>>;
 
-struct AskedNode {
-    link: Rc<Link>,
-    waiting: RefCell<HashMap<u64, oneshot::Sender<Bytes>>>,
+struct AskedNode<L> {
+    link: Rc<L>,
+    /// Ordered, so that a broken link fails its requests in the same order in every simulation of a seed.
+    waiting: RefCell<BTreeMap<u64, oneshot::Sender<Bytes>>>,
     next: Cell<u64>,
 }
 
-impl AskedNodes {
+impl<L: NodeLink> AskedNodes<L> {
     /// None so far.
     pub fn new(purpose: Purpose) -> Self {
         AskedNodes { purpose, nodes: RefCell::default() }
@@ -55,28 +58,32 @@ impl AskedNodes {
     /// There is no answer. The node may have carried out the request all the same.
     pub async fn ask(
         &self,
-        shard: &Rc<impl ClusterHost>,
+        shard: &Rc<impl DialHost<PeerLink = L>>,
         node: BrokerId,
         request: Bytes,
     ) -> Result<Bytes, LinkError> {
-        self.open(shard, node).await?.ask(request).await
+        self.open(shard, node).await?.ask(&**shard, request).await
     }
 
-    async fn open(&self, shard: &Rc<impl ClusterHost>, node: BrokerId) -> Result<Rc<AskedNode>, LinkError> {
+    async fn open(
+        &self,
+        shard: &Rc<impl DialHost<PeerLink = L>>,
+        node: BrokerId,
+    ) -> Result<Rc<AskedNode<L>>, LinkError> {
         let known = Rc::clone(self.nodes.borrow_mut().entry(node).or_default());
         let mut known = known.lock().await;
         if let Some(open) = known.as_ref().filter(|open| !open.link.is_closed()) {
             return Ok(Rc::clone(open));
         }
-        let link = dial(shard, node, self.purpose).await?;
+        let link = shard.dial(node, self.purpose).await?;
         let open = Rc::new(AskedNode { link, waiting: RefCell::default(), next: Cell::new(0) });
         *known = Some(Rc::clone(&open));
-        runtime::spawn(take_answers(Rc::clone(&open)));
+        shard.spawn(Box::pin(take_answers(Rc::clone(&open))));
         Ok(open)
     }
 }
 
-async fn take_answers(open: Rc<AskedNode>) {
+async fn take_answers(open: Rc<AskedNode<impl NodeLink>>) {
     while let Ok(mut frame) = open.link.recv().await {
         if frame.len() < CORRELATION_BYTES {
             break;
@@ -92,8 +99,8 @@ async fn take_answers(open: Rc<AskedNode>) {
     open.waiting.take();
 }
 
-impl AskedNode {
-    async fn ask(&self, request: Bytes) -> Result<Bytes, LinkError> {
+impl<L: NodeLink> AskedNode<L> {
+    async fn ask(&self, host: &impl Host, request: Bytes) -> Result<Bytes, LinkError> {
         let correlation = self.next.replace(self.next.get() + 1);
         let (answer, answered) = oneshot::channel();
         self.waiting.borrow_mut().insert(correlation, answer);
@@ -104,7 +111,7 @@ impl AskedNode {
             self.waiting.borrow_mut().remove(&correlation);
             return Err(error);
         }
-        match runtime::timeout(ANSWER_TIMEOUT, answered).await {
+        match host.timeout(ANSWER_TIMEOUT, answered).await {
             Some(answered) => answered.map_err(|_| LinkError::Closed),
             None => {
                 self.link.close();
@@ -120,23 +127,35 @@ pub async fn answer_all<F>(link: Rc<Link>, if_too_large: Bytes, answer: impl Fn(
 where
     F: Future<Output = Vec<Bytes>> + 'static,
 {
+    serve_requests(link, runtime::spawn, if_too_large, answer).await;
+}
+
+/// [`answer_all`] for any kind of link. `spawn` runs the task that completes and sends one response.
+pub(crate) async fn serve_requests<F>(
+    link: Rc<impl NodeLink>,
+    spawn: impl Fn(LocalBoxFuture<'static, ()>),
+    if_too_large: Bytes,
+    answer: impl Fn(Bytes) -> F,
+) where
+    F: Future<Output = Vec<Bytes>> + 'static,
+{
     while let Ok(mut frame) = link.recv().await {
         if frame.len() < REQUEST_HEAD_BYTES || frame.get_u8() != VERSION {
-            broker_log::warn!(node = link.peer().0, "a request of a node cannot be read");
+            broker_log::warn!(node = link.peer().0, "cannot decode a request from a node");
             link.close();
             return;
         }
         let correlation = Bytes::copy_from_slice(&frame.split_to(CORRELATION_BYTES));
         let answered = answer(frame);
         let (link, if_too_large) = (Rc::clone(&link), if_too_large.clone());
-        runtime::spawn(async move {
+        spawn(Box::pin(async move {
             let mut segments = vec![correlation.clone()];
             segments.extend(answered.await);
             // Who asked finds out by the end of the link if this fails, but not if it is only the answer that cannot pass.
             if let Err(error @ LinkError::TooLarge { .. }) = link.send(segments).await {
-                broker_log::warn!(node = link.peer().0, %error, "the answer to a request of a node is too large");
+                broker_log::warn!(node = link.peer().0, %error, "response to a node's request is too large");
                 let _ = link.send(vec![correlation, if_too_large]).await;
             }
-        });
+        }));
     }
 }

@@ -42,9 +42,9 @@ pub async fn connect(shard: &Rc<impl ClusterHost>, node: BrokerId, purpose: Purp
             Err(error) => {
                 let pause = backoff.failed();
                 if backoff.is_first() {
-                    broker_log::info!(node = node.0, ?purpose, %error, "no link to a node yet; trying again");
+                    broker_log::info!(node = node.0, ?purpose, %error, "cannot open a link to a node; retrying");
                 } else {
-                    broker_log::debug!(node = node.0, ?purpose, %error, "no link to a node");
+                    broker_log::debug!(node = node.0, ?purpose, %error, "cannot open a link to a node");
                 }
                 runtime::sleep(pause).await;
             }

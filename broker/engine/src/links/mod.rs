@@ -1,12 +1,15 @@
 //! Links to other nodes, addressed by node id.
 //!
 //! - `host`: what that needs from a shard;
+//! - `dial_host`: links for code that also runs in the simulator;
 //! - `dial`: finds a node's address and connects, with retries;
 //! - `asking`: requests and responses over a link.
 
 pub mod asking;
 pub mod dial;
+mod dial_host;
 mod host;
 
 pub use dial::{address_of, connect, dial};
+pub use dial_host::{DialHost, NodeLink};
 pub use host::ClusterHost;

@@ -39,7 +39,7 @@ impl Shard {
         let finished = self.store().finish_migration().await;
         finished.map_err(|error| {
             broker_engine::node::Error::Unsuitable(format!(
-                "the data cannot be moved to {} shards: {error}",
+                "cannot redistribute the data across {} shards: {error}",
                 self.count()
             ))
         })
@@ -52,7 +52,7 @@ impl Shard {
         let closed = self.store().shutdown().await;
         closed.map_err(|error| {
             broker_engine::node::Error::Unsuitable(format!(
-                "shard {}: the logs cannot be closed cleanly, the next start recovers them: {error}",
+                "shard {}: cannot close the logs cleanly; they will be recovered at the next start: {error}",
                 self.id
             ))
         })

@@ -1,9 +1,11 @@
 //! A shard as the host of the metadata that it follows, and of its node's part in the quorum.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use broker_config::identity::{self, Identity};
 use broker_engine::controller::{ControllerError, ControllerHost, ShardMetadata};
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::coordinators::kinds::{self, Change};
@@ -11,9 +13,9 @@ use broker_engine::links::ClusterHost;
 use broker_engine::metadata::shard_image::ShardImage;
 use broker_engine::metadata::{MetadataHost, follow, table};
 use broker_engine::znodes::home;
-use broker_transport::cluster::Cluster;
+use broker_transport::cluster::{Cluster, Link, Purpose};
 use bytes::Bytes;
-use coord::config::{ReplicationConfig, log_config, replication_config};
+use coord::config::{ReplicationConfig, TopicDefaults, log_config, replication_config};
 use coord::group::GroupCoordinator;
 use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::replica::ReplicaConfig;
@@ -26,6 +28,7 @@ use protocol::wire::Few;
 use storage::LogConfig;
 use storage::disk::DirectDisk;
 use storage::store::CommitEvent;
+use uuid::Uuid;
 
 use super::replication;
 use crate::api;
@@ -80,6 +83,34 @@ impl ControllerHost for Shard {
         &self.metadata
     }
 
+    fn with_topic_defaults<R>(&self, f: impl FnOnce(&TopicDefaults) -> R) -> R {
+        f(&self.live().topic_defaults)
+    }
+
+    fn random_bits(&self) -> u64 {
+        broker_runtime::random_bits()
+    }
+
+    fn accept_links(&self, purpose: Purpose, handler: impl Fn(Rc<Link>) + 'static) {
+        self.cluster.serve(purpose, handler);
+    }
+
+    fn known_cluster_id(&self) -> Uuid {
+        self.cluster.cluster_id()
+    }
+
+    fn set_cluster_id(&self, cluster_id: Uuid) {
+        self.cluster.know(cluster_id);
+    }
+
+    fn read_identity(&self) -> io::Result<Option<Identity>> {
+        identity::read(self.broker.data_dir())
+    }
+
+    fn write_identity(&self, identity: &Identity) -> io::Result<()> {
+        identity::write(self.broker.data_dir(), identity)
+    }
+
     fn take_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,
@@ -115,15 +146,17 @@ impl ControllerHost for Shard {
             let image = shard.image();
             let removed = table::remove_deleted(&disk, shard.broker.data_dir(), &image).await;
             removed.map_err(|error| {
-                broker_engine::node::Error::Unsuitable(format!(
-                    "deleted partitions cannot be removed: {error}"
-                ))
+                broker_engine::node::Error::Unsuitable(format!("cannot remove deleted partitions: {error}"))
             })
         }
         .boxed_local()
     }
 
-    fn answer(self: &Rc<Self>, asker: BrokerId, frame: Bytes) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
+    fn handle_forwarded(
+        self: &Rc<Self>,
+        asker: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
         let shard = Rc::clone(self);
         async move { api::answer_for(&shard, asker, frame).await }.boxed_local()
     }

@@ -10,31 +10,26 @@ use broker_engine::data::partitions::by_owner;
 use broker_engine::links::connect;
 use broker_engine::logs::Store;
 use broker_engine::metadata::{self, MetadataHost};
-use broker_engine::replication::links::{self, Inbound, InboundLinks, TICK};
-use broker_engine::replication::metrics::IsrChange;
+use broker_engine::replication::links::{self, Inbound, InboundLinks};
 use broker_engine::replication::throttle::{self, Ends};
 use broker_engine::replication::{
-    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, replicas, storing,
+    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
 };
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, clock};
 use broker_transport::cluster::{Backoff, Link, Purpose};
 use coord::config::throttle::{is_follower_throttled, is_leader_throttled};
 use coord::planted::Planted;
-use coord::replica::{AlterPartition, AlterRefusal, ReplicaConfig, Role};
+use coord::replica::{AlterPartition, ReplicaConfig, Role};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
-use protocol::ErrorCode;
 use storage::disk::DirectDisk;
 use storage::{MonotonicMs, TopicIdPartition, WallClockMs};
 
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::shard::replication";
-
-/// Proposals that go to the controller in one request.
-const PROPOSALS_MAX: usize = 1000;
 
 /// Of all shards: links of one leader may come to this and that one.
 static NEXT_LINK: AtomicU64 = AtomicU64::new(0);
@@ -92,10 +87,7 @@ impl Host for Shard {
     }
 
     fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
-        self.replication.proposals.borrow_mut().push((id, proposal));
-        if !self.replication.is_proposing.replace(true) {
-            runtime::spawn(propose_all(Rc::clone(self)));
-        }
+        controller::propose_isr(self, id, proposal);
     }
 
     fn follower_appeared(self: &Rc<Self>, follower: BrokerId) {
@@ -105,7 +97,7 @@ impl Host for Shard {
     fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
         let image = self.image();
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
-        broker_log::debug!(shard = self.id.0, topic = %topic.name, partition = id.partition.0, ?role, "a replica's role");
+        broker_log::debug!(shard = self.id.0, topic = %topic.name, partition = id.partition.0, ?role, "replica role changed");
         self.tell_coordinators(Change::Role { topic, id, leads: matches!(role, Role::Leader { .. }) });
     }
 
@@ -196,54 +188,4 @@ fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
 /// Does something with a link on the shard that has taken it, if it is still there.
 fn at_home(shard: &Shard, route: Route, act: impl FnOnce(&Inbound<Link>) + Send + 'static) {
     shard.mesh.tell(ShardId(route.home), move |home: &Rc<Shard>| links::with_inbound(&**home, route, act));
-}
-
-/// Brings proposals to the controller, as many as there are in each request, until there are none. One whose outcome nobody knows is made again by its
-/// replica.
-async fn propose_all(shard: Rc<Shard>) {
-    loop {
-        let mut proposals = shard.replication.proposals.take();
-        if proposals.is_empty() {
-            shard.replication.is_proposing.set(false);
-            return;
-        }
-        let rest = proposals.split_off(proposals.len().min(PROPOSALS_MAX));
-        shard.replication.proposals.borrow_mut().extend(rest);
-        let effects: Vec<IsrChange> =
-            proposals.iter().map(|(id, proposal)| isr_change(&shard, id, proposal)).collect();
-        let counters = &shard.replication.replicas.counters;
-        let outcomes = match controller::alter_partition(&shard, &proposals).await {
-            Ok(outcomes) => outcomes,
-            Err(error) => {
-                counters.failed_isr_updates.add(proposals.len() as u64);
-                broker_log::debug!(shard = shard.id.0, %error, "in-sync replicas could not be proposed");
-                runtime::sleep(TICK).await;
-                continue;
-            }
-        };
-        for (((id, proposal), outcome), change) in proposals.iter().zip(outcomes).zip(effects) {
-            counters.note_proposal(outcome.is_ok(), change);
-            let refusal = match outcome {
-                Err(ErrorCode::INELIGIBLE_REPLICA) => AlterRefusal::Ineligible,
-                // What was accepted, or has been overtaken, the metadata says; what fails otherwise is asked again.
-                _ => AlterRefusal::Outdated,
-            };
-            if outcome.is_err() {
-                let epochs = (proposal.leader_epoch, proposal.partition_epoch);
-                replicas::refused(&shard, id, epochs, refusal);
-            }
-        }
-    }
-}
-
-/// What a proposal would change in the metadata as it is now.
-fn isr_change(shard: &Shard, id: &TopicIdPartition, proposal: &AlterPartition) -> IsrChange {
-    let image = shard.image();
-    let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
-    let now = state.map_or(&[][..], |state| &state.in_sync_replicas);
-    let proposed = |id: &BrokerId| proposal.in_sync_replicas.iter().any(|(member, _)| member == id);
-    IsrChange {
-        shrinks: now.iter().any(|id| !proposed(id)),
-        expands: proposal.in_sync_replicas.iter().any(|(id, _)| !now.contains(id)),
-    }
 }

@@ -1,12 +1,10 @@
 //! A shard's replication state.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 use broker_engine::replication::links::InboundLinks;
 use broker_engine::replication::{FrameSizes, Replicas};
 use broker_transport::cluster::Link;
-use coord::replica::AlterPartition;
-use storage::TopicIdPartition;
 use storage::disk::DirectDisk;
 
 /// A shard's part in replication.
@@ -15,9 +13,6 @@ pub struct Replication {
     pub replicas: Replicas<DirectDisk>,
     /// Links of leaders that this shard has taken.
     pub(crate) inbound: InboundLinks<Link>,
-    /// What waits for a request to the controller.
-    pub(crate) proposals: RefCell<Vec<(TopicIdPartition, AlterPartition)>>,
-    pub(crate) is_proposing: Cell<bool>,
 }
 
 impl Replication {
@@ -26,8 +21,6 @@ impl Replication {
         Replication {
             replicas: Replicas::new(catch_up_bytes_per_second, FrameSizes::default()),
             inbound: RefCell::default(),
-            proposals: RefCell::default(),
-            is_proposing: Cell::new(false),
         }
     }
 }

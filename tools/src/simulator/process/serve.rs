@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::rc::Rc;
 
+use broker_engine::controller::ControllerHost;
 use broker_engine::data::host::AppendHost;
 use broker_engine::replication::{CommitOutcome, Host, Hosted, replicas};
 use bytes::Bytes;
@@ -16,11 +17,8 @@ use storage::disk::SimDisk;
 use storage::{AbortedTransaction, AppendContext, Offset, TopicIdPartition};
 
 use super::classic::classic_request;
-use super::control::Asker;
-use super::{Env, Message, Out, Process, groups, transactions};
-use crate::simulator::message::{
-    Address, ClusterMetadata, Command, OffsetSpec, PartitionMetadata, Request, Response,
-};
+use super::{Env, Message, Out, Process, admin, groups, transactions};
+use crate::simulator::message::{Address, ClusterMetadata, OffsetSpec, PartitionMetadata, Request, Response};
 use crate::simulator::shard::{ClientRequest, Event, StoredBatch};
 
 impl Process {
@@ -89,9 +87,7 @@ impl Process {
                 _ => Some(Response::Znodes(Delivery { is_end: true, ..Delivery::default() })),
             },
             Request::Admin(command) => {
-                if let Address::Client(client) = from {
-                    self.command_received(Asker::Client(client, number), Command::Admin(command));
-                }
+                admin::serve(env.shard.shard(), (from, number), command);
                 None
             }
         };
@@ -113,7 +109,7 @@ impl Process {
                 });
             }
         }
-        ClusterMetadata { controller: self.quorum.leader(), partitions }
+        ClusterMetadata { controller: env.shard.shard().metadata().leadership().leader, partitions }
     }
 
     /// An idempotent producer's batch with acks=all. The answer comes when it is committed; a repetition waits for the same.

@@ -42,7 +42,7 @@ impl CleanerHost for Shard {
     }
 
     fn is_fully_replicated(&self, id: TopicIdPartition) -> bool {
-        is_fully_replicated(&self.image.current(), id)
+        is_fully_replicated(&self.metadata.image.current(), id)
     }
 
     fn secret(&self) -> [u8; 16] {

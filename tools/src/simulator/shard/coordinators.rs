@@ -70,7 +70,7 @@ impl AppendHost for Shard {
     }
 
     fn image(&self) -> Rc<MetadataImage> {
-        self.image.current()
+        self.metadata.image.current()
     }
 
     fn broker_id(&self) -> BrokerId {
@@ -102,7 +102,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
     }
 
     fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
-        self.groups.knowledge.tell(&self.image.current(), coordinator, now)
+        self.groups.knowledge.tell(&self.metadata.image.current(), coordinator, now)
     }
 
     fn count_appended(&self, records: &[GroupRecord<'static>]) {

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use coord::replica::{AlterPartition, Role};
+use coord::metadata::MetadataImage;
+use coord::quorum::{CommittedEntry, LeaderChange, LogPosition};
+use coord::replica::Role;
 use coord::types::LeaderEpoch;
 use protocol::ErrorCode;
 use storage::{AbortedTransaction, Offset, TopicIdPartition};
@@ -26,8 +28,18 @@ pub enum Event {
     Created(TopicIdPartition, Content),
     /// A log is about to be deleted.
     Deleted(TopicIdPartition),
-    /// What is committed has taken effect up to this entry of the quorum's log.
-    Applied(u64),
+    /// The node learned of a new leader or term of the quorum.
+    QuorumLeader(LeaderChange),
+    /// The node became the active controller.
+    ControllerActivated,
+    /// The node learned that an entry of the metadata log is committed.
+    EntryCommitted(CommittedEntry),
+    /// The node replaced its metadata log with the leader's snapshot.
+    SnapshotRestored(LogPosition),
+    /// The shard has applied the metadata log up to this index, which gave this image.
+    Applied(u64, Rc<MetadataImage>),
+    /// A delayed registration of an earlier process replaced this one's, so the process must restart.
+    Replaced,
     /// A batch is in the journal's hands.
     Appended(TopicIdPartition, StoredBatch),
     /// Everything below is on disk.
@@ -49,8 +61,6 @@ pub enum Event {
     HighWatermark(TopicIdPartition, LeaderEpoch, Offset),
     /// A replica has another role, in this epoch.
     Role(TopicIdPartition, LeaderEpoch, Role),
-    /// A leader wants other in-sync replicas.
-    Proposal(TopicIdPartition, AlterPartition),
     /// What was to be read from an offset on.
     Read {
         /// Which log.
@@ -101,7 +111,7 @@ impl EventQueue {
     /// When the process ends, nobody hears what else did not work.
     pub fn drop_errors_of_a_failure(&self) {
         let mut events = self.0.borrow_mut();
-        if events.iter().any(|event| matches!(event, Event::Failed(_))) {
+        if events.iter().any(|event| matches!(event, Event::Failed(_) | Event::Replaced)) {
             events.retain(|event| !matches!(event, Event::Read { result: Err(_), .. } | Event::NotLoaded(_)));
         }
     }

@@ -2,14 +2,15 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use broker_engine::controller::{ControllerConfig, ShardMetadata, propose_isr};
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::AppendHost;
 use broker_engine::metadata::MetadataHost;
-use broker_engine::metadata::shard_image::ShardImage;
 use broker_engine::replication::links::{self, InboundLinks};
 use broker_engine::replication::throttle::Ends;
 use broker_engine::replication::witness::Seen;
@@ -18,7 +19,9 @@ use broker_engine::replication::{
 };
 use broker_engine::transactions::Transactions;
 use broker_engine::znodes::Znodes;
+use broker_runtime::mesh::{Mesh, mesh};
 use broker_transport::cluster::Backoff;
+use broker_transport::cluster::Purpose;
 use bytes::Bytes;
 use coord::group::Now;
 use coord::planted::Planted;
@@ -30,20 +33,21 @@ use futures::task::LocalSpawnExt;
 use protocol::records::assign;
 use storage::disk::SimDisk;
 use storage::{LogConfig, MonotonicMs, ShardStore, TopicIdPartition, WallClockMs};
+use uuid::Uuid;
 
 use super::asking::Asking;
 use super::content::StoredBatch;
 use super::coordinators::group_config;
 use super::event::{Event, EventQueue, Events};
 use super::link::{Links, SimLink};
-use super::metadata::Following;
+use super::logs::Disks;
 use super::timers::Timers;
 use super::transactions::transaction_config;
 use super::znodes::znode_settings;
 use crate::simulator::message::{Address, LinkMessage, Message, Response};
 use crate::simulator::random::Random;
 
-/// What leaders have sent may arrive for so long after their connection has broken. µs.
+/// What dialers have sent may arrive for so long after their connection has broken. µs.
 const REMAINS_US: u64 = 200_000;
 
 /// What differs from process to process.
@@ -67,8 +71,14 @@ pub struct Character {
     pub traces: bool,
 }
 
+/// Takes a link that another broker opened.
+type LinkHandler = Box<dyn Fn(Rc<SimLink>)>;
+
 /// See the module.
 pub struct Shard {
+    pub(super) disks: Disks,
+    /// A mesh of one shard: every call runs at once.
+    pub(super) mesh: Mesh<Shard>,
     pub(super) store: OnceCell<ShardStore<SimDisk>>,
     replicas: Replicas<SimDisk>,
     pub(super) timers: Rc<Timers>,
@@ -77,11 +87,12 @@ pub struct Shard {
     pub now: Cell<Now>,
     pub(super) events: Events,
     inbound: InboundLinks<SimLink>,
-    links: Links,
+    pub(super) links: Links,
+    pub(super) link_handlers: RefCell<Vec<(Purpose, LinkHandler)>>,
+    pub(super) cluster_id: Cell<Uuid>,
     pub(super) random: RefCell<Random>,
     /// What it has heard of the metadata.
-    pub(super) image: ShardImage,
-    pub(super) following: Following,
+    pub(super) metadata: ShardMetadata<Shard>,
     /// Of all its logs.
     pub(super) log_config: LogConfig,
     pub(super) planted: Planted,
@@ -100,6 +111,8 @@ pub struct Shard {
 impl Shard {
     pub(super) fn new(
         character: Character,
+        controller_config: ControllerConfig,
+        disks: Disks,
         log_config: LogConfig,
         timers: Rc<Timers>,
         spawner: LocalSpawner,
@@ -109,7 +122,11 @@ impl Shard {
             character;
         let events = Rc::new(EventQueue::default());
         let asking = Asking::new(now_us, Rc::clone(&events));
-        Rc::new(Shard {
+        let shard = Rc::new(Shard {
+            disks,
+            mesh: mesh(&[Arc::default()]).remove(0).plant(),
+            link_handlers: RefCell::default(),
+            cluster_id: Cell::default(),
             store: OnceCell::new(),
             replicas: Replicas::new(catch_up_bytes_per_second, sizes),
             timers,
@@ -120,8 +137,7 @@ impl Shard {
             links: Links::new(me, takes, now_us, Rc::clone(&events)),
             events,
             random: RefCell::new(Random::new(seed)),
-            image: ShardImage::default(),
-            following: Following::default(),
+            metadata: ShardMetadata::new(controller_config),
             log_config,
             planted,
             append_queue: AppendQueue::default(),
@@ -132,7 +148,9 @@ impl Shard {
             last_producer_id: Cell::new(0),
             me,
             traces,
-        })
+        });
+        shard.mesh.attach(&shard);
+        shard
     }
 
     /// A connection to another broker has been set up. That one takes frames of so many bytes.
@@ -153,11 +171,21 @@ impl Shard {
         }
     }
 
-    /// Something has come on one of replication's links.
+    /// An attempt to connect to another broker failed. `is_refused` means that nothing listens at its address.
+    pub fn unreachable(&self, peer: BrokerId, is_refused: bool) {
+        self.links.unreachable(peer, is_refused);
+    }
+
+    /// Delivers traffic on a link, and hands a new link to the code that serves its purpose.
     pub fn received(self: &Rc<Self>, from: BrokerId, message: LinkMessage) {
-        if let Some((link, number)) = self.links.received(from, message) {
-            self.spawn(Box::pin(links::take_in(Rc::clone(self), link, number)));
+        let Some((link, purpose, number)) = self.links.received(from, message) else { return };
+        if purpose == Purpose::Replication {
+            return self.spawn(Box::pin(links::take_in(Rc::clone(self), link, number)));
         }
+        let handlers = self.link_handlers.borrow();
+        let (_, handler) =
+            handlers.iter().find(|(served, _)| *served == purpose).expect("registered at the start");
+        handler(link);
     }
 
     /// Tells of something.
@@ -234,7 +262,7 @@ impl Host for Shard {
     }
 
     fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
-        self.events.push(Event::Proposal(id, proposal));
+        propose_isr(self, id, proposal);
     }
 
     fn follower_appeared(self: &Rc<Self>, follower: BrokerId) {
@@ -252,7 +280,10 @@ impl Host for Shard {
     }
 
     fn fail(&self, reason: String) {
-        self.events.push(Event::Failed(reason));
+        let registered = self.image().broker(self.me).map(|broker| broker.broker_epoch);
+        let is_replaced =
+            self.replicas.broker_epoch().zip(registered).is_some_and(|(own, registered)| own != registered);
+        self.events.push(if is_replaced { Event::Replaced } else { Event::Failed(reason) });
     }
 
     fn witness(&self, hosted: &Hosted<SimDisk>, seen: Seen<'_>) {
@@ -313,7 +344,11 @@ impl LinkedHost for Shard {
     }
 
     async fn connect(self: &Rc<Self>, follower: BrokerId) -> Rc<SimLink> {
-        self.links.dial(follower).await
+        loop {
+            if let Ok(link) = self.links.dial(follower, Purpose::Replication).await {
+                return link;
+            }
+        }
     }
 
     fn hand_out(

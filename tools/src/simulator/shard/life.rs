@@ -5,17 +5,21 @@ use std::path::Path;
 use std::rc::Rc;
 use std::task::Poll;
 
+use broker_engine::controller::{ControllerConfig, start};
+use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::host::AppendHost;
+use broker_engine::metadata::MetadataHost;
 use broker_engine::metadata::table;
 use broker_engine::replication::{Host, replicas};
 use futures::executor::LocalPool;
-use storage::disk::{Disk, SimDisk};
+use storage::disk::SimDisk;
 use storage::{LogConfig, Offset, PartitionLog, ReadError, ShardStore, StorageError, StoreConfig};
 
 use super::cleaning;
 use super::content::{Content, StoredBatch};
 use super::event::{ClientRequest, Event};
 use super::host::{Character, Shard};
+use super::logs::Disks;
 use super::timers::Timers;
 
 /// Bytes of one read.
@@ -29,9 +33,17 @@ pub(super) struct Life {
 }
 
 impl Life {
-    pub fn new(character: Character, log_config: LogConfig, timers: Rc<Timers>, now_us: u64) -> Self {
+    pub fn new(
+        character: Character,
+        controller_config: ControllerConfig,
+        disks: Disks,
+        log_config: LogConfig,
+        timers: Rc<Timers>,
+        now_us: u64,
+    ) -> Self {
         let pool = LocalPool::new();
-        let shard = Shard::new(character, log_config, timers, pool.spawner(), now_us);
+        let shard =
+            Shard::new(character, controller_config, disks, log_config, timers, pool.spawner(), now_us);
         Life { shard, pool, is_maintaining: Rc::default() }
     }
 
@@ -44,14 +56,16 @@ impl Life {
         self.shard.spawn(Box::pin(task));
     }
 
-    /// Opens the store with the logs that the shard's image gives to it, and lets them follow the metadata from then on.
-    pub fn open(&self, disk: SimDisk, config: StoreConfig) {
+    /// Starts the broker in the order of a real one: join the quorum and register, open the logs, then follow the metadata.
+    pub fn start(&self, config: StoreConfig) {
         let shard = self.shard.clone();
-        shard.begin_to_follow();
         self.spawn(async move {
-            match open(&shard, disk, config).await {
-                Ok(()) => shard.follow_metadata().await,
-                Err(error) => shard.fail(format!("the logs cannot be opened: {error}")),
+            if let Err(error) = start::load(&shard, shard.disks.metadata.disk.clone()).await {
+                return shard.tell(Event::Broken(None, error.to_string()));
+            }
+            match open(&shard, config).await {
+                Ok(()) => start::follow(&shard).await,
+                Err(error) => shard.fail(format!("cannot open the logs: {error}")),
             }
         });
     }
@@ -122,13 +136,9 @@ impl Life {
     }
 }
 
-async fn open(shard: &Rc<Shard>, disk: SimDisk, config: StoreConfig) -> Result<(), StorageError> {
-    disk.create_dir_all(&config.data_dir).await?;
-    let wanted = {
-        let image = shard.image();
-        table::remove_deleted(&disk, &config.data_dir, &image).await?;
-        table::wanted(shard, &image)
-    };
+/// Opens the logs that the image assigns to the shard, and starts its coordinators and replicas.
+pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), StorageError> {
+    let (disk, wanted) = (shard.disks.logs.clone(), table::wanted(shard, &shard.image()));
     let config =
         StoreConfig { opened: shard.now.get().wall, topic_status: table::topic_statuses(shard), ..config };
     let (store, report) = ShardStore::open(disk, config, wanted, shard.now.get().monotonic).await?;
@@ -149,6 +159,9 @@ async fn open(shard: &Rc<Shard>, disk: SimDisk, config: StoreConfig) -> Result<(
     }
     assert!(shard.store.set(store).is_ok(), "a store is opened once in a life");
     shard.events.push(Event::Opened(found));
+    shard.tell_coordinators(Change::LogsOpened);
+    shard.tell_coordinators(Change::AppendsPossible);
+    assert!(broker_engine::metadata::replicas::open(shard), "logs are opened when the broker is registered");
     Ok(())
 }
 

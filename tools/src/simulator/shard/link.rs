@@ -1,13 +1,16 @@
-//! Replication's links as a simulated process has them: streams of frames over the connections between brokers, which break and lose what was under way.
+//! Links as a simulated process has them: streams of frames over the connections between brokers, which break and lose what was under way.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::rc::Rc;
 
+use broker_engine::links::NodeLink;
 use broker_engine::replication::ReplicaLink;
-use broker_transport::cluster::{Limits, LinkError};
+use broker_transport::cluster::{Limits, LinkError, Purpose};
 use bytes::Bytes;
 use coord::types::BrokerId;
+use futures::channel::oneshot;
 use storage::WakeSignal;
 use storage::wake::yield_now;
 
@@ -18,8 +21,8 @@ use crate::simulator::message::{Address, LinkMessage, LinkPart, Message};
 pub struct SimLink {
     /// The broker at the other end.
     peer: BrokerId,
-    /// The broker that leads, and has opened the link.
-    leader: BrokerId,
+    /// The broker that opened the link.
+    dialer: BrokerId,
     /// Counts the links of that one.
     number: u64,
     /// What it goes over.
@@ -33,8 +36,8 @@ pub struct SimLink {
 
 impl SimLink {
     fn tell(&self, part: LinkPart) {
-        let SimLink { leader, number, connection, .. } = *self;
-        let message = Message::Link(LinkMessage { leader, number, connection, part });
+        let SimLink { dialer, number, connection, .. } = *self;
+        let message = Message::Link(LinkMessage { dialer, number, connection, part });
         self.events.push(Event::Send(Address::Broker(self.peer), message));
     }
 
@@ -85,6 +88,12 @@ impl ReplicaLink for SimLink {
     }
 }
 
+impl NodeLink for SimLink {
+    fn is_closed(&self) -> bool {
+        self.is_closed.get()
+    }
+}
+
 /// What a process knows of another broker.
 #[derive(Default)]
 struct Peer {
@@ -92,8 +101,8 @@ struct Peer {
     connection: Option<(u64, usize)>,
     /// The newest connection that was heard of, by its beginning or by its end, which may come first.
     newest: Option<u64>,
-    /// Fires when there is one.
-    connected: Rc<WakeSignal>,
+    /// Dialers that wait for the outcome of the next attempt to connect.
+    dialers: Vec<oneshot::Sender<io::Result<()>>>,
 }
 
 /// All links of a process.
@@ -102,7 +111,7 @@ pub struct Links {
     /// The longest frame that this broker takes.
     takes: usize,
     peers: RefCell<BTreeMap<BrokerId, Peer>>,
-    /// By leader and number.
+    /// By dialer and number.
     links: RefCell<BTreeMap<(BrokerId, u64), Rc<SimLink>>>,
     next_number: Cell<u64>,
     taken_in: Cell<u64>,
@@ -130,65 +139,84 @@ impl Links {
         if peer.newest < Some(connection) {
             peer.newest = Some(connection);
             peer.connection = Some((connection, takes));
-            peer.connected.wake();
+            peer.dialers.drain(..).for_each(|dialer| drop(dialer.send(Ok(()))));
         }
     }
 
-    /// A connection is gone. What leaders have sent may still come: their links over it are answered with.
+    /// An attempt to connect failed, and with it all dials that wait.
+    pub fn unreachable(&self, peer: BrokerId, is_refused: bool) {
+        let kind = if is_refused { io::ErrorKind::ConnectionRefused } else { io::ErrorKind::TimedOut };
+        if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
+            peer.dialers.drain(..).for_each(|dialer| drop(dialer.send(Err(kind.into()))));
+        }
+    }
+
+    /// A connection is gone. Returns the links that the peer opened over it: frames may still arrive on them.
     pub fn disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
         let mut peers = self.peers.borrow_mut();
         let known = peers.entry(peer).or_default();
         known.newest = known.newest.max(Some(connection));
         known.connection = known.connection.filter(|(newest, _)| *newest > connection);
         drop(peers);
-        let mut of_leaders = Vec::new();
+        let mut accepted = Vec::new();
         self.links.borrow_mut().retain(|_, link| {
             let is_over = link.peer == peer && link.connection <= connection;
-            if is_over && link.leader == self.me {
+            if is_over && link.dialer == self.me {
                 link.end();
                 return false;
             }
             if is_over {
-                of_leaders.push(Rc::clone(link));
+                accepted.push(Rc::clone(link));
             }
             true
         });
-        of_leaders
+        accepted
     }
 
-    /// Nothing more comes on a link of a leader.
+    /// Ends a link that the peer opened.
     pub fn forget(&self, link: &SimLink) {
         link.end();
-        self.links.borrow_mut().remove(&(link.leader, link.number));
+        self.links.borrow_mut().remove(&(link.dialer, link.number));
     }
 
-    /// A new link to a follower, as soon as there is a connection.
-    pub async fn dial(&self, follower: BrokerId) -> Rc<SimLink> {
-        // That takes its time in any case.
+    /// Opens a link as soon as there is a connection. Fails if an attempt to connect fails first.
+    pub async fn dial(&self, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
+        // Dialing never completes at once.
         yield_now().await;
         loop {
-            let signal = {
+            let (dialer, attempt) = oneshot::channel();
+            {
                 let mut peers = self.peers.borrow_mut();
-                let peer = peers.entry(follower).or_default();
+                let peer = peers.entry(node).or_default();
                 if let Some((connection, takes)) = peer.connection {
                     let number = self.next_number.replace(self.next_number.get() + 1);
-                    let link = self.open(follower, (self.me, number), connection, takes);
-                    link.tell(LinkPart::Opened { takes: self.takes });
-                    return link;
+                    let link = self.open(node, (self.me, number), connection, purpose, takes);
+                    link.tell(LinkPart::Opened { purpose, takes: self.takes });
+                    return Ok(link);
                 }
-                Rc::clone(&peer.connected)
-            };
-            signal.wait().await;
+                peer.dialers.push(dialer);
+            }
+            attempt.await.map_err(|_| LinkError::Closed)??;
         }
     }
 
-    fn open(&self, peer: BrokerId, id: (BrokerId, u64), connection: u64, there: usize) -> Rc<SimLink> {
+    fn open(
+        &self,
+        peer: BrokerId,
+        id: (BrokerId, u64),
+        connection: u64,
+        purpose: Purpose,
+        there: usize,
+    ) -> Rc<SimLink> {
+        // Only replication splits what it sends to fit the small limits.
+        let (here, there) =
+            if purpose == Purpose::Replication { (self.takes, there) } else { (usize::MAX, usize::MAX) };
         let link = Rc::new(SimLink {
             peer,
-            leader: id.0,
+            dialer: id.0,
             number: id.1,
             connection,
-            limits: Limits { here: self.takes, there, is_said: true },
+            limits: Limits { here, there, is_said: true },
             incoming: RefCell::default(),
             is_closed: Cell::new(false),
             signal: WakeSignal::new(),
@@ -200,13 +228,13 @@ impl Links {
         link
     }
 
-    /// Something has come on a link. Answers with one that a leader has opened, and its number here.
-    pub fn received(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, u64)> {
-        let LinkMessage { leader, number, connection, part } = message;
-        let id = (leader, number);
-        if let LinkPart::Opened { takes } = part {
+    /// Something has come on a link. Returns a link that the peer just opened, with its purpose and its local number.
+    pub fn received(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, Purpose, u64)> {
+        let LinkMessage { dialer, number, connection, part } = message;
+        let id = (dialer, number);
+        if let LinkPart::Opened { purpose, takes } = part {
             self.taken_in.set(self.taken_in.get() + 1);
-            return Some((self.open(from, id, connection, takes), self.taken_in.get()));
+            return Some((self.open(from, id, connection, purpose, takes), purpose, self.taken_in.get()));
         }
         // Without a link it is late.
         let link = self.links.borrow().get(&id).cloned()?;

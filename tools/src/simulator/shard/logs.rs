@@ -1,7 +1,8 @@
-//! What outlives a broker's processes: the disk with its logs, and what the store has said of them.
+//! What outlives a broker's processes: its disks, and what the store has said of its logs.
 
 use std::rc::Rc;
 
+use broker_engine::controller::ControllerConfig;
 use broker_engine::replication::FrameSizes;
 use coord::group::Now;
 use coord::types::BrokerId;
@@ -11,6 +12,7 @@ use storage::{LogConfig, Offset, PartitionLog, StoreConfig, TopicIdPartition};
 use uuid::Uuid;
 
 use super::content::Content;
+use super::controller::{MetadataStorage, controller_config};
 use super::event::{ClientRequest, Event};
 use super::host::{Character, Shard};
 use super::known::{self, Known, KnownLog};
@@ -20,10 +22,20 @@ use crate::simulator::faults::Profile;
 use crate::simulator::random::Random;
 use crate::simulator::settings::Settings;
 
+/// The disks that a process starts with.
+pub(super) struct Disks {
+    pub logs: SimDisk,
+    pub metadata: MetadataStorage,
+    /// The log disk was replaced with an empty one, but the metadata was kept.
+    pub has_lost_logs: bool,
+}
+
 /// See the module.
 pub struct Logs {
     disk: SimDisk,
-    config: StoreConfig,
+    metadata: MetadataStorage,
+    controller_config: ControllerConfig,
+    pub(super) config: StoreConfig,
     log_config: LogConfig,
     /// Of its processes; each has chances of its own.
     character: Character,
@@ -77,6 +89,8 @@ impl Logs {
         };
         Logs {
             disk: SimDisk::new(random.bits()),
+            metadata: MetadataStorage::new(random.bits()),
+            controller_config: controller_config(me, settings),
             config,
             log_config,
             character,
@@ -93,13 +107,24 @@ impl Logs {
         self.character.takes
     }
 
-    /// A process begins.
-    pub fn begin_life(&mut self, seed: u64, conditions: Conditions) {
+    /// A process begins. `is_wiped` means that the controller has not yet learned of the last [`Logs::wipe`].
+    pub fn begin_life(&mut self, seed: u64, conditions: Conditions, is_wiped: bool) {
         let timers = Timers::new(seed, self.sync_us, conditions);
         let of_disk = timers.clone();
         self.disk.set_pace(move |op| of_disk.disk_operation(op));
+        let of_metadata = timers.clone();
+        self.metadata.disk.set_pace(move |op| of_metadata.write_through_operation(op));
+        let has_lost_logs = is_wiped && self.controller_config.is_controller;
+        let disks = Disks { logs: self.disk.clone(), metadata: self.metadata.clone(), has_lost_logs };
         let character = Character { seed: !seed, ..self.character };
-        self.life = Some(Life::new(character, self.log_config.clone(), timers, conditions.now_us));
+        self.life = Some(Life::new(
+            character,
+            self.controller_config.clone(),
+            disks,
+            self.log_config.clone(),
+            timers,
+            conditions.now_us,
+        ));
         self.set_full(conditions.is_full);
     }
 
@@ -117,9 +142,9 @@ impl Logs {
         self.shard().now.set(now);
     }
 
-    /// Opens the store with the logs that the shard's image gives to it, and follows the metadata from then on. [`Event::Opened`] says when it is open.
-    pub fn open(&self) {
-        self.life().open(self.disk.clone(), self.config.clone());
+    /// Starts the broker. [`Event::Opened`] reports when it is registered and its store is open.
+    pub fn start(&self) {
+        self.life().start(self.config.clone());
     }
 
     /// The logs that there are.
@@ -261,10 +286,15 @@ impl Logs {
         self.life = None;
         self.is_disk_failing = false;
         self.disk = self.disk.crash(Survival::AnySubset, random);
+        self.metadata.disk = self.metadata.disk.crash(Survival::AnySubset, !random);
     }
 
-    /// Another, empty disk.
+    /// Replaces the log disk with an empty one. A voter keeps its metadata: without it, an operator would have to remove it from the quorum.
     pub fn wipe(&mut self, seed: u64) {
+        if !self.controller_config.is_controller {
+            self.metadata = MetadataStorage::new(!seed);
+            self.metadata.is_replacement = true;
+        }
         self.disk = SimDisk::new(seed);
         self.known.clear();
     }

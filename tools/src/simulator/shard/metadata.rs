@@ -1,24 +1,20 @@
 //! The shard as it follows the metadata: its logs, replicas and coordinators come and go by the broker's own code.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::coordinators::kinds::{self, Change};
-use broker_engine::metadata::backlog::{Committed, next_batch};
+use broker_engine::metadata::MetadataHost;
 use broker_engine::metadata::shard_image::ShardImage;
-use broker_engine::metadata::{MetadataHost, follow};
-use broker_engine::replication::Host;
 use broker_engine::znodes::home;
 use coord::config::{ReplicationConfig, TopicDefaults, replication_config};
 use coord::group::GroupCoordinator;
-use coord::metadata::ReplayError;
 use coord::replica::ReplicaConfig;
 use coord::transaction::TransactionCoordinator;
 use coord::znode::ZnodeCoordinator;
 use storage::store::CommitEvent;
-use storage::{LogConfig, PartitionLog, TopicIdPartition, WakeSignal};
+use storage::{LogConfig, PartitionLog, TopicIdPartition};
 
 use super::cleaning::compacted;
 use super::content::Content;
@@ -27,59 +23,9 @@ use super::host::Shard;
 use crate::simulator::message::{CLEANUP_POLICY, COMPACT};
 use crate::simulator::settings;
 
-/// What is committed and has yet to take effect in a shard.
-#[derive(Default)]
-pub(super) struct Following {
-    /// The logs are open, or about to be: from now on they follow what is committed.
-    has_begun: Cell<bool>,
-    backlog: RefCell<VecDeque<Committed>>,
-    news: Rc<WakeSignal>,
-}
-
-impl Shard {
-    /// Takes what is committed. While there are no logs, only the image changes; later it waits for its turn. [`Event::Applied`] says when it has taken effect.
-    pub fn take(&self, committed: Committed) -> Result<(), ReplayError> {
-        if self.following.has_begun.get() {
-            self.following.backlog.borrow_mut().push_back(committed);
-            self.following.news.wake();
-            return Ok(());
-        }
-        let index = committed.index();
-        self.image.take(committed)?;
-        self.tell(Event::Applied(index));
-        Ok(())
-    }
-
-    /// What is committed from now on waits until the logs are open.
-    pub(super) fn begin_to_follow(&self) {
-        self.following.has_begun.set(true);
-    }
-
-    /// The logs are open: the shard takes part in replication, has coordinators, and follows what is committed.
-    pub(super) async fn follow_metadata(self: &Rc<Self>) {
-        self.tell_coordinators(Change::LogsOpened);
-        self.tell_coordinators(Change::AppendsPossible);
-        assert!(
-            broker_engine::metadata::replicas::open(self),
-            "logs are opened when the broker is registered"
-        );
-        loop {
-            let next = next_batch(&mut self.following.backlog.borrow_mut());
-            let Some((index, batch)) = next else {
-                self.following.news.wait().await;
-                continue;
-            };
-            if let Err(error) = follow::take_batch(self, batch).await {
-                return self.fail(error.to_string());
-            }
-            self.tell(Event::Applied(index));
-        }
-    }
-}
-
 impl MetadataHost for Shard {
     fn shard_image(&self) -> &ShardImage {
-        &self.image
+        &self.metadata.image
     }
 
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {

@@ -1,14 +1,15 @@
-//! The shard of each simulated broker: the broker's own replication and hosted coordinators over storage's own store, on a disk that outlives its processes.
+//! The shard of each simulated broker: the broker's own controller, replication and hosted coordinators over storage's own store, on a disk that outlives its processes.
 //!
 //! | module | owns |
 //! |---|---|
 //! | [`logs`] | the disk, and what outlives a process |
 //! | [`life`] | the tasks of one process, and the executor that runs them |
 //! | [`host`] | what the shard is to the broker's replication |
+//! | [`controller`] | what it is to the broker's controller |
 //! | [`metadata`] | what it is to the broker's code that follows the metadata |
 //! | [`coordinators`], [`transactions`], [`znodes`] | what it is to the broker's coordinators of groups and of transactions, and to the tree of znodes |
 //! | [`cleaning`] | compaction |
-//! | [`link`], [`asking`] | replication's links to other brokers, and what is asked of them about transactions |
+//! | [`link`], [`asking`] | links to other brokers, and what is asked of them about transactions |
 //! | [`event`] | what the shard tells of itself |
 //! | [`known`], [`content`] | what the store has said of its logs, and what logs consist of |
 //! | [`timers`] | virtual time for tasks |
@@ -16,6 +17,7 @@
 mod asking;
 mod cleaning;
 mod content;
+mod controller;
 mod coordinators;
 mod event;
 mod host;

@@ -4,16 +4,19 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use broker_engine::controller::ControllerHost;
 use broker_engine::coordinators::hosted::PartitionState;
 use broker_engine::coordinators::marker;
 use broker_engine::data::host::AppendHost;
 use broker_engine::metadata::MetadataHost;
-use broker_engine::metadata::backlog::Committed;
+use broker_engine::metadata::backlog::Batch;
 use broker_engine::replication::Host;
 use coord::coordinator::Now;
 use coord::group::GroupCoordinator;
 use coord::metadata::{BrokerRegistration, MetadataImage, MetadataRecord, PartitionImage};
 use coord::types::BrokerId;
+use futures::StreamExt;
+use futures::channel::mpsc;
 use protocol::records::{
     BatchBuilder, BatchOptions, EndTxnMarker, Origin, ValidationLimits, end_txn_marker, validate,
 };
@@ -21,6 +24,7 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 use storage::{AppendContext, LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
+use super::life;
 use super::{Conditions, Event, Logs};
 use crate::simulator::faults::Profile;
 use crate::simulator::message::OFFSETS_TOPIC;
@@ -36,6 +40,8 @@ struct Broker {
     now_us: u64,
     /// What the controller has, always up to date.
     committed: MetadataImage,
+    /// What the shard applies next, in place of a quorum.
+    batches: mpsc::UnboundedSender<Batch>,
     index: u64,
     applied: u64,
     /// Logs that were made and deleted, in order.
@@ -48,19 +54,35 @@ impl Broker {
         let mut random = Random::new(1);
         let mut profile = Profile::draw(&mut random);
         profile.sync_us = 1_000;
-        let logs = Logs::new(ME, &profile, &Settings::default(), &mut random);
-        let committed = MetadataImage::new();
-        let mut broker = Broker { logs, now_us: 0, committed, index: 0, applied: 0, history: Vec::new() };
-        broker.logs.begin_life(7, Conditions::default());
-        broker.commit([MetadataRecord::RegisterBroker(BrokerRegistration {
+        let mut logs = Logs::new(ME, &profile, &Settings::default(), &mut random);
+        logs.begin_life(7, Conditions::default(), false);
+        let mut committed = MetadataImage::new();
+        let registration = MetadataRecord::RegisterBroker(BrokerRegistration {
             id: ME,
             incarnation_id: Uuid::from_u128(1),
             broker_epoch: 0,
             fenced: false,
             rack: None,
             endpoints: Vec::new(),
-        })]);
-        broker.logs.open();
+        });
+        committed.replay(&registration).unwrap();
+        let (shard, config) = (Rc::clone(logs.shard()), logs.config.clone());
+        shard.shard_image().replace(Rc::new(committed.clone()));
+        let (batches, queued) = mpsc::unbounded();
+        logs.shard().spawn(Box::pin(async move {
+            shard.remove_deleted(shard.disks.logs.clone()).await.unwrap();
+            life::open(&shard, config).await.unwrap();
+            let mut queued = queued.enumerate();
+            while let Some((before, batch)) = queued.next().await {
+                match batch {
+                    Batch::Records(records) => shard.take_records(records.into()).await.unwrap(),
+                    Batch::Image(image) => shard.take_image(*image).await.unwrap(),
+                }
+                shard.tell(Event::Applied(before as u64 + 1, shard.image()));
+            }
+        }));
+        let mut broker =
+            Broker { logs, now_us: 0, committed, batches, index: 0, applied: 0, history: Vec::new() };
         broker.commit([MetadataRecord::NoOp]);
         broker.settle();
         broker
@@ -71,7 +93,7 @@ impl Broker {
         let records = records.into();
         self.index += 1;
         self.committed.replay_all(&records).unwrap();
-        self.logs.shard().take(Committed::Entry(self.index, records)).unwrap();
+        self.batches.unbounded_send(Batch::Records(records)).unwrap();
     }
 
     /// The same, but the shard gets a snapshot in the place of the entry.
@@ -79,7 +101,7 @@ impl Broker {
         self.index += 1;
         self.committed.replay_all(records).unwrap();
         let image = Box::new(self.committed.clone());
-        self.logs.shard().take(Committed::Snapshot(self.index, image)).unwrap();
+        self.batches.unbounded_send(Batch::Image(image)).unwrap();
     }
 
     /// Lets the shard do what it can without the disk, or what the disk has done meanwhile.
@@ -92,7 +114,7 @@ impl Broker {
             match event {
                 Event::Created(id, _) => self.history.push((id, true)),
                 Event::Deleted(id) => self.history.push((id, false)),
-                Event::Applied(index) => self.applied = index,
+                Event::Applied(index, _) => self.applied = index,
                 Event::Failed(why) | Event::Broken(_, why) => panic!("{why}"),
                 _ => {}
             }

@@ -76,6 +76,11 @@ impl Timers {
         woken.map(|_| ()).boxed_local()
     }
 
+    /// Takes as long as one operation on `metadata.log`, whose writes include their sync.
+    pub fn write_through_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
+        self.disk_operation(if op == SimOp::Write { SimOp::Sync } else { op })
+    }
+
     /// Takes as long as one operation of the disk.
     pub fn disk_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
         let is_slow = self.conditions.get().is_slow;

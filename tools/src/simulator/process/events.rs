@@ -1,13 +1,14 @@
-//! What the shard tells of its replicas and logs, and who has to hear of it: the controller, clients, and the oracle.
+//! Passes what the shard reports about the quorum, its replicas and its logs to other brokers, clients and the oracle.
 
-use broker_engine::data::host::AppendHost;
+use broker_engine::replication::Host;
+use coord::metadata::decode_entry;
 use coord::replica::Role;
 use coord::types::LeaderEpoch;
 use storage::{Offset, TopicIdPartition};
 
 use super::serve::fetched;
-use super::{Env, Message, Out, Process, Registration};
-use crate::simulator::message::{Address, Command};
+use super::{Env, Message, Out, Process};
+use crate::simulator::message::Address;
 use crate::simulator::shard::Event;
 
 impl Process {
@@ -19,17 +20,36 @@ impl Process {
             Event::Deleted(id) => {
                 env.trace.note_partition(id, || format!("broker {} drops {id}", self.id));
             }
-            Event::Applied(index) => {
-                self.applied = index;
-                env.oracle.image_at(self.id, index, &env.shard.shard().image());
-            }
-            Event::HighWatermark(id, epoch, to) => self.high_watermark_advanced(id, epoch, to, env),
-            Event::Role(id, epoch, role) => self.role_changed(id, epoch, role, env),
-            Event::Proposal(partition, proposal) => {
-                if let Registration::Registered(broker_epoch) = self.registration {
-                    self.command(Command::Alter { broker: self.id, broker_epoch, partition, proposal }, env);
+            Event::QuorumLeader(change) => {
+                if change.leader.is_some() {
+                    env.oracle.quorum_leads(change.term, change.leader);
+                    env.trace.note(|| {
+                        format!(
+                            "broker {} sees controller {} of term {}",
+                            self.id, change.leader, change.term
+                        )
+                    });
                 }
             }
+            Event::ControllerActivated => {
+                env.oracle.count("active controllers", 1);
+                env.trace.note(|| format!("broker {} is the active controller", self.id));
+            }
+            Event::EntryCommitted(entry) => {
+                env.oracle.entry_committed(self.id, &entry);
+                env.trace.note(|| {
+                    let records = decode_entry(&entry.data).unwrap_or_default();
+                    format!("broker {} commits {:?} {records:?}", self.id, entry.position)
+                });
+            }
+            Event::SnapshotRestored(position) => {
+                env.oracle.count("quorum snapshots restored", 1);
+                env.trace.note(|| format!("broker {} restores a snapshot at {position:?}", self.id));
+            }
+            Event::Applied(index, image) => env.oracle.image_at(self.id, index, &image),
+            Event::Replaced => env.out.push(Out::Exit("its registration has been replaced")),
+            Event::HighWatermark(id, epoch, to) => self.high_watermark_advanced(id, epoch, to, env),
+            Event::Role(id, epoch, role) => self.role_changed(id, epoch, role, env),
             Event::Read { id, request: (client, number), result, aborted, .. } => {
                 let response = fetched(id, result, aborted, env);
                 env.out.push(Out::Send(client, Message::Response(number, response)));
@@ -87,7 +107,7 @@ impl Process {
     }
 
     fn role_changed(&self, id: TopicIdPartition, epoch: LeaderEpoch, role: Role, env: &mut Env<'_>) {
-        let Registration::Registered(broker_epoch) = self.registration else { return };
+        let Some(broker_epoch) = env.shard.shard().replicas().broker_epoch() else { return };
         if let Role::Leader { .. } = role
             && let Some(known) = env.shard.known(id)
         {

@@ -1,0 +1,112 @@
+//! The settings of the controller shell. The broker derives them from its configuration; the simulator uses shorter timeouts and smaller limits.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use broker_config::{HostPort, SecurityProtocol};
+use broker_transport::cluster::CLUSTER_LISTENER;
+use coord::metadata::Endpoint;
+use coord::planted::Planted;
+use coord::security::UserLine;
+use coord::types::BrokerId;
+
+use crate::node::BrokerInfo;
+
+/// Settings that do not change while the node runs.
+#[derive(Clone)]
+pub struct ControllerConfig {
+    /// The directory that contains `metadata.log`.
+    pub data_dir: PathBuf,
+    /// The number of shards of this node.
+    pub shards: usize,
+    /// Whether `process_roles` includes `broker`.
+    pub is_broker: bool,
+    /// Whether `process_roles` includes `controller`.
+    pub is_controller: bool,
+    /// The advertised client listeners.
+    pub client_endpoints: Vec<Endpoint>,
+    /// The advertised listener for links between nodes; `None` on a standalone node.
+    pub cluster_endpoint: Option<Endpoint>,
+    /// `broker_rack`
+    pub rack: Option<String>,
+    /// The ids in `controller_quorum_voters`, in the configured order.
+    pub voters: Vec<BrokerId>,
+    /// Whether the node forms a cluster with other brokers that it discovered on its machine.
+    pub has_local_peers: bool,
+    /// `controller_quorum_election_timeout_ms`
+    pub election_timeout: Duration,
+    /// `broker_heartbeat_interval_ms`
+    pub heartbeat_interval: Duration,
+    /// `broker_session_timeout_ms`
+    pub session_timeout: Duration,
+    /// `leader_imbalance_check_interval_seconds`; `None` if automatic leader rebalancing is disabled.
+    pub leader_rebalance_interval: Option<Duration>,
+    /// The maximum number of leaders that one rebalance moves.
+    pub leader_moves_max: usize,
+    /// `delegation_token_expiry_check_interval_ms`; `None` if delegation tokens are disabled.
+    pub token_expiry_interval: Option<Duration>,
+    /// The users to create in a cluster that has none.
+    pub bootstrap_users: Vec<UserLine>,
+    /// The maximum size of the entries in one quorum message.
+    pub message_bytes_max: u64,
+    /// A snapshot replaces the entries of `metadata.log` once it is this large and has doubled since the last snapshot.
+    pub snapshot_bytes_min: u64,
+    /// The rule that a simulation disables; none in a broker.
+    pub planted: Planted,
+}
+
+impl ControllerConfig {
+    /// The settings of a broker process.
+    pub fn new(info: &BrokerInfo) -> Self {
+        let config = &info.config;
+        let endpoint = |name: &str, address: &HostPort, protocol: SecurityProtocol| Endpoint {
+            listener: name.to_owned(),
+            host: address.host.clone(),
+            port: address.port,
+            security_protocol: protocol.number(),
+        };
+        let listeners = info.listeners.iter();
+        ControllerConfig {
+            data_dir: config.data_dir.clone(),
+            shards: info.shards(),
+            is_broker: config.process_roles.broker(),
+            is_controller: config.process_roles.controller(),
+            client_endpoints: listeners
+                .map(|listener| endpoint(&listener.name, &listener.advertised, listener.protocol))
+                .collect(),
+            cluster_endpoint: info
+                .cluster
+                .as_ref()
+                .map(|cluster| endpoint(CLUSTER_LISTENER, &cluster.advertised, SecurityProtocol::Plaintext)),
+            rack: config.broker_rack.clone(),
+            voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
+            has_local_peers: info.has_neighbours,
+            election_timeout: Duration::from_millis(config.controller_quorum_election_timeout_ms.into()),
+            heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms.into()),
+            session_timeout: Duration::from_millis(config.broker_session_timeout_ms.into()),
+            leader_rebalance_interval: config
+                .auto_leader_rebalance_enable
+                .then(|| Duration::from_secs(config.leader_imbalance_check_interval_seconds.into())),
+            leader_moves_max: 1000,
+            token_expiry_interval: info
+                .token_key
+                .is_some()
+                .then(|| Duration::from_millis(config.delegation_token_expiry_check_interval_ms)),
+            bootstrap_users: info.first_users.clone(),
+            message_bytes_max: 1 << 20,
+            snapshot_bytes_min: 1 << 20,
+            planted: Planted::default(),
+        }
+    }
+
+    /// Whether the node is a quorum of one, without links.
+    pub(super) fn is_standalone(&self) -> bool {
+        self.cluster_endpoint.is_none()
+    }
+}
+
+/// A duration in the unit of the host's clock.
+pub(super) fn millis(duration: Duration) -> i64 {
+    // Leaves room to add the result to a reading of the clock.
+    duration.as_millis().min(i64::MAX as u128 / 2) as i64
+}

@@ -1,0 +1,71 @@
+//! Requests of the admin client. Like the broker's handlers, they submit a decision to the active controller and wait until it is applied.
+
+use std::rc::Rc;
+
+use broker_engine::controller::ControllerError;
+use broker_engine::controller::commands::{submit, submit_view};
+use broker_engine::replication::Host;
+use coord::CoordError;
+use coord::config::ConfigResourceType;
+use coord::group::GroupConfig;
+use coord::metadata::decide::{
+    AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, CreateTopicsOptions, ElectionType,
+    Reassignment, alter_replica_configs, create_topics, elect_replica_leader, reassign_partition,
+};
+
+use crate::simulator::message::{AdminCommand, Response};
+use crate::simulator::shard::{ClientRequest, Shard};
+
+/// Runs a command. It fails on any node but the active controller.
+pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, command: AdminCommand) {
+    let responding = Rc::clone(shard);
+    shard.spawn(Box::pin(async move {
+        let is_done = run(&responding, command).await.is_ok();
+        responding.answer(client, number, if is_done { Response::Done } else { Response::Failed });
+    }));
+}
+
+async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerError> {
+    match command {
+        AdminCommand::CreateTopics(topics) => {
+            let options = CreateTopicsOptions {
+                validate_only: false,
+                default_partitions: 1,
+                default_replication_factor: 3,
+            };
+            // All or nothing: clients take a partial set of topics for the whole.
+            let created = submit(shard, move |image, context| {
+                let decision = create_topics(image, &topics, options, context)?;
+                let mut errors = decision.reply.iter().filter_map(|(_, outcome)| outcome.as_ref().err());
+                match errors.find(|error| !matches!(error, CoordError::TopicAlreadyExists(_))) {
+                    Some(error) => Err(error.clone()),
+                    None => Ok(decision),
+                }
+            });
+            created.await.map(drop)
+        }
+        AdminCommand::SetMinInsync(topic, value) => {
+            let change = ConfigChange {
+                name: "min.insync.replicas".to_owned(),
+                op: ConfigOp::Set,
+                value: Some(value.to_string()),
+            };
+            let resource = AlterConfigs {
+                resource_type: ConfigResourceType::Topic,
+                resource_name: topic,
+                edit: ConfigEdit::Incremental(vec![change]),
+            };
+            let rules = ConfigRules { read_only: Default::default(), group: GroupConfig::default() };
+            let altered =
+                submit_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
+            Ok(altered.await?.remove(0)?)
+        }
+        AdminCommand::Reassign(id, target) => {
+            let reassignment = target.map_or(Reassignment::Cancel, Reassignment::To);
+            submit_view(shard, move |view| reassign_partition(view, id, &reassignment, true)).await
+        }
+        AdminCommand::ElectPreferred(id) => {
+            submit_view(shard, move |view| elect_replica_leader(view, id, ElectionType::Preferred)).await
+        }
+    }
+}
