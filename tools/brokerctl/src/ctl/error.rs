@@ -179,7 +179,7 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
             "the group uses an incompatible protocol, such as Kafka Connect's; use another group, or omit --group"
         }
         ErrorCode::GROUP_MAX_SIZE_REACHED => {
-            "the broker setting group.max.size (consumer.group.max.size) limits the number of members"
+            "the broker setting group.max.size or group.consumer.max.size limits the number of members"
         }
         ErrorCode::INVALID_CONFIG => {
             "'brokerctl config get KIND NAME --all --verbose' lists all configs with their types and documentation"
