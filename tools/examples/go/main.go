@@ -1,4 +1,4 @@
-// Writes lines to a topic, and reads them as a member of a group.
+// Produces lines to a topic, and consumes them as a member of a consumer group.
 //
 // usage: orders produce TOPIC < lines of key:value
 //
@@ -54,7 +54,7 @@ func connect(options ...kgo.Opt) (*kgo.Client, error) {
 }
 
 func produce(ctx context.Context, topic string, lines io.Reader) error {
-	// Idempotent without further words: what is sent again after a broken connection is not written twice.
+	// The producer is idempotent by default, so retries do not create duplicates.
 	client, err := connect(kgo.DefaultProduceTopic(topic))
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func produce(ctx context.Context, topic string, lines io.Reader) error {
 	scanner := bufio.NewScanner(lines)
 	for scanner.Scan() {
 		key, value, _ := strings.Cut(scanner.Text(), ":")
-		// Blocks while too much is under way.
+		// Blocks while the client's buffer is full.
 		client.Produce(ctx, kgo.KeyStringRecord(key, value), failure.Promise())
 	}
 	if err := scanner.Err(); err != nil {
@@ -81,14 +81,14 @@ func consume(ctx context.Context, topic, group string, count int) error {
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		// Only what we have marked is committed: every five seconds, before partitions go to another member, and at the end.
+		// Commit only marked records: every five seconds, before a rebalance, and on exit.
 		kgo.AutoCommitMarks(),
 		kgo.BlockRebalanceOnPoll(),
 	)
 	if err != nil {
 		return err
 	}
-	// Leaves the group, so that the others need not wait for our session's end.
+	// Leave the group, so that it rebalances without waiting for the session timeout.
 	defer client.CloseAllowingRebalance()
 	for done := 0; done != count; {
 		most := 100
@@ -113,7 +113,7 @@ func consume(ctx context.Context, topic, group string, count int) error {
 		client.MarkCommitRecords(fetches.Records()...)
 		client.AllowRebalance()
 	}
-	// Ctrl-C has cancelled ctx; what was printed is committed all the same.
+	// Ctrl-C cancels ctx, but the printed records must still be committed.
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return client.CommitMarkedOffsets(last)

@@ -1,4 +1,4 @@
-"""Writes lines to a topic, and reads them as a member of a group.
+"""Produces lines to a topic, and consumes them as a member of a consumer group.
 
 usage: orders.py produce TOPIC < lines of key:value
        orders.py consume TOPIC GROUP [COUNT]
@@ -14,7 +14,7 @@ BOOTSTRAP = os.environ.get("BOOTSTRAP", "127.0.0.1:9092")
 
 
 def produce(topic, lines):
-    # Idempotent: what is sent again after a broken connection is not written twice.
+    # With idempotence, retries do not create duplicates.
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "enable.idempotence": True})
     failures = []
 
@@ -29,12 +29,12 @@ def produce(topic, lines):
                 producer.produce(topic, key=key, value=value, on_delivery=delivered)
                 break
             except BufferError:
-                # The queue is full: wait until the broker has taken some.
+                # The local queue is full: wait for deliveries to complete.
                 producer.poll(1)
         producer.poll(0)
     producer.flush()
     if failures:
-        sys.exit(f"{len(failures)} records were not written, the first: {failures[0]}")
+        sys.exit(f"{len(failures)} records were not delivered; first error: {failures[0]}")
 
 
 def consume(topic, group, count):
@@ -42,14 +42,14 @@ def consume(topic, group, count):
         "bootstrap.servers": BOOTSTRAP,
         "group.id": group,
         "auto.offset.reset": "earliest",
-        # We say ourselves what has been done.
+        # Commit manually, after the records have been processed.
         "enable.auto.commit": False,
     })
     stopped = []
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: stopped.append(True))
 
-    # Before partitions go to another member, it must know how far we are.
+    # Commit before a rebalance, so that the next owner resumes at the right offsets.
     def revoked(consumer, partitions):
         commit(consumer)
 
@@ -68,7 +68,7 @@ def consume(topic, group, count):
             done += 1
         commit(consumer)
     finally:
-        # Leaves the group, so that the others need not wait for our session's end.
+        # Leave the group, so that it rebalances without waiting for the session timeout.
         consumer.close()
 
 
@@ -76,7 +76,7 @@ def commit(consumer):
     try:
         consumer.commit(asynchronous=False)
     except KafkaException as error:
-        # Nothing new has been read.
+        # _NO_OFFSET means that nothing was consumed since the last commit.
         if error.args[0].name() != "_NO_OFFSET":
             raise
 
