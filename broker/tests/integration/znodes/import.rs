@@ -196,3 +196,12 @@ fn a_missing_parent_and_an_oversized_node_are_named_with_their_remedies() {
     assert!(message.contains("/old/config") && message.contains("zookeeper_frame_bytes_max"), "{message}");
     znodes(&target, "import - --into /old", &line("x")).expect("imported");
 }
+
+#[test]
+fn setting_a_znode_without_a_parent_names_the_cause() {
+    let broker = start_source();
+    let (code, message) = znodes(&broker, "set /app/config x", "").expect_err("no parent");
+    assert!(code == 4 && message.contains("the parent of znode /app/config"), "{code}: {message}");
+    znodes(&broker, "set /app x", "").expect("set");
+    znodes(&broker, "set /app/config x", "").expect("set");
+}

@@ -272,7 +272,12 @@ fn set(client: &mut Zookeeper, path: &str, data: &[u8], version: Option<i32>) ->
     let change = Request::Op(Op::SetData { path, data: Some(data), version: version.unwrap_or(-1) });
     match client.ask(&change, |_| ()) {
         Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) if version.is_none() => {
-            create(client, path, Some(data), vec![Acl::OPEN]).map_err(CtlError::from)
+            create(client, path, Some(data), vec![Acl::OPEN]).map_err(|error| match error {
+                ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. } => {
+                    CtlError::NotFound(format!("the parent of znode {path} does not exist; create it first"))
+                }
+                other => other.into(),
+            })
         }
         changed => changed.map_err(CtlError::from),
     }
