@@ -7,7 +7,7 @@ use protocol::messages::*;
 use protocol::{ApiKey, ErrorCode};
 
 use super::mock::{Call, Cluster, Reply, run};
-use crate::{AbortError, AbortRisk, PartitionsByBroker, TopicPartition};
+use crate::{AbortError, AbortRisk, PartitionsByBroker, TopicPartition, TransactionalProducer};
 
 const START: i64 = 5;
 
@@ -160,4 +160,16 @@ fn the_next_transaction_of_the_producer_is_never_aborted() {
         });
         assert!(matches!(abort(&cluster, START, force), Err(AbortError::Ended(_))));
     }
+}
+
+#[test]
+fn a_transaction_ends_after_its_coordinator_and_only_bootstrap_broker_fails() {
+    let cluster = Cluster::new(&[1]);
+    cluster.on(ApiKey::InitProducerId, |_, call| call.reply(&InitProducerIdResponse::default()));
+    cluster.on(ApiKey::EndTxn, |_, call| call.reply(&EndTxnResponse::default()));
+    let mut producer = run(TransactionalProducer::init(cluster.client(), "id")).expect("initialized");
+    cluster.down.borrow_mut().insert(1);
+    cluster.coordinator.set(3);
+    run(producer.end(true, |_| {})).expect("committed");
+    assert_eq!(cluster.receivers(ApiKey::EndTxn), [3]);
 }

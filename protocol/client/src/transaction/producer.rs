@@ -56,6 +56,8 @@ impl<T: Transport> TransactionalProducer<T> {
         client: Client<T>,
         transactional_id: &str,
     ) -> Result<TransactionalProducer<T>, ClientError> {
+        // Learn the other brokers, in case the bootstrap broker is the coordinator and fails.
+        client.brokers().await?;
         let connection = client.dedicated_connection(CoordinatorType::Transaction, transactional_id).await?;
         let mut producer = TransactionalProducer {
             client,
