@@ -130,7 +130,10 @@ impl<T: Transport> Client<T> {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), ClientError> {
-        if let Some(description) = self.find_group(group).await? {
+        // The empty group id can have offsets, but cannot be joined or described.
+        if !group.is_empty()
+            && let Some(description) = self.find_group(group).await?
+        {
             description.require_inactive()?;
         }
         if offsets.is_empty() {

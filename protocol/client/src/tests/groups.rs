@@ -95,6 +95,15 @@ fn offsets_are_reset_only_if_the_group_is_known_to_have_no_members() {
 }
 
 #[test]
+fn offsets_of_the_empty_group_id_are_reset_without_describing_it() {
+    let cluster = Cluster::new(&[1]);
+    cluster.on(ApiKey::OffsetCommit, |_, call| call.reply(&OffsetCommitResponse::default()));
+    let offsets = BTreeMap::from([(TopicPartition::new("t", 0), 5)]);
+    run(cluster.client().reset_offsets("", &offsets)).expect("committed");
+    assert_eq!(cluster.receivers(ApiKey::OffsetCommit), [1]);
+}
+
+#[test]
 fn a_member_heartbeats_at_the_interval_and_rejoins_when_fenced() {
     let cluster = Cluster::new(&[1]);
     cluster.on(ApiKey::ConsumerGroupHeartbeat, |_, call| {
