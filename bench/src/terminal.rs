@@ -10,7 +10,7 @@ pub fn print(text: &str) -> Result<(), BenchError> {
     print_to(&mut io::stdout().lock(), text)
 }
 
-/// [`print`] to any writer.
+/// `print` to any writer.
 pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

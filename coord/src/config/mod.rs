@@ -8,7 +8,7 @@
 //! - [`resource`]: what configs belong to;
 //! - [`throttle`]: which replicas are throttled;
 //! - [`resolve`]: the values in force for one topic, with their sources;
-//! - [`log_config`]: the same as storage's typed `LogConfig`.
+//! - `log_config`: the same as storage's typed `LogConfig`.
 //!
 //! A config of a topic either works or is refused when it is set: nothing is accepted and ignored.
 

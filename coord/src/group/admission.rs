@@ -1,4 +1,4 @@
-//! Checks requests against the memory limits of [`memory`](super::memory) before they change anything.
+//! Checks requests against the memory limits of [`memory`] before they change anything.
 
 use protocol::ErrorCode;
 use protocol::messages::{JoinGroupRequest, SyncGroupRequest};

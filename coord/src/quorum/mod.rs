@@ -5,7 +5,7 @@
 //! | [`node`] | [`QuorumNode`]: one controller's side of it; inputs in, [`Output`] out |
 //! | [`output`] | what the shell has to make durable, send and replay |
 //! | [`journal`] | the records that a controller keeps on disk, and recovery from them |
-//! | [`log`] | entries and snapshot in memory, as Raft reads them |
+//! | `log` | entries and snapshot in memory, as Raft reads them |
 //! | [`message`] | what controllers say to each other, in an encoding with limits |
 //! | [`membership`] | adding and removing controllers |
 //!

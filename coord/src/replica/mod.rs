@@ -2,13 +2,13 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`partition`] | [`Replica`]: one replica of one partition; takes every input and is follower, leader, or neither |
-//! | [`leading`], [`leader`] | what a leader does; what it knows of its followers |
-//! | [`in_sync`] | who is in sync: proposals to the controller, and who counts until they are answered |
-//! | [`following`], [`follower`] | what a follower does; does a batch continue the log, what must go |
-//! | [`positions`] | the log as replication sees it: epochs, ends, what is durable |
+//! | `partition` | [`Replica`]: one replica of one partition; takes every input and is follower, leader, or neither |
+//! | `leading`, `leader` | what a leader does; what it knows of its followers |
+//! | `in_sync` | who is in sync: proposals to the controller, and who counts until they are answered |
+//! | `following`, `follower` | what a follower does; does a batch continue the log, what must go |
+//! | `positions` | the log as replication sees it: epochs, ends, what is durable |
 //! | [`state`] | what the controller says about the partition |
-//! | [`selector`] | which replica a consumer had better read from |
+//! | `selector` | which replica a consumer had better read from |
 //! | [`message`] | what leader and follower say to each other |
 //!
 //! Nothing here touches records. The shell around a [`Replica`] owns the log and the connections: it feeds in what has happened (a message came, a

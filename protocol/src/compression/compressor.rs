@@ -23,7 +23,7 @@ enum Encoder {
 }
 
 impl Compressor {
-    /// Appends to `out`, which may come to `max_bytes` with what it holds already. `level` as for [`compress`](super::compress).
+    /// Appends to `out`, which may come to `max_bytes` with what it holds already. `level` as for `compress`.
     ///
     /// # Errors
     /// [`CompressionError::Compress`] for a level that the codec does not know.

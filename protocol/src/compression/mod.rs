@@ -3,7 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `codec` | [`Compression`], the codec ids and names; [`CompressionError`] |
-//! | `compress` | [`compress`]: a whole payload into a codec's framing |
+//! | `compress` | `compress`: a whole payload into a codec's framing |
 //! | `compressor` | [`Compressor`]: piece by piece into a result of bounded size |
 //! | `decompress` | [`Decompressor`]: block after block in bounded memory; [`decompress_bounded`]: into one buffer |
 //! | `gzip`, `snappy`, `lz4`, `zstd` | one framing each |

@@ -74,7 +74,7 @@ impl ControlRecord {
 }
 
 /// The control batch that ends `producer_id`'s transaction: one record, one offset. Base offset and leader epoch are for
-/// [`assign`](super::assign).
+/// `assign`.
 pub fn end_txn_marker(
     producer_id: i64,
     producer_epoch: i16,

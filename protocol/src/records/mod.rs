@@ -11,14 +11,14 @@
 //! 23      4   last offset delta          61         records, compressed as one
 //! ```
 //! All big-endian. Attributes: bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon. The CRC
-//! starts after the leader epoch, so a broker places a batch in its log ([`assign`]) without touching the checksum.
+//! starts after the leader epoch, so a broker places a batch in its log (`assign`) without touching the checksum.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `header` | [`BatchHeader`], the 61 bytes as a struct over bytes; [`Attributes`] |
 //! | `batch` | [`BatchView`], one whole batch; [`Batches`], several in a row; [`decompress`] |
-//! | `validate` | [`validate`], a leader's check of a produced batch; [`ValidatedBatch`] |
-//! | `assign` | [`assign`], offsets, epoch and append time written in place |
+//! | `validate` | `validate`, a leader's check of a produced batch; [`ValidatedBatch`] |
+//! | `assign` | `assign`, offsets, epoch and append time written in place |
 //! | `record` | [`RecordIter`], [`Record`], [`RecordHeaders`] |
 //! | `builder` | [`BatchBuilder`] |
 //! | `control` | [`ControlRecord`], transaction markers |

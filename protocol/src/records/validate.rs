@@ -123,7 +123,7 @@ impl ValidatedBatch {
         self.producer_id > NO_PRODUCER_ID
     }
 
-    /// [`assign`](super::assign) for a copy of the batch that was validated; besides, a max timestamp that is not the
+    /// `assign` for a copy of the batch that was validated; besides, a max timestamp that is not the
     /// records' is corrected, as Kafka does it: time indexes and retention rely on it.
     ///
     /// # Panics

@@ -68,7 +68,7 @@ impl BufferPool {
         Self { home: Arc::new(Home { max_free_bytes, free: Mutex::default() }) }
     }
 
-    /// A buffer of at least `len` bytes, with unspecified content. It may be larger than its [`size_class`]: a new one would have to be cleared.
+    /// A buffer of at least `len` bytes, with unspecified content. It may be larger than its `size_class`: a new one would have to be cleared.
     pub fn alloc(&self, len: usize) -> IoBuf {
         let capacity = size_class(len);
         let reused = self.home.lock().take_fitting(capacity);

@@ -52,7 +52,7 @@ pub enum EntryKind {
     HighWatermark = 4,
     /// The partition was deleted: everything before this entry is void.
     PartitionDeleted = 5,
-    /// A record batch that is in its segment, durably, since before this entry's commit was written; the payload is its [`batch_summary`].
+    /// A record batch that is in its segment, durably, since before this entry's commit was written; the payload is its `batch_summary`.
     BatchInSegment = 6,
     /// A record batch as with `Batch`, before which the log has a gap: the leader has it so from compaction.
     BatchAfterGap = 7,

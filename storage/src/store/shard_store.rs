@@ -55,7 +55,7 @@ impl<D: Disk> ShardStore<D> {
     /// that was ever acknowledged can be read: it is in synced segments, or in the journal and in memory as what was appended since.
     /// Damaged partitions are offline and named in the report; the others work.
     ///
-    /// `data_dir` exists and is locked ([`crate::data_dir::DataDir::open`]).
+    /// `data_dir` exists and is locked ([`crate::data_dir::open`]).
     ///
     /// # Errors
     /// A failing disk, damage that cannot be assigned to partitions, a newer format, or journal data of a topic that the metadata does not know.

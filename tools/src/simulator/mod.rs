@@ -3,16 +3,16 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`run`] | one run, from its seed to its [`Report`] |
-//! | [`settings`] | what a run is made of; time-outs |
-//! | [`world`] | events in the order of virtual time; brokers, clients and network put together |
-//! | [`process`] | one life of a broker: the real parts, and what connects them |
-//! | [`shard`] | its partitions: logs and replicas |
-//! | [`network`], [`message`] | connections between brokers, and what goes over them |
-//! | [`client`] | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
-//! | [`faults`] | what goes wrong, and when |
-//! | [`oracle`], [`history`], [`cleaning`], [`sharing`], [`transactions`], [`znodes`], [`checks`] | what must hold |
-//! | [`trace`], [`random`] | what is told of a run; chance |
+//! | `run` | one run, from its seed to its [`Report`] |
+//! | `settings` | what a run is made of; time-outs |
+//! | `world` | events in the order of virtual time; brokers, clients and network put together |
+//! | `process` | one life of a broker: the real parts, and what connects them |
+//! | `shard` | its partitions: logs and replicas |
+//! | `network`, `message` | connections between brokers, and what goes over them |
+//! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
+//! | `faults` | what goes wrong, and when |
+//! | `oracle`, `history`, `cleaning`, `sharing`, `transactions`, `znodes`, `checks` | what must hold |
+//! | `trace`, `random` | what is told of a run; chance |
 //! | [`cli`] | the command line |
 
 mod checks;

@@ -49,7 +49,7 @@ pub struct ResolvedRegularExpression {
     pub timestamp_ms: i64,
 }
 
-/// A group of the consumer protocol. It changes by [`ConsumerGroup::replay`] only; a copy shares what is large.
+/// A group of the consumer protocol. It changes by `ConsumerGroup::replay` only; a copy shares what is large.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsumerGroup {
     /// Grows with each change of members, subscriptions or topics; 0 before the first.

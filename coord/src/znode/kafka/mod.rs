@@ -1,8 +1,8 @@
 //! The broker's own metadata as the znodes that Kafka's tools and clients with `--zookeeper` expect. Nothing of it is stored: it is made when it is read.
 //!
 //! - [`View`]: which paths are shown, and when they have changed;
-//! - [`read`]: from a path to its data and children;
-//! - [`write`]: from a write to what the cluster is asked for;
+//! - `read`: from a path to its data and children;
+//! - `write`: from a write to what the cluster is asked for;
 //! - `quotas`: those of users, client ids and addresses;
 //! - [`json`]: the texts that nodes have.
 

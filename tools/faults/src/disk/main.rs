@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Mount an in-memory FUSE file system that simulates power loss and a full disk.
 ///
-/// Requires root. Reads commands from standard input (off, forget [SEED], room BYTES, room all) and unmounts when it is closed.
+/// Requires root. Reads commands from standard input (off, `forget [SEED]`, room BYTES, room all) and unmounts when it is closed.
 #[derive(Parser)]
 struct Arguments {
     /// Empty directory to mount the file system on.

@@ -2,9 +2,9 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`uniform`] | `uniform` for groups whose members have all subscribed to the same topics |
-//! | [`heterogeneous`] | `uniform` for all other groups |
-//! | [`range`] | `range` |
+//! | `uniform` | `uniform` for groups whose members have all subscribed to the same topics |
+//! | `heterogeneous` | `uniform` for all other groups |
+//! | `range` | `range` |
 //!
 //! An assignor is a function of the group's members, their subscriptions and their former targets. Its result depends on nothing else,
 //! not even on the order of a hash map, so a coordinator that recovers computes the same again. Each takes time in the order of
