@@ -108,7 +108,7 @@ impl Key {
                 key: UnparsedPublicKey::new(&signature::ED25519, bytes("x")?),
             },
             ("OKP", Some("Ed448")) => {
-                let point = bytes("x")?.try_into().ok()?;
+                let point = bytes("x").filter(|x| has_no_spare_bits(x))?.try_into().ok()?;
                 Material::Ed448(Box::new(ed448_goldilocks::VerifyingKey::from_bytes(&point).ok()?))
             }
             ("oct", _) => Material::Secret(bytes("k")?),
@@ -136,6 +136,7 @@ impl Key {
             }
             Material::Ed448(key) => {
                 self.supports(algorithm)
+                    && has_no_spare_bits(signature)
                     && ed448_goldilocks::Signature::try_from(signature)
                         .is_ok_and(|signature| key.verify_raw(&signature, message).is_ok())
             }
@@ -146,6 +147,12 @@ impl Key {
             }),
         }
     }
+}
+
+/// Whether the Ed448 point that starts a key or a signature has only the sign bit in its last byte (RFC 8032, 5.2.3). The library ignores the other bits.
+fn has_no_spare_bits(encoded: &[u8]) -> bool {
+    const LAST_BYTE: usize = 56;
+    encoded.get(LAST_BYTE).is_some_and(|byte| byte & 0x7f == 0)
 }
 
 fn rsa_parameters(algorithm: &str) -> Option<&'static signature::RsaParameters> {

@@ -121,6 +121,18 @@ fn an_ed448_token_with_other_claims_or_a_forged_signature_is_rejected() {
 }
 
 #[test]
+fn an_ed448_key_with_a_spare_bit_set_is_skipped() {
+    let usable = |end: &str| {
+        let x = format!("mBjpL9pB0a_WkmsVtDQAviuIXM88yPhi6K7P-HxgIou1hh-nPho6aQqnxB0Bn6X4f_oNhiACL6{end}");
+        let set = serde_json::json!({ "keys": [{ "kty": "OKP", "crv": "Ed448", "x": x }] });
+        KeySet::parse(set.to_string().as_bytes(), SymmetricKeys::Skip).expect("a key set").usable()
+    };
+    assert_eq!(usable("aA"), 1);
+    // Bits 0 to 6 of the last byte.
+    assert_eq!(["aB", "aC", "aE", "aI", "aQ", "ag", "bA"].map(usable), [0; 7]);
+}
+
+#[test]
 fn a_key_with_any_member_damaged_does_not_affect_the_others() {
     let fixture: Value = serde_json::from_str(FIXTURE).expect("JSON");
     let keys = fixture["keys"].as_array().expect("a list");
