@@ -30,6 +30,9 @@ pub struct AuthorizerSettings {
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`
     pub allow_everyone_if_no_acl_found: bool,
+    /// Whether every client listener requires SASL or a client certificate.
+    #[serde(default)]
+    pub requires_authentication: bool,
 }
 
 /// A broker's settings in the metadata log.
@@ -48,6 +51,7 @@ impl AuthorizerSettings {
             is_enabled: config.authorizer_rules().is_some(),
             super_users: config.super_users.0.iter().map(Principal::to_string).collect(),
             allow_everyone_if_no_acl_found: config.allow_everyone_if_no_acl_found,
+            requires_authentication: config.requires_authentication(),
         }
     }
 
@@ -119,7 +123,8 @@ pub fn rules_in_force(config: &Config, image: &MetadataImage) -> Option<Rules> {
     settings.rules(BrokerId(config.node_id), image).or_else(|| {
         let must_deny = !config.process_roles.broker()
             && (has_unknown_secured_broker(image)
-                || config.authorizer_class_name == Authorizer::Auto && all_brokers_require_sasl(image));
+                || config.authorizer_class_name == Authorizer::Auto
+                    && all_brokers_require_authentication(image));
         must_deny.then(|| Rules { allow_everyone_if_no_acl_found: false, ..settings.own_rules() })
     })
 }
@@ -132,9 +137,22 @@ fn has_unknown_secured_broker(image: &MetadataImage) -> bool {
 }
 
 /// In such a cluster the listener of a controller-only node would be the only way in without a login.
-fn all_brokers_require_sasl(image: &MetadataImage) -> bool {
+fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     let sasl = [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl].map(SecurityProtocol::number);
-    image.brokers().len() > 0 && image.brokers().flat_map(client_protocols).all(|one| sasl.contains(&one))
+    // A registration shows SASL, but not whether client certificates are required.
+    let requires = |broker: &BrokerRegistration| {
+        client_protocols(broker).all(|one| sasl.contains(&one))
+            || RecordedSettings::read(image, broker.id)
+                .is_some_and(|recorded| recorded.settings.requires_authentication)
+    };
+    image.brokers().len() > 0 && image.brokers().all(requires)
+}
+
+/// Whether this is a controller-only node that has no broker to inherit security settings from yet.
+pub fn awaits_first_broker(config: &Config, image: &MetadataImage) -> bool {
+    !config.process_roles.broker()
+        && config.authorizer_class_name == Authorizer::Auto
+        && image.brokers().len() == 0
 }
 
 /// Whether all client listeners of the broker are PLAINTEXT.

@@ -210,6 +210,56 @@ fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_sasl_wi
 }
 
 #[test]
+fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_certificates_without_acls() {
+    for (client_auth, expected) in [("required", Outcome::Denied), ("requested", Outcome::Allowed)] {
+        let client_auth = format!("ssl.client.auth={client_auth}");
+        let deployment = Deployment::start_cluster_with(&[
+            "authorizer.class.name=",
+            "listeners=SSL://127.0.0.1:0",
+            &client_auth,
+        ]);
+        let set_password = &ACTIONS[0];
+        let mut alice = clients::ssl(&deployment, Node::SecuredBroker, User);
+        assert_eq!(set_password.attempt(&mut alice, "bob"), Outcome::Allowed);
+        let mut anonymous = clients::plaintext(&deployment, Node::ControllerOnly, Anonymous);
+        assert_eq!(set_password.attempt(&mut anonymous, "admin"), expected, "{client_auth}");
+    }
+}
+
+#[test]
+fn before_the_first_broker_registers_clients_on_other_hosts_may_only_describe() {
+    let cluster = RunningCluster::start_controllers(1, &deployment::SMALL);
+    let address = cluster.node(1).kafka;
+    let mut remote = clients::from_another_host(address);
+    let described =
+        remote.call(&DescribeQuorumRequest::default(), 0, |response| ErrorCode(response.error_code));
+    assert_ne!(described.expect("answered"), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let mut remote = Client::Kafka(remote);
+    for action in ACTIONS
+        .iter()
+        .filter(|action| action.is_served_by(Node::ControllerOnly) && action.took_effect.is_some())
+    {
+        assert_eq!(action.attempt(&mut remote, "admin"), Outcome::Denied, "{}", action.name);
+    }
+
+    let set_password = &ACTIONS[0];
+    assert_eq!(
+        set_password.attempt(&mut Client::Kafka(clients::from_this_host(address)), "bob"),
+        Outcome::Allowed
+    );
+    let _unsecured = cluster.join(2, &[]);
+    assert_eq!(set_password.attempt(&mut remote, "carol"), Outcome::Allowed);
+}
+
+#[test]
+fn a_controller_only_node_with_the_authorizer_disabled_is_open_before_the_first_broker_registers() {
+    let settings = [&deployment::SMALL[..], &["authorizer_class_name="]].concat();
+    let cluster = RunningCluster::start_controllers(1, &settings);
+    let mut remote = Client::Kafka(clients::from_another_host(cluster.node(1).kafka));
+    assert_eq!(ACTIONS[0].attempt(&mut remote, "admin"), Outcome::Allowed);
+}
+
+#[test]
 fn the_first_broker_of_a_new_cluster_has_its_bootstrap_users_when_it_is_ready() {
     let deployment = Deployment::start_cluster();
     let users = http(deployment.node(Node::SecuredBroker), "GET", "/v1/users", &[], "");

@@ -125,6 +125,18 @@ impl Config {
         self.client_listeners().is_ok_and(|all| all.iter().any(authenticates))
     }
 
+    /// Whether every listener has SASL or requires client certificates.
+    pub fn requires_authentication(&self) -> bool {
+        let requires = |listener: &Listener| {
+            listener.protocol.has_sasl()
+                || (listener.protocol == SecurityProtocol::Ssl
+                    && self
+                        .for_listener(&listener.name)
+                        .is_ok_and(|own| own.ssl_client_auth == ClientAuth::Required))
+        };
+        self.client_listeners().is_ok_and(|all| all.iter().all(requires))
+    }
+
     /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.
     pub fn allows_anonymous_access(&self) -> bool {
         let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;

@@ -200,6 +200,7 @@ async fn describe_settings(shard: &Rc<Shard>, broker: BrokerId) -> Result<Author
             is_enabled: ErrorCode(error) != ErrorCode::SECURITY_DISABLED,
             super_users: super_users.map(str::to_owned).collect(),
             allow_everyone_if_no_acl_found: value(ALLOW_EVERYONE) == "true",
+            requires_authentication: false,
         }
     })
     .await

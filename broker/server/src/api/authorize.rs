@@ -30,10 +30,11 @@ impl Call {
     pub fn ask<R>(&self, ask: impl FnOnce(Authority<'_>) -> R) -> R {
         let (live, image) = (self.shard.live(), self.shard.image());
         let rules = match &self.rules {
-            RulesSource::Local => &live.authorizer,
-            RulesSource::Sender(rules) => rules,
+            RulesSource::Local => live.authorizer.as_ref(),
+            RulesSource::Sender(rules) => rules.as_ref(),
+            RulesSource::Provisional(rules) => Some(rules),
         };
-        ask(Authority { rules: rules.as_ref(), image: &image, session: &self.session })
+        ask(Authority { rules, image: &image, session: &self.session })
     }
 
     /// Refuses what the client may not do, with the error of that type of resource.

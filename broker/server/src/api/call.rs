@@ -68,6 +68,13 @@ impl Served {
     pub fn is_offered(&self, config: &Config) -> bool {
         self.is_stable || config.unstable_api_versions_enable
     }
+
+    /// Whether it needs no permission other than to describe.
+    pub(super) fn only_describes(&self) -> bool {
+        self.needs
+            .iter()
+            .all(|right| matches!(right.operation, Operation::Describe | Operation::DescribeConfigs))
+    }
 }
 
 /// Whether this node serves a request of the table.
@@ -106,6 +113,8 @@ pub(super) enum RulesSource {
     Local,
     /// Those of the node that forwarded it; none if ACLs are not enforced.
     Sender(Option<Arc<Rules>>),
+    /// These, although this node does not enforce ACLs.
+    Provisional(Arc<Rules>),
 }
 
 /// What a handler returns.

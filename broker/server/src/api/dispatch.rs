@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use broker_config::authorizer::awaits_first_broker;
 use broker_engine::metrics::requests::name_of;
 use broker_runtime::clock;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
-use super::call::{Call, Refusal, RulesSource, Served, is_served_here};
+use super::call::{AnsweredBy, Call, Refusal, RulesSource, Served, is_served_here};
 use super::security::sasl_authenticate;
 use super::{forward, table};
 use crate::access::{discovery, login, quotas};
@@ -69,7 +70,22 @@ fn route(
     };
     let call = Call::new(shard, session, served, &header, &frame, body.remaining());
     call.throttle_time_ms.set(throttle_time_ms);
-    Ok(carry_out(Call { connection: Some(Rc::clone(connection)), ..call }))
+    let rules = rules_for(shard, connection, served);
+    Ok(carry_out(Call { connection: Some(Rc::clone(connection)), rules, ..call }))
+}
+
+/// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured. It denies changes from other hosts, because a
+/// password set now would be valid then.
+fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSource {
+    let is_provisional = served.answered_by != AnsweredBy::Broker
+        && !served.only_describes()
+        && !connection.is_from_this_host()
+        && shard.live().authorizer.is_none()
+        && awaits_first_broker(shard.config(), &shard.image());
+    match is_provisional {
+        true => RulesSource::Provisional(Arc::default()),
+        false => RulesSource::Local,
+    }
 }
 
 /// Has the request answered: by its handler here, or by the active controller.

@@ -17,7 +17,7 @@ pub use close_reason::CloseReason;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -116,6 +116,12 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Whether the client has the source address that the kernel gives to a connection within this host.
+    pub fn is_from_this_host(&self) -> bool {
+        let peer = self.peer.ip().to_canonical();
+        peer == self.local.ip().to_canonical() || peer == Ipv4Addr::LOCALHOST
+    }
+
     /// A connection that has just come to this shard, to be served by the calling task.
     async fn new(net: &Net, local: SocketAddr, peer: SocketAddr, listener: ListenerId) -> Rc<Connection> {
         let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;

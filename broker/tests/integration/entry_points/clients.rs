@@ -159,3 +159,16 @@ pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'
     };
     Client::Http { node: deployment.node(node), token }
 }
+
+/// Connects from another source address, which the node takes for another host.
+pub fn from_another_host(address: SocketAddr) -> Kafka {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("a loopback address");
+    socket.connect(&address.into()).expect("the node listens");
+    socket.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
+    Kafka(Box::new(TcpStream::from(socket)))
+}
+
+pub fn from_this_host(address: SocketAddr) -> Kafka {
+    Kafka(Box::new(tcp(address)))
+}
