@@ -357,3 +357,12 @@ fn the_tree_of_zookeepers_clients_is_shown_and_changed() {
     assert_eq!(delete(&broker, "/v1/znodes?path=/a"), 200);
     assert_eq!(http(&broker, "GET", "/v1/znodes?path=/a", &[JSON], "").status, 404);
 }
+
+#[test]
+fn aborting_the_transaction_of_an_unknown_or_empty_id_is_not_found() {
+    let broker = RunningBroker::start(&[]);
+    for id in ["unknown", ""] {
+        assert_eq!(post(&broker, &format!("/v1/transaction/abort?id={id}"), &json!({})).0, 404, "{id:?}");
+    }
+    assert_eq!(get(&broker, "/v1/transactions")["total"], 0);
+}
