@@ -13,8 +13,9 @@ build_released() {
   }
   source=$(mktemp -d "$WORK/released.XXXXXX")
   at_exit "rm -rf '$source'"
-  git -C "$REPO" archive "$RELEASED" | tar -x -C "$source"
+  # Releases share a build directory for their dependencies. With new modification times, Cargo rebuilds the rest.
+  git -C "$REPO" archive "$RELEASED" | tar -x --touch -C "$source"
   echo "building the released broker ..." >&2
-  # It carries clients for a few minutes: without the long way of a release to the last percent.
-  (cd "$source" && CARGO_TARGET_DIR=$target CARGO_BUILD_BUILD_DIR=$target CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin broker) >&2
+  # Unoptimized: it only serves a light load for a few minutes.
+  (cd "$source" && CARGO_TARGET_DIR=$target CARGO_BUILD_BUILD_DIR=$WORK/released-build CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin broker) >&2
 }
