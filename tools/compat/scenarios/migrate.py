@@ -2,6 +2,7 @@
 
 The tool is killed in the middle and started again, and so is the new broker. Then all clients are stopped, `brokerctl migrate finish` switches the topics, and the
 clients go on with the new broker. Each record has to be in both clusters at the same offset, each acknowledged record once, and each group has to read each record once.
+Finally, source topics are changed while `finish` waits, which must make it fail.
 usage: migrate.py [--topics N] [--megabytes N] [--groups N] [--rate N] [--kills N]
 """
 
@@ -10,15 +11,17 @@ import atexit
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from broker import Broker, Report, quiet
 from patience import wait_until
@@ -230,6 +233,85 @@ class Tool:
         return sum(topic["behind"] or 0 for topic in self.step("status")["topics"] if topic["state"] == "copying")
 
 
+def create_topic(bootstrap: str, topic: str) -> None:
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    admin.create_topics([NewTopic(topic, 1, 1)])[topic].result(60)
+    wait_until(f"{topic} is in the metadata", lambda: topic in admin.list_topics(timeout=30).topics, 60)
+
+
+def produce_to_source(topic: str) -> None:
+    producer = quiet(Producer, {"bootstrap.servers": OLD, "enable.idempotence": True})
+    producer.produce(topic, value="record", partition=0)
+    assert producer.flush(60) == 0
+
+
+def end_offset(bootstrap: str, topic: str) -> int:
+    consumer = quiet(Consumer, {"bootstrap.servers": bootstrap, "group.id": "nobody"})
+    end: int = consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=30)[1]
+    consumer.close()
+    return end
+
+
+def finish_during(new: Broker, prefix: str, change: Callable[[], object], stop_group: bool) -> tuple[int, str]:
+    """Calls `change` while `finish` waits. PREFIX-copied has one record, and PREFIX-skipped is empty in both clusters. Returns the exit status and stderr."""
+    copied, skipped, consumed = f"{prefix}-copied", f"{prefix}-skipped", f"{prefix}-consumed"
+    for topic in (copied, skipped, consumed):
+        create_topic(OLD, topic)
+    create_topic(new.bootstrap, skipped)
+    tool, selection = Tool(new), ["--topic", f"{prefix}-*"]
+    tool.step("--once", *selection)
+    # `finish` waits for this group's member.
+    group = Group(prefix, consumed)
+    produce_to_source(consumed)
+    group.start(OLD, 1)
+    wait_until("the group has a member", lambda: group.count() == 1, 60)
+    produce_to_source(copied)
+    finish = subprocess.Popen([*tool.line, "finish", "--quiet", "0", *selection], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    atexit.register(finish.kill)
+    # It copies only after it has listed the topics.
+    wait_until("finish copies the record", lambda: end_offset(new.bootstrap, copied) == 1, 60)
+    # Suspended, it cannot observe the intermediate steps of the change.
+    finish.send_signal(signal.SIGSTOP)
+    change()
+    finish.send_signal(signal.SIGCONT)
+    if stop_group:
+        group.stop()
+    stderr = finish.communicate(timeout=120)[1]
+    group.stop()
+    return finish.returncode, stderr
+
+
+def check_source_changes(report: Report, new: Broker) -> None:
+    admin = AdminClient({"bootstrap.servers": OLD})
+
+    def expand(topic: str) -> None:
+        admin.create_partitions([NewPartitions(topic, 2)])[topic].result(60)
+        wait_until("the partition is in the metadata", lambda: len(admin.list_topics(timeout=30).topics[topic].partitions) == 2, 60)
+
+    def delete(topic: str) -> None:
+        admin.delete_topics([topic])[topic].result(60)
+        wait_until(f"{topic} is deleted", lambda: topic not in admin.list_topics(timeout=30).topics, 60)
+
+    def recreate(topic: str) -> None:
+        delete(topic)
+        create_topic(OLD, topic)
+        # The second batch starts at the log end offset of the copy.
+        for _ in range(2):
+            produce_to_source(topic)
+
+    cases: list[tuple[str, Callable[[], object], str]] = [
+        ("expanded", lambda: expand("expanded-copied"), "more partitions (expanded-copied)"),
+        ("deleted", lambda: delete("deleted-copied"), "was deleted (deleted-copied)"),
+        ("recreated", lambda: recreate("recreated-copied"), "was recreated"),
+        ("written", lambda: produce_to_source("written-skipped"), "uncopied records in written-skipped"),
+    ]
+    for prefix, change, expected in cases:
+        # The workers must detect a recreated topic themselves, before the switch.
+        status, stderr = finish_during(new, prefix, change, stop_group=prefix != "recreated")
+        report.check(status == 1 and expected in stderr, f"finish fails if a source topic is {prefix} while it waits (status {status}: {stderr.strip()})")
+    report.check(end_offset(new.bootstrap, "recreated-copied") == 1, "a copy gets no records of a recreated topic")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--topics", type=int, default=5)
@@ -314,6 +396,7 @@ def main() -> int:
         is_compacted = KINDS[topics.index(group.topic) % len(KINDS)][0].get("cleanup.policy") == "compact"
         left = sum(len(whole[group.topic, partition].offsets) for partition in range(PARTITIONS))
         report.check(ordered and (is_compacted or group.count() == left), f"{group.name} has read each of {group.count()} records once, in both clusters together")
+    check_source_changes(report, new)
     new.stop()
     return report.close(new)
 

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
+use uuid::Uuid;
+
 use crate::client::TopicPartition;
 
 /// One partition that is being copied.
@@ -12,6 +14,8 @@ use crate::client::TopicPartition;
 pub struct Copying {
     /// The original's id: the `migration.source` of the copy's topic.
     pub source: String,
+    /// The id of the source topic.
+    pub topic_id: Uuid,
     /// Which worker copies it.
     pub worker: usize,
     /// The original's first offset.
@@ -47,9 +51,10 @@ pub enum Ended {
 
 impl Copying {
     /// One of which nothing is known but its original.
-    pub fn new(source: String, (start, stable, end): (i64, i64, i64), bytes: u64) -> Copying {
+    pub fn new(source: String, topic_id: Uuid, (start, stable, end): (i64, i64, i64), bytes: u64) -> Copying {
         Copying {
             source,
+            topic_id,
             worker: 0,
             start,
             stable,

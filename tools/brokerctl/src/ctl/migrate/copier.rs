@@ -12,6 +12,7 @@ use protocol::messages::fetch::PartitionData;
 use super::batches::{Converted, convert};
 use super::board::{Board, Copying, Ended};
 use super::compare::{Answers, compare};
+use super::plan::is_recreated;
 use super::sides::Side;
 use crate::client::{
     Client, ClientError, CopyBatches, CopyResult, FetchLimits, OffsetSpec, Topic, TopicPartition, code_text,
@@ -108,6 +109,9 @@ impl<'a> Worker<'a> {
             self.new_topics = self.new.topics_named(&names)?;
             self.is_stale = false;
         }
+        if self.fail_recreated(own) {
+            return Ok(());
+        }
         // Now and then also for copies that do not grow: whether they are copies still.
         let is_time = self.asked.is_none_or(|asked| asked.elapsed() >= QUESTIONS);
         let is_asked = |copying: &Copying| copying.copied.is_none() || is_time;
@@ -145,6 +149,21 @@ impl<'a> Worker<'a> {
             self.send(pieces)?;
         }
         self.read_alone(own)
+    }
+
+    /// Stops copying partitions whose source topic was recreated, so that no copy mixes two topics. Returns whether there were any.
+    fn fail_recreated(&self, own: &Partitions) -> bool {
+        let mut found = false;
+        for (partition, copying) in own {
+            let current = self.old_topics.get(&partition.topic);
+            if current.is_some_and(|current| is_recreated(copying.topic_id, current)) {
+                let problem =
+                    "the topic was recreated in the source cluster; delete its copy, and migrate it again";
+                self.end(partition, Ended::Failed(problem.to_owned()));
+                found = true;
+            }
+        }
+        found
     }
 
     /// Reads partitions and makes of the answers what their copies get.

@@ -13,16 +13,14 @@ use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
 use super::plan::{self, MIGRATION_SOURCE, Planned, TopicState};
-use super::{PrepareArgs, failed};
-use crate::client::{OffsetSpec, Topic, TopicPartition};
+use super::source_changes::{self, Stage};
+use super::{PrepareArgs, failed, names_text};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
 const LOOK: Duration = Duration::from_millis(100);
 /// Copies that do not grow for so long will not.
 const STALLED: Duration = Duration::from_secs(60);
-/// Names that are told one by one.
-const NAMES_MAX: usize = 5;
 
 /// Options of `migrate finish`.
 #[derive(Debug, Clone, Args)]
@@ -158,15 +156,6 @@ fn topics_where(migration: &Migration<'_>, holds: impl Fn(&Copying) -> bool) -> 
     found.map(|(partition, _)| partition.topic.clone()).collect()
 }
 
-/// `2 topics are still receiving records (a, b)`
-fn names_text(names: &[&str], one: &str, many: &str) -> String {
-    let mut shown = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
-    if names.len() > NAMES_MAX {
-        shown.push_str(", …");
-    }
-    format!("{} {} ({shown})", names.len(), if names.len() == 1 { one } else { many })
-}
-
 fn switch(
     migration: &mut Migration<'_>,
     planned: &[Planned],
@@ -175,14 +164,12 @@ fn switch(
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
     let begun = Instant::now();
-    check_no_new_topics(migration, planned, "no topics were switched")?;
-    check_still_the_same(migration, copies, "no topics were switched")?;
+    source_changes::check(migration, planned, Stage::BeforeSwitch)?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
     migration.new.unset_in_topics(&names, MIGRATION_SOURCE)?;
     let (took, still) = (begun.elapsed(), quiet_since.elapsed());
-    // Whoever has written in between has to hear of it: nobody brings that over any more.
-    check_still_the_same(migration, copies, "the topics were switched without them")?;
-    check_no_new_topics(migration, planned, "the other topics were switched")?;
+    // Nothing locks the source cluster, so it may have changed since the first check.
+    source_changes::check(migration, planned, Stage::AfterSwitch)?;
     let line = format!(
         "switched {} in {:.1} s; writes were paused for {:.1} s. Restart producers and consumers with bootstrap servers {}",
         count_text(copies.len(), "topic"),
@@ -194,52 +181,4 @@ fn switch(
         "topics": names, "seconds": took.as_secs_f64(), "still_seconds": still.as_secs_f64(),
     });
     telling.event(&line, "finished", fields)
-}
-
-/// Fails if the old cluster has selected topics that it did not have when the plan was made.
-fn check_no_new_topics(
-    migration: &mut Migration<'_>,
-    planned: &[Planned],
-    then: &str,
-) -> Result<(), CtlError> {
-    let known: BTreeSet<&str> = planned.iter().map(|topic| topic.old.name.as_str()).collect();
-    let topics = migration.old.topics()?;
-    let selected = topics.iter().filter(|topic| migration.selection.has_topic(topic));
-    let created: Vec<&str> =
-        selected.map(|topic| topic.name.as_str()).filter(|name| !known.contains(name)).collect();
-    if created.is_empty() {
-        return Ok(());
-    }
-    Err(CtlError::Refused(format!(
-        "{} in the source cluster in the meantime, and {then}; run 'brokerctl migrate' and 'brokerctl migrate finish' again, or exclude them with --exclude-topic",
-        names_text(&created, "topic was created", "topics were created")
-    )))
-}
-
-/// Fails if originals have other ends than their copies.
-fn check_still_the_same(
-    migration: &mut Migration<'_>,
-    copies: &[Planned],
-    then: &str,
-) -> Result<(), CtlError> {
-    // The originals may have got partitions since the plan was made.
-    let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
-    let originals = migration.old.topics_named(&names)?;
-    let topics = || copies.iter().map(|topic| originals.get(&topic.old.name).unwrap_or(&topic.old));
-    let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
-    let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
-    migration.old.require_leaders(topics(), &partitions)?;
-    let board = migration.board.partitions();
-    let late = ends.iter().filter_map(|(partition, end)| {
-        let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;
-        (copied != *end).then(|| format!("{partition} from offset {copied}"))
-    });
-    let late: Vec<String> = late.collect();
-    match late.is_empty() {
-        true => Ok(()),
-        false => Err(CtlError::Refused(format!(
-            "new records arrived in the source cluster during the switch, and {then}: {}",
-            late.join(", ")
-        ))),
-    }
 }

@@ -138,8 +138,8 @@ impl<'a> Migration<'a> {
 
     /// Has the partitions of these topics copied.
     pub fn put_on_board(&mut self, topics: &[&Planned]) -> Result<(), CtlError> {
-        let sources: BTreeMap<&str, &str> =
-            topics.iter().map(|topic| (topic.old.name.as_str(), topic.source.as_str())).collect();
+        let by_name: BTreeMap<&str, &Planned> =
+            topics.iter().map(|topic| (topic.old.name.as_str(), *topic)).collect();
         let sizes = self.sizes(topics);
         let olds = || topics.iter().map(|topic| &topic.old);
         let partitions: Vec<TopicPartition> = olds().flat_map(Topic::topic_partitions).collect();
@@ -151,11 +151,11 @@ impl<'a> Migration<'a> {
         let starts = offsets(OffsetSpec::Earliest)?;
         let (stable, ends) = (offsets(OffsetSpec::LatestCommitted)?, offsets(OffsetSpec::Latest)?);
         let copying = partitions.iter().map(|partition| {
-            let source = sources[partition.topic.as_str()].to_owned();
+            let topic = by_name[partition.topic.as_str()];
             let offsets = (starts[partition], stable[partition], ends[partition]);
             let bytes =
                 sizes.get(partition).copied().unwrap_or_else(|| (offsets.2 - offsets.0).max(0) as u64);
-            (partition.clone(), Copying::new(source, offsets, bytes))
+            (partition.clone(), Copying::new(topic.source.clone(), topic.old.id, offsets, bytes))
         });
         self.board.add(copying, self.workers);
         for topic in olds() {

@@ -14,6 +14,7 @@
 //! | `batches`, `compare` | record batches as copies get them; whether both have the same |
 //! | `groups` | committed offsets |
 //! | `follow`, `finish`, `status` | the steps that people take |
+//! | `source_changes` | changes to the source topics that fail `finish` |
 //! | `pace` | the time left |
 
 mod batches;
@@ -29,6 +30,7 @@ mod pace;
 mod plan;
 mod selection;
 mod sides;
+mod source_changes;
 mod status;
 
 use std::io::Write;
@@ -37,6 +39,9 @@ use clap::{Args, Subcommand};
 
 use self::migration::Migration;
 use super::{CtlError, GlobalArgs};
+
+/// The most names that a message lists.
+const NAMES_MAX: usize = 5;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -115,4 +120,13 @@ fn failed(problems: &[String], count: u64) -> Result<(), CtlError> {
         1 => Err(CtlError::Data(problems.concat())),
         _ => Err(CtlError::Data(format!("{count} problems, including:\n  {}", problems.join("\n  ")))),
     }
+}
+
+/// `2 topics are still receiving records (a, b)`
+fn names_text(names: &[&str], one: &str, many: &str) -> String {
+    let mut shown = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
+    if names.len() > NAMES_MAX {
+        shown.push_str(", …");
+    }
+    format!("{} {} ({shown})", names.len(), if names.len() == 1 { one } else { many })
 }

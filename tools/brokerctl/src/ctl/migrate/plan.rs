@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
+use uuid::Uuid;
 
 use super::configs::{self, CarriedConfig, Current};
 use super::selection::SelectionArgs;
@@ -91,8 +92,13 @@ pub fn plan(
     Ok(planned)
 }
 
+/// Whether `current` has replaced the topic with the id `id`. Brokers before Kafka 2.8 report no topic ids.
+pub fn is_recreated(id: Uuid, current: &Topic) -> bool {
+    !id.is_nil() && !current.id.is_nil() && id != current.id
+}
+
 /// Whether `original` has records at offsets that `namesake` has not reached.
-fn has_records_beyond(
+pub fn has_records_beyond(
     old: &mut Client,
     original: &Topic,
     new: &mut Client,
@@ -115,6 +121,11 @@ pub fn check_nothing_left_behind<'p>(
 ) -> Result<(), CtlError> {
     let left = planned.filter(|topic| topic.has_records_left_behind);
     let names: Vec<&str> = left.map(|topic| topic.old.name.as_str()).collect();
+    check_no_uncopied_records(&names, outcome)
+}
+
+/// Fails unless `names`, the skipped topics that have uncopied records, is empty.
+pub fn check_no_uncopied_records(names: &[&str], outcome: &str) -> Result<(), CtlError> {
     if names.is_empty() {
         return Ok(());
     }

@@ -1,0 +1,203 @@
+//! Detects changes to the source topics since `migrate finish` made its plan. Any of them makes the cutover incomplete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::migration::Migration;
+use super::names_text;
+use super::plan::{self, Planned, TopicState};
+use crate::client::{OffsetSpec, Topic, TopicPartition};
+use crate::ctl::CtlError;
+
+/// When the check runs. Its error states whether the topics were switched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The target topics are still copies.
+    BeforeSwitch,
+    /// The target topics accept producers, and nothing more is copied.
+    AfterSwitch,
+}
+
+impl Stage {
+    fn outcome(self, after_switch: &'static str) -> &'static str {
+        match self {
+            Stage::BeforeSwitch => "no topics were switched",
+            Stage::AfterSwitch => after_switch,
+        }
+    }
+}
+
+/// Fails if the selected source topics differ from `planned`, or have records that were not copied.
+pub fn check(migration: &mut Migration<'_>, planned: &[Planned], stage: Stage) -> Result<(), CtlError> {
+    let selected = migration.old.topics()?.into_iter().filter(|topic| migration.selection.has_topic(topic));
+    let current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
+    check_metadata(planned, &current, stage)?;
+    let (copied, skipped): (Vec<&Planned>, Vec<&Planned>) =
+        planned.iter().partition(|topic| topic.state == TopicState::Copy);
+    let current_of = |topics: Vec<&Planned>| -> Vec<&Topic> {
+        topics.into_iter().filter_map(|topic| current.get(&topic.old.name)).collect()
+    };
+    check_end_offsets(migration, &current_of(copied), stage)?;
+    check_skipped(migration, &current_of(skipped), stage)
+}
+
+/// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
+fn check_metadata(
+    planned: &[Planned],
+    current: &BTreeMap<String, Topic>,
+    stage: Stage,
+) -> Result<(), CtlError> {
+    let known: BTreeSet<&str> = planned.iter().map(|topic| topic.old.name.as_str()).collect();
+    let created: Vec<&str> =
+        current.keys().map(String::as_str).filter(|name| !known.contains(name)).collect();
+    let (mut deleted, mut recreated, mut expanded) = (Vec::new(), Vec::new(), Vec::new());
+    for Planned { old: before, .. } in planned.iter().filter(|topic| topic.state == TopicState::Copy) {
+        let name = before.name.as_str();
+        match current.get(name) {
+            None => deleted.push(name),
+            // Without topic ids, only a lower partition count reveals it.
+            Some(now)
+                if plan::is_recreated(before.id, now) || now.partitions.len() < before.partitions.len() =>
+            {
+                recreated.push(name);
+            }
+            Some(now) if now.partitions.len() > before.partitions.len() => expanded.push(name),
+            Some(_) => {}
+        }
+    }
+    let add_partitions = match stage {
+        Stage::BeforeSwitch => "run 'brokerctl migrate finish' again",
+        Stage::AfterSwitch => "add the partitions in the target cluster with 'brokerctl topic alter'",
+    };
+    let changes = [
+        (
+            created,
+            ("topic was created", "topics were created"),
+            "the other topics were switched",
+            "run 'brokerctl migrate' and 'brokerctl migrate finish' again, or exclude them with --exclude-topic",
+        ),
+        (
+            deleted,
+            ("topic was deleted", "topics were deleted"),
+            "the copies were switched",
+            "delete the copies in the target cluster if they are no longer needed",
+        ),
+        (
+            recreated,
+            ("topic was recreated", "topics were recreated"),
+            "the copies of the former topics were switched",
+            "delete the copies in the target cluster, and migrate the topics again",
+        ),
+        (
+            expanded,
+            ("topic was given more partitions", "topics were given more partitions"),
+            "the topics were switched without them",
+            add_partitions,
+        ),
+    ];
+    let problems: Vec<String> = changes
+        .into_iter()
+        .filter(|(names, ..)| !names.is_empty())
+        .map(|(names, (one, many), after_switch, remedy)| {
+            let (change, outcome) = (names_text(&names, one, many), stage.outcome(after_switch));
+            format!("{change} in the source cluster in the meantime, and {outcome}; {remedy}")
+        })
+        .collect();
+    if problems.is_empty() { Ok(()) } else { Err(CtlError::Refused(problems.join(". "))) }
+}
+
+/// Fails if a partition of `topics` does not end where its copy does.
+fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: Stage) -> Result<(), CtlError> {
+    let topics = || topics.iter().copied();
+    let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
+    let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
+    migration.old.require_leaders(topics(), &partitions)?;
+    let board = migration.board.partitions();
+    let late = ends.iter().filter_map(|(partition, end)| {
+        let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;
+        (copied != *end).then(|| format!("{partition} from offset {copied}"))
+    });
+    let late: Vec<String> = late.collect();
+    if late.is_empty() {
+        return Ok(());
+    }
+    Err(CtlError::Refused(format!(
+        "new records arrived in the source cluster during the switch, and {}: {}",
+        stage.outcome("the topics were switched without them"),
+        late.join(", ")
+    )))
+}
+
+/// Fails if one of `topics`, whose target topics are not copies, now has records that the target lacks.
+fn check_skipped(migration: &mut Migration<'_>, topics: &[&Topic], stage: Stage) -> Result<(), CtlError> {
+    let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let targets = migration.new.topics_named(&names)?;
+    let mut uncopied = Vec::new();
+    for source in topics {
+        let is_uncopied = match targets.get(&source.name) {
+            Some(target) => plan::has_records_beyond(&mut migration.old, source, &mut migration.new, target)?,
+            None => return Err(migration.new.no_such_topic(&source.name).into()),
+        };
+        if is_uncopied {
+            uncopied.push(source.name.as_str());
+        }
+    }
+    plan::check_no_uncopied_records(&uncopied, stage.outcome("only the other topics were switched"))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::client::Partition;
+
+    fn topic(name: &str, id: u128, partitions: i32) -> Topic {
+        let partition = |index| Partition {
+            index,
+            leader: 1,
+            leader_epoch: 0,
+            replicas: vec![1],
+            in_sync_replicas: vec![1],
+        };
+        let partitions = (0..partitions).map(partition).collect();
+        Topic { name: name.to_owned(), id: Uuid::from_u128(id), is_internal: false, partitions }
+    }
+
+    fn error(before: &Topic, state: TopicState, now: &[Topic], stage: Stage) -> Option<String> {
+        let planned = Planned {
+            old: before.clone(),
+            source: String::new(),
+            state,
+            new_partitions: before.partitions.len(),
+            has_records_left_behind: false,
+        };
+        let current = now.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
+        check_metadata(&[planned], &current, stage).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_change_to_the_source_topics_is_reported_with_the_outcome() {
+        let before = topic("a", 1, 2);
+        for (now, expected) in [
+            (vec![before.clone(), topic("b", 2, 1)], "1 topic was created (b)"),
+            (vec![], "1 topic was deleted (a)"),
+            (vec![topic("a", 2, 2)], "1 topic was recreated (a)"),
+            (vec![topic("a", 0, 1)], "1 topic was recreated (a)"),
+            (vec![topic("a", 1, 3)], "1 topic was given more partitions (a)"),
+        ] {
+            for stage in [Stage::BeforeSwitch, Stage::AfterSwitch] {
+                let message = error(&before, TopicState::Copy, &now, stage).expect(expected);
+                assert!(message.starts_with(expected), "{message}");
+                assert_eq!(message.contains("no topics were switched"), stage == Stage::BeforeSwitch);
+            }
+        }
+    }
+
+    #[test]
+    fn a_missing_topic_id_and_the_deletion_of_a_skipped_topic_are_not_changes() {
+        let (before, stage) = (topic("a", 1, 2), Stage::BeforeSwitch);
+        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 1, 2)], stage), None);
+        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 0, 2)], stage), None);
+        assert_eq!(error(&before, TopicState::Own, &[], stage), None);
+    }
+}
