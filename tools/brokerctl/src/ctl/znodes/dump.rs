@@ -25,6 +25,14 @@ pub(super) const MASKED_ACL: &str = "reading the digests in its ACL requires ADM
 pub(super) const KINDS_UNKNOWN: &str =
     "the source does not report which znodes are containers or have a TTL; they become persistent znodes";
 
+/// Warns on standard error that containers and TTL znodes are indistinguishable from persistent znodes.
+pub(super) fn warn_kinds_unknown() {
+    eprintln!(
+        "brokerctl: warning: {KINDS_UNKNOWN} and are never deleted automatically. To keep them, set \"kind\" in the output of \
+         'brokerctl znodes dump' and import that; see \"Containers and TTL znodes\" in docs/coordination.md"
+    );
+}
+
 /// Prints the nodes from `top` on.
 pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut incomplete = 0;
@@ -40,7 +48,7 @@ pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Resul
         writeln!(out, "{}", line(&entry)).map_err(CtlError::stdout)
     })?;
     if !server.has_extensions {
-        eprintln!("brokerctl: note: {KINDS_UNKNOWN}");
+        warn_kinds_unknown();
     }
     match incomplete {
         0 => Ok(()),

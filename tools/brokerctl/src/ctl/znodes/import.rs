@@ -72,7 +72,9 @@ impl Report {
         } else {
             lines
                 .extend(problems.iter().map(|(path, why)| printable(&format!("{path}: {why}")).into_owned()));
-            lines.extend(notes.iter().map(|note| format!("Note: {note}.")));
+            // That note has been printed to standard error as a warning.
+            let notes = notes.iter().filter(|note| **note != KINDS_UNKNOWN);
+            lines.extend(notes.map(|note| format!("Note: {note}.")));
             lines.push(format!(
                 "{copied} znodes copied, {updated} updated, {known} unchanged, {deleted} deleted, {left_out} skipped (ephemeral or built-in)."
             ));

@@ -16,7 +16,7 @@ use protocol::zookeeper::{Acl, CreateMode, ErrorCode, EventKind, Op, OpCode, Rep
 use serde_json::json;
 
 use self::import::ImportArgs;
-use self::server::{Server, read_node};
+use self::server::{Entry, Server, read_node};
 use super::encoding::Encoding;
 use super::table::write_table;
 use super::{CtlError, GlobalArgs};
@@ -179,6 +179,13 @@ fn run_import(
             Ok(())
         })?;
         source.client.close()?;
+    }
+    // Before any write, so that an import that fails midway has warned too.
+    let lacks_kind = |(path, node): &Entry| {
+        path::is_within(path, &import.path) && node.as_ref().is_ok_and(|node| node.kind.is_none())
+    };
+    if entries.iter().any(lacks_kind) {
+        dump::warn_kinds_unknown();
     }
     // Only now, or its session could expire while the source is read.
     let mut target = Server::open(|| open(&args.zookeeper, args.auth.as_ref(), global))?;
