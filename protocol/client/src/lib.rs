@@ -10,7 +10,9 @@
 //! | `client`, `pool` | routing, retries, connection reuse |
 //! | `fan_out` | concurrent requests to several brokers, with partial results |
 //! | `metadata`, `coordinator` | topics, leaders and coordinators |
-//! | `offsets`, `produce`, `fetch` | partition data |
+//! | `offsets`, `position`, `produce`, `fetch` | partition data |
+//! | `leaders`, `fetch_round` | cached leaders, and fetches routed with them |
+//! | `consumer` | reading records from assigned partitions, with retries |
 //! | `group` | consumer groups: descriptions, committed offsets, offset resets, membership |
 //! | `transaction` | transactions: descriptions, hanging transactions |
 //! | `admin` | topics, configs, ACLs, users, quotas, the cluster |
@@ -19,14 +21,18 @@
 mod admin;
 mod client;
 mod connection;
+mod consumer;
 mod coordinator;
 mod error;
 mod fan_out;
 mod fetch;
+mod fetch_round;
 mod group;
+mod leaders;
 mod metadata;
 mod offsets;
 mod pool;
+mod position;
 mod produce;
 mod sasl;
 #[cfg(test)]
@@ -39,14 +45,18 @@ pub use protocol::client::{Partition, Topic, TopicPartition};
 pub use admin::*;
 pub use client::{Client, Config, RETRY_BACKOFF};
 pub use connection::{Connection, Versions};
+pub use consumer::{ConsumeError, Consumer, ConsumerConfig, ConsumerEvent};
 pub use coordinator::{CoordinatorType, OFFSETS_TOPIC, UnavailableCoordinator};
 pub use error::{ClientError, check, code_text, nearest};
 pub use fan_out::{Partial, PartitionsByBroker};
 pub use fetch::FetchLimits;
+pub use fetch_round::{FetchOptions, FetchRound, FetchedPartition};
 pub use group::*;
+pub use leaders::LeaderCache;
 pub use metadata::select_partitions;
 pub use offsets::{LogRange, OffsetSpec};
 pub use pool::PooledConnection;
+pub use position::LogPosition;
 pub use produce::ProduceBatch;
 pub use sasl::Credentials;
 pub use transaction::*;

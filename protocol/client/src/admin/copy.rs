@@ -6,7 +6,7 @@ use protocol::error::ErrorCode;
 use protocol::messages::copy_records::{CopyPartition, CopyRecordsRequest, CopyTopic};
 use protocol::wire::Records;
 
-use crate::{Client, ClientError, TopicPartition, Transport};
+use crate::{Client, ClientError, LeaderCache, TopicPartition, Transport};
 
 /// Record batches to append to one partition.
 #[derive(Debug)]
@@ -32,6 +32,13 @@ pub struct CopyResult {
     pub log_end_offset: Option<i64>,
 }
 
+impl CopyResult {
+    /// Whether a retry may succeed, possibly at another leader.
+    pub fn is_retriable(&self) -> bool {
+        self.code.is_retriable() || self.code == ErrorCode::KAFKA_STORAGE_ERROR
+    }
+}
+
 impl<T: Transport> Client<T> {
     /// The id and address of a broker that does not support CopyRecords, if there is one. Unreachable brokers are skipped.
     pub async fn broker_without_copy_support(&self) -> Result<Option<(i32, String)>, ClientError> {
@@ -47,8 +54,29 @@ impl<T: Transport> Client<T> {
         Ok(None)
     }
 
-    /// Appends batches to partitions that `leader` leads, keeping their offsets.
+    /// Appends batches at their original offsets, with one request to each leader. Passes each partition's result to `visit`, or
+    /// `None` if it has no leader. A missing leader, a failed request or a retriable result marks `leaders` stale.
     pub async fn copy_batches(
+        &self,
+        leaders: &mut LeaderCache,
+        copies: Vec<CopyBatches>,
+        mut visit: impl FnMut(&TopicPartition, Option<CopyResult>),
+    ) -> Result<(), ClientError> {
+        let routed = leaders.route(copies, |copy| &copy.partition);
+        routed.offline.iter().for_each(|partition| visit(partition, None));
+        for (leader, copies) in routed.by_leader {
+            let results = self.copy_batches_to(leader, copies).await.inspect_err(|_| leaders.invalidate())?;
+            for (partition, result) in results {
+                if result.is_retriable() {
+                    leaders.invalidate();
+                }
+                visit(&partition, Some(result));
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_batches_to(
         &self,
         leader: i32,
         copies: Vec<CopyBatches>,

@@ -1,6 +1,7 @@
 //! Tests of whole operations, against scripted brokers on an in-memory transport with virtual time.
 
 mod connection;
+mod fetching;
 mod groups;
 mod mock;
 mod reassignments;

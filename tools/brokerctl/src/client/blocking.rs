@@ -81,6 +81,15 @@ impl Client {
         self.0.reset();
     }
 
+    /// See [`Consumer::poll`].
+    pub fn poll<E>(
+        &mut self,
+        consumer: &mut Consumer,
+        handle: impl FnMut(ConsumerEvent<'_>) -> Result<(), E>,
+    ) -> Result<(), ConsumeError<E>> {
+        block_on(consumer.poll(&self.0, handle))
+    }
+
     /// See [`Member::is_due`].
     pub fn is_heartbeat_due(&self, member: &Member) -> bool {
         member.is_due(&self.0)
@@ -136,11 +145,20 @@ blocking! {
     fn produce(topic: &mut Topic, batch: &ProduceBatch, retry_timeout: Duration) -> ClientResult<Option<i64>>;
     fn init_producer_id() -> ClientResult<(i64, i16)>;
     fn try_init_producer_id(timeout: Duration) -> ClientResult<(i64, i16)>;
-    fn fetch(
-        leader: i32, topics: &BTreeMap<String, Topic>, positions: &[(TopicPartition, i64)],
-        limits: FetchLimits, isolation_level: i8, visit: impl FnMut(&TopicPartition, &PartitionData<'_>)
-    ) -> ClientResult<i32>;
-    fn copy_batches(leader: i32, copies: Vec<CopyBatches>) -> ClientResult<BTreeMap<TopicPartition, CopyResult>>;
+    fn resolve_position<'a>(
+        topics: impl IntoIterator<Item = &'a Topic>, partitions: &[TopicPartition], position: LogPosition,
+        ends: &Offsets
+    ) -> ClientResult<Offsets>;
+    fn refresh_leaders(cache: &mut LeaderCache, names: &[&str]) -> ClientResult<()>;
+    fn fetch_next(
+        leaders: &mut LeaderCache, round: &mut FetchRound, visit: impl FnMut(&TopicPartition, &PartitionData<'_>)
+    ) -> ClientResult<()>;
+    fn fetch_partition(
+        leaders: &mut LeaderCache, partition: &TopicPartition, offset: i64, limits: FetchLimits, isolation_level: i8
+    ) -> ClientResult<Option<FetchedPartition>>;
+    fn copy_batches(
+        leaders: &mut LeaderCache, copies: Vec<CopyBatches>, visit: impl FnMut(&TopicPartition, Option<CopyResult>)
+    ) -> ClientResult<()>;
     fn broker_without_copy_support() -> ClientResult<Option<(i32, String)>>;
     fn partition_sizes(replicas: &PartitionsByBroker) -> Partial<BTreeMap<TopicPartition, u64>>;
     fn delete_records(topic: &Topic, before: &Offsets) -> ClientResult<Offsets>;

@@ -6,10 +6,10 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::consume::From;
+use super::consume::parse_position;
 use super::table::write_table;
 use super::{CtlError, GlobalArgs};
-use crate::client::{OffsetSpec, TopicPartition, select_partitions};
+use crate::client::{LogPosition, OffsetSpec, TopicPartition, select_partitions};
 
 /// What to do with records.
 #[derive(Debug, Subcommand)]
@@ -28,8 +28,8 @@ pub struct DeleteArgs {
     partition: Vec<i32>,
     /// First record to keep: an offset, -N (keep the last N offsets of each partition), @TIME (a date, or Unix time in milliseconds),
     /// or latest to delete all records
-    #[arg(long, allow_hyphen_values = true, value_name = "POSITION")]
-    before: From,
+    #[arg(long, allow_hyphen_values = true, value_name = "POSITION", value_parser = parse_position)]
+    before: LogPosition,
     /// Delete the records instead of only showing what would be deleted
     #[arg(long)]
     execute: bool,
@@ -44,7 +44,7 @@ pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -
     let end = client.offsets([&topic], &partitions, OffsetSpec::Latest)?;
     // Whoever deletes records wants them to be gone, not those that are within reach.
     client.require_leaders([&topic], &partitions)?;
-    let before = args.before.resolve(&mut client, [&topic], &partitions, &end)?;
+    let before = client.resolve_position([&topic], &partitions, args.before, &end)?;
     let mut plan: BTreeMap<TopicPartition, i64> = BTreeMap::new();
     for (partition, offset) in before {
         let (start, end) = (start.get(&partition).copied(), end.get(&partition).copied());

@@ -46,7 +46,7 @@ pub fn read(
     stop: &AtomicBool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let topics = reader.topics.keys().cloned().collect();
+    let topics = reader.consumer.topics().keys().cloned().collect();
     let mut session = Session {
         args,
         group,
@@ -95,11 +95,11 @@ impl Session<'_> {
             if self.is_finished() {
                 return Ok(());
             }
-            if self.reader.partitions().is_empty() {
+            if self.reader.consumer.assignment().is_empty() {
                 sleep(IDLE_PAUSE);
                 continue;
             }
-            self.reader.round(client, out)?;
+            self.reader.poll(client, out)?;
             if Instant::now() >= self.next_commit {
                 self.commit(client)?;
             }
@@ -111,18 +111,18 @@ impl Session<'_> {
     fn is_finished(&self) -> bool {
         match self.empty_since {
             Some(since) => !self.args.follow && since.elapsed() >= PATIENCE,
-            None => self.reader.is_finished(),
+            None => self.reader.consumer.is_finished(),
         }
     }
 
     /// Gives up what is not in `partitions`, begins what is new.
     fn take(&mut self, client: &mut Client, partitions: BTreeSet<TopicPartition>) -> Result<(), CtlError> {
-        if !self.reader.partitions().is_subset(&partitions) {
+        if !self.reader.consumer.assignment().is_subset(&partitions) {
             self.commit(client)?;
-            self.reader.keep(&partitions);
+            self.reader.consumer.retain(&partitions);
             self.committed.retain(|partition, _| partitions.contains(partition));
         }
-        let had = self.reader.partitions();
+        let had = self.reader.consumer.assignment();
         let mut new = partitions.difference(&had).peekable();
         if new.peek().is_some() {
             let committed = client.committed(self.group)?;
@@ -130,7 +130,7 @@ impl Session<'_> {
                 let known = committed.get(partition).map(|committed| committed.offset);
                 // A start that nobody has committed yet is committed too, so that the group's lag is known.
                 self.committed.extend(known.map(|offset| (partition.clone(), offset)));
-                self.reader.begin(partition.clone(), known);
+                self.reader.consumer.assign(partition.clone(), known);
             }
         }
         self.empty_since = match (partitions.is_empty(), self.empty_since) {
@@ -142,7 +142,7 @@ impl Session<'_> {
     }
 
     fn forget(&mut self) {
-        self.reader.keep(&BTreeSet::new());
+        self.reader.consumer.retain(&BTreeSet::new());
         self.committed.clear();
         self.empty_since = Some(Instant::now());
     }
@@ -152,10 +152,10 @@ impl Session<'_> {
         self.next_commit = Instant::now() + COMMIT_INTERVAL;
         let moved: BTreeMap<TopicPartition, i64> = self
             .reader
-            .positions
-            .iter()
-            .filter(|(partition, position)| self.committed.get(partition) != Some(&position.next))
-            .map(|(partition, position)| (partition.clone(), position.next))
+            .consumer
+            .positions()
+            .filter(|(partition, offset)| self.committed.get(partition) != Some(offset))
+            .map(|(partition, offset)| (partition.clone(), offset))
             .collect();
         if moved.is_empty() || self.args.no_commit {
             return Ok(());

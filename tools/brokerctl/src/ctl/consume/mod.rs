@@ -3,15 +3,13 @@
 //! | file | owns |
 //! |---|---|
 //! | this | options, and reading by assignment |
-//! | `from` | positions: where reading starts and stops |
-//! | `reader` | fetching and decoding |
-//! | `leaders` | partitions that cannot be read now: they are waited for |
+//! | `position` | the syntax of `--from` and `--until` |
+//! | `reader` | printing what the client's consumer reports |
 //! | `printer` | a record as a line |
 //! | `group` | membership: partitions that come and go, commits, leaving |
 
-mod from;
 mod group;
-mod leaders;
+mod position;
 mod printer;
 mod reader;
 
@@ -19,15 +17,14 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::ValueEnum;
-use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 
-pub use self::from::From;
+pub use self::position::parse_position;
 use self::printer::Printer;
 use self::reader::Reader;
 use super::encoding::Encoding;
 use super::format::{Format, VERBS, unescape};
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, OffsetSpec, select_partitions};
+use crate::client::{Client, Consumer, ConsumerConfig, LogPosition, select_partitions};
 
 /// Options of `consume`.
 #[derive(Debug, clap::Args)]
@@ -52,12 +49,13 @@ pub struct ConsumeArgs {
         short = 'o',
         value_name = "POSITION",
         default_value = "earliest",
+        value_parser = parse_position,
         allow_hyphen_values = true
     )]
-    from: From,
+    from: LogPosition,
     /// Stop before this offset or @TIME [default: the end offset when consuming starts]
-    #[arg(long, value_name = "POSITION", conflicts_with = "follow", allow_hyphen_values = true)]
-    until: Option<From>,
+    #[arg(long, value_name = "POSITION", value_parser = parse_position, conflicts_with = "follow", allow_hyphen_values = true)]
+    until: Option<LogPosition>,
     /// Stop after this many records
     #[arg(long, short)]
     count: Option<u64>,
@@ -93,20 +91,18 @@ pub enum Isolation {
     ReadCommitted,
 }
 
-impl Isolation {
-    /// The number that stands for it in requests.
-    fn level(self) -> i8 {
-        match self {
-            Isolation::ReadUncommitted => READ_UNCOMMITTED,
-            Isolation::ReadCommitted => READ_COMMITTED,
-        }
-    }
-
-    /// Where a partition ends for it.
-    fn end(self) -> OffsetSpec {
-        match self {
-            Isolation::ReadUncommitted => OffsetSpec::Latest,
-            Isolation::ReadCommitted => OffsetSpec::LatestCommitted,
+impl ConsumeArgs {
+    fn consumer_config(&self) -> ConsumerConfig {
+        ConsumerConfig {
+            from: self.from,
+            until: self.until,
+            follow: self.follow,
+            max_records: self.count,
+            read_committed: self.isolation == Isolation::ReadCommitted,
+            // Retention may have deleted the records at a group's committed offset.
+            reset_out_of_range: self.group.is_some(),
+            // A group member gets new partitions from its coordinator.
+            assign_new_partitions: self.follow && self.partition.is_empty() && self.group.is_none(),
         }
     }
 }
@@ -120,7 +116,8 @@ pub fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     for name in &args.topics {
         topics.insert(name.clone(), client.topic(name, false)?);
     }
-    let reader = Reader::new(args, Printer::new(args, global.json, global.is_for_terminal), topics);
+    let consumer = Consumer::new(topics, args.consumer_config());
+    let reader = Reader::new(consumer, Printer::new(args, global.json, global.is_for_terminal));
     match &args.group {
         Some(id) => {
             let stop = group::stop_on_signals()?;
@@ -137,12 +134,12 @@ fn read(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let mut partitions = Vec::new();
-    for topic in reader.topics.values() {
+    for topic in reader.consumer.topics().values() {
         partitions.extend(select_partitions(topic, &args.partition)?);
     }
-    partitions.into_iter().for_each(|partition| reader.begin(partition, None));
-    while !reader.is_finished() {
-        reader.round(client, out)?;
+    partitions.into_iter().for_each(|partition| reader.consumer.assign(partition, None));
+    while !reader.consumer.is_finished() {
+        reader.poll(client, out)?;
         if !args.follow {
             reader.show_share();
         }

@@ -1,5 +1,8 @@
-//! One worker: reads its partitions from their leaders in the old cluster and appends what comes to their copies. It goes on whatever happens to either cluster, until it
-//! is told to stop; where it goes on, the copies' ends tell.
+//! One worker: fetches its partitions from the source cluster and appends the batches to their copies, until it is stopped.
+//!
+//! The client routes the requests and tracks stale leaders. The worker does not use the client's `Consumer`, because it copies
+//! batches without decoding them, takes its fetch offsets from the target's log end offsets, and retries failed requests to
+//! either cluster indefinitely.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -15,7 +18,8 @@ use super::compare::{Answers, compare};
 use super::plan::is_recreated;
 use super::sides::Side;
 use crate::client::{
-    Client, ClientError, CopyBatches, CopyResult, FetchLimits, OffsetSpec, Topic, TopicPartition, code_text,
+    Client, ClientError, CopyBatches, CopyResult, FetchLimits, FetchOptions, FetchRound, LeaderCache,
+    OffsetSpec, TopicPartition, code_text,
 };
 
 const FETCH: FetchLimits =
@@ -39,10 +43,8 @@ pub struct Worker<'a> {
     board: &'a Board,
     old: Client,
     new: Client,
-    old_topics: BTreeMap<String, Topic>,
-    new_topics: BTreeMap<String, Topic>,
-    /// The topics have to be asked for again: somebody else leads, perhaps.
-    is_stale: bool,
+    old_leaders: LeaderCache,
+    new_leaders: LeaderCache,
     rounds: usize,
     asked: Option<Instant>,
     /// Answers without a batch, in a row, although there should be some.
@@ -57,9 +59,8 @@ impl<'a> Worker<'a> {
             board,
             old: old.client(),
             new: new.client(),
-            old_topics: BTreeMap::new(),
-            new_topics: BTreeMap::new(),
-            is_stale: true,
+            old_leaders: LeaderCache::default(),
+            new_leaders: LeaderCache::default(),
             rounds: 0,
             asked: None,
             empty: BTreeMap::new(),
@@ -83,9 +84,10 @@ impl<'a> Worker<'a> {
                 own.keys().for_each(|partition| self.note_trouble(partition, &trouble));
                 self.old.reset();
                 self.new.reset();
-                self.is_stale = true;
+                self.old_leaders.invalidate();
+                self.new_leaders.invalidate();
             }
-            if self.is_stale {
+            if self.old_leaders.is_stale() || self.new_leaders.is_stale() {
                 sleep(PAUSE);
             }
         }
@@ -101,14 +103,10 @@ impl<'a> Worker<'a> {
 
     /// Asks each leader once for the partitions that it leads, and copies what comes.
     fn round(&mut self, own: &Partitions) -> Result<(), ClientError> {
-        let names = || own.keys().map(|partition| partition.topic.as_str());
-        if self.is_stale || names().any(|name| !self.old_topics.contains_key(name)) {
-            let mut names: Vec<&str> = names().collect();
-            names.dedup();
-            self.old_topics = self.old.topics_named(&names)?;
-            self.new_topics = self.new.topics_named(&names)?;
-            self.is_stale = false;
-        }
+        let mut names: Vec<&str> = own.keys().map(|partition| partition.topic.as_str()).collect();
+        names.dedup();
+        self.old.refresh_leaders(&mut self.old_leaders, &names)?;
+        self.new.refresh_leaders(&mut self.new_leaders, &names)?;
         if self.fail_recreated(own) {
             return Ok(());
         }
@@ -125,27 +123,19 @@ impl<'a> Worker<'a> {
         self.rounds += 1;
         // Otherwise those that come first would fill all answers.
         let turned = own.iter().cycle().skip(self.rounds % own.len()).take(own.len());
-        let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i64)>> = BTreeMap::new();
-        for (partition, copying) in turned {
-            match leader(&self.old_topics, partition) {
-                Some(leader) => {
-                    by_leader.entry(leader).or_default().push((partition.clone(), copying.position()));
-                }
-                None => {
-                    self.note_trouble(partition, "no leader in the source cluster");
-                    self.is_stale = true;
-                }
-            }
-        }
-        let is_among_others = by_leader.len() > 1;
+        let positions = turned.map(|(partition, copying)| (partition.clone(), copying.position()));
         let is_busy = own.values().any(|copying| !copying.is_caught_up()) || self.board.checks();
-        for (leader, wanted) in by_leader {
-            let max_wait_ms = match (is_busy, is_among_others) {
-                (true, _) => 0,
-                (false, true) => MAX_WAIT_AMONG_LEADERS_MS,
-                (false, false) => FETCH.max_wait_ms,
-            };
-            let pieces = self.read(own, leader, &wanted, FetchLimits { max_wait_ms, ..FETCH })?;
+        let options = FetchOptions {
+            limits: if is_busy { FetchLimits { max_wait_ms: 0, ..FETCH } } else { FETCH },
+            multi_leader_max_wait_ms: MAX_WAIT_AMONG_LEADERS_MS,
+            isolation_level: READ_COMMITTED,
+        };
+        let mut round = FetchRound::new(&mut self.old_leaders, positions, options);
+        for partition in round.offline() {
+            self.note_trouble(partition, "no leader in the source cluster");
+        }
+        while !round.is_done() {
+            let pieces = self.read(own, &mut round)?;
             self.send(pieces)?;
         }
         self.read_alone(own)
@@ -155,7 +145,7 @@ impl<'a> Worker<'a> {
     fn fail_recreated(&self, own: &Partitions) -> bool {
         let mut found = false;
         for (partition, copying) in own {
-            let current = self.old_topics.get(&partition.topic);
+            let current = self.old_leaders.topics().get(&partition.topic);
             if current.is_some_and(|current| is_recreated(copying.topic_id, current)) {
                 let problem =
                     "the topic was recreated in the source cluster; delete its copy, and migrate it again";
@@ -167,23 +157,16 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads partitions and makes of the answers what their copies get.
-    fn read(
-        &mut self,
-        own: &Partitions,
-        leader: i32,
-        wanted: &[(TopicPartition, i64)],
-        size: FetchLimits,
-    ) -> Result<Vec<CopyBatches>, ClientError> {
+    fn read(&mut self, own: &Partitions, round: &mut FetchRound) -> Result<Vec<CopyBatches>, ClientError> {
         let mut pieces = Vec::new();
         let mut gone = Vec::new();
-        let (board, empty, is_stale) = (self.board, &mut self.empty, &mut self.is_stale);
-        self.old.fetch(leader, &self.old_topics, wanted, size, READ_COMMITTED, |partition, data| {
+        let (board, empty) = (self.board, &mut self.empty);
+        self.old.fetch_next(&mut self.old_leaders, round, |partition, data| {
             let Some(copying) = own.get(partition) else { return };
             match ErrorCode(data.error_code) {
                 ErrorCode::NONE => {}
                 ErrorCode::OFFSET_OUT_OF_RANGE => return gone.push(partition.clone()),
                 code => {
-                    *is_stale = true;
                     let trouble = format!("cannot fetch from the source cluster: {}", code_text(code, None));
                     return board.update(partition, |copying| copying.trouble = Some(trouble));
                 }
@@ -215,20 +198,16 @@ impl<'a> Worker<'a> {
         let stuck = self.empty.iter().find(|(_, count)| **count >= EMPTY_ANSWERS_MAX);
         let Some(partition) = stuck.map(|(partition, _)| partition.clone()) else { return Ok(()) };
         self.empty.remove(&partition);
-        let (Some(copying), Some(leader)) = (own.get(&partition), leader(&self.old_topics, &partition))
-        else {
-            return Ok(());
-        };
-        let wanted = [(partition.clone(), copying.position())];
-        let mut stable = None;
-        let throttled_ms =
-            self.old.fetch(leader, &self.old_topics, &wanted, FETCH, READ_COMMITTED, |_, data| {
-                let is_empty = data.records.as_ref().is_none_or(|records| records.is_empty());
-                if data.error_code == 0 && is_empty {
-                    stable = Some(data.last_stable_offset);
-                }
-            })?;
-        match stable.filter(|_| throttled_ms == 0) {
+        let Some(copying) = own.get(&partition) else { return Ok(()) };
+        let fetched = self.old.fetch_partition(
+            &mut self.old_leaders,
+            &partition,
+            copying.position(),
+            FETCH,
+            READ_COMMITTED,
+        )?;
+        let empty = fetched.filter(|fetched| fetched.records.is_empty() && !fetched.is_throttled);
+        match empty.map(|fetched| fetched.last_stable_offset) {
             Some(stable) if stable > copying.position() => {
                 let copied = copying.copied.unwrap_or(0);
                 let mut converted = Converted { end: stable, ..Converted::default() };
@@ -244,7 +223,7 @@ impl<'a> Worker<'a> {
         if gone.is_empty() {
             return Ok(());
         }
-        let topics = self.old_topics.values();
+        let topics = self.old_leaders.topics().values();
         let starts = self.old.offsets(topics.clone(), gone, OffsetSpec::Earliest)?;
         let ends = self.old.offsets(topics, gone, OffsetSpec::Latest)?;
         for partition in gone {
@@ -263,60 +242,21 @@ impl<'a> Worker<'a> {
 
     /// Has pieces appended by the leaders of the copies.
     fn send(&mut self, pieces: Vec<CopyBatches>) -> Result<(), ClientError> {
-        let mut by_leader: BTreeMap<i32, Vec<CopyBatches>> = BTreeMap::new();
-        for piece in pieces {
-            match leader(&self.new_topics, &piece.partition) {
-                Some(leader) => by_leader.entry(leader).or_default().push(piece),
-                None => {
-                    self.note_trouble(&piece.partition, "no leader in the target cluster");
-                    self.is_stale = true;
-                }
-            }
-        }
-        for (leader, pieces) in by_leader {
-            let sent: BTreeMap<TopicPartition, (usize, i64)> = pieces
-                .iter()
-                .map(|piece| (piece.partition.clone(), (piece.records.len(), piece.log_start_offset)))
-                .collect();
-            for (partition, outcome) in self.new.copy_batches(leader, pieces)? {
-                let sent = sent.get(&partition).copied().unwrap_or_default();
-                self.sent(&partition, sent, outcome);
-            }
-        }
-        Ok(())
-    }
-
-    fn sent(&mut self, partition: &TopicPartition, (bytes, start): (usize, i64), outcome: CopyResult) {
-        let CopyResult { code, message, log_end_offset } = outcome;
-        match code {
-            ErrorCode::NONE => {
-                self.board.counts().bytes += bytes as u64;
-                self.board.found(partition, log_end_offset.unwrap_or(0));
-                self.board.update(partition, |copying| {
-                    copying.told_start = copying.told_start.max(start);
-                    copying.trouble = None;
-                });
-            }
-            // Somebody else copies, too, or an answer was lost: the copy's end tells where to go on.
-            ErrorCode::OFFSET_OUT_OF_RANGE if log_end_offset.is_some() => {
-                self.board.update(partition, |copying| copying.copied = log_end_offset);
-            }
-            ErrorCode::POLICY_VIOLATION => self.end(partition, Ended::Switched),
-            code if code.is_retriable() || code == ErrorCode::KAFKA_STORAGE_ERROR => {
-                let trouble =
-                    format!("cannot write to the target cluster: {}", code_text(code, message.as_deref()));
-                self.board.update(partition, |copying| {
-                    copying.copied = None;
-                    copying.trouble = Some(trouble);
-                });
-                self.is_stale = true;
-            }
-            code => {
-                let problem =
-                    format!("cannot write to the target cluster: {}", code_text(code, message.as_deref()));
-                self.end(partition, Ended::Failed(problem));
-            }
-        }
+        let sent: BTreeMap<TopicPartition, (usize, i64)> = pieces
+            .iter()
+            .map(|piece| (piece.partition.clone(), (piece.records.len(), piece.log_start_offset)))
+            .collect();
+        self.new.copy_batches(&mut self.new_leaders, pieces, |partition, result| match result {
+            Some(result) => record_result(
+                self.board,
+                partition,
+                sent.get(partition).copied().unwrap_or_default(),
+                &result,
+            ),
+            None => self.board.update(partition, |copying| {
+                copying.trouble = Some("no leader in the target cluster".to_owned());
+            }),
+        })
     }
 
     /// Compares a piece of the partition of which most has not been compared. Any other order would stay with one that always gets more.
@@ -327,39 +267,27 @@ impl<'a> Worker<'a> {
         let Some((partition, copying)) = most.filter(|(_, copying)| unchecked(copying) > 0) else {
             return Ok(());
         };
-        let leaders = (leader(&self.old_topics, partition), leader(&self.new_topics, partition));
-        let ((Some(old), Some(new)), Some(copied)) = (leaders, copying.copied) else { return Ok(()) };
+        let Some(copied) = copying.copied else { return Ok(()) };
         let from = copying.checked.max(copying.start);
         if from >= copied {
             self.board.update(partition, |copying| copying.checked = copied);
             return Ok(());
         }
-        let wanted = [(partition.clone(), from)];
-        let size = FetchLimits { partition_max_bytes: FETCH.max_bytes, ..FETCH };
-        let (mut original, mut aborted, mut copy) = (None, AbortedTransactions::default(), None);
-        let mut throttled_ms = 0;
-        let bytes = |data: &PartitionData<'_>| {
-            let records = data.records.as_ref().map(|records| records.contiguous().into_owned());
-            (data.error_code == 0).then(|| records.unwrap_or_default())
-        };
-        throttled_ms += self.old.fetch(old, &self.old_topics, &wanted, size, READ_COMMITTED, |_, data| {
-            aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());
-            original = bytes(data);
-        })?;
-        throttled_ms += self
-            .new
-            .fetch(new, &self.new_topics, &wanted, size, READ_COMMITTED, |_, data| copy = bytes(data))?;
-        let (Some(original), Some(copy)) = (original, copy) else {
-            // Retention may have passed the place; the next round of copying tells.
-            self.is_stale = true;
-            return Ok(());
-        };
-        if throttled_ms > 0 && (original.is_empty() || copy.is_empty()) {
+        let limits = FetchLimits { partition_max_bytes: FETCH.max_bytes, ..FETCH };
+        let original =
+            self.old.fetch_partition(&mut self.old_leaders, partition, from, limits, READ_COMMITTED)?;
+        let copy =
+            self.new.fetch_partition(&mut self.new_leaders, partition, from, limits, READ_COMMITTED)?;
+        // A leader may have moved, or retention may have passed the offset. The next round of copying finds out.
+        let (Some(original), Some(copy)) = (original, copy) else { return Ok(()) };
+        if (original.is_throttled || copy.is_throttled)
+            && (original.records.is_empty() || copy.records.is_empty())
+        {
             // Over a quota answers are empty.
             return Ok(());
         }
         let is_compacted = self.board.is_compacted(&partition.topic);
-        let answers = Answers { original: &original, aborted, copy: &copy };
+        let answers = Answers { original: &original.records, aborted: original.aborted, copy: &copy.records };
         match compare(answers, from, copied) {
             Ok(compared) => {
                 let mut counts = self.board.counts();
@@ -390,9 +318,38 @@ impl<'a> Worker<'a> {
     }
 }
 
-fn leader(topics: &BTreeMap<String, Topic>, partition: &TopicPartition) -> Option<i32> {
-    let found = topics.get(&partition.topic)?.partition(partition.partition)?;
-    Some(found.leader).filter(|leader| *leader >= 0)
+/// Records the target's response to `bytes` of batches that were sent with the log start offset `start`.
+fn record_result(
+    board: &Board,
+    partition: &TopicPartition,
+    (bytes, start): (usize, i64),
+    result: &CopyResult,
+) {
+    let error = || {
+        format!("cannot write to the target cluster: {}", code_text(result.code, result.message.as_deref()))
+    };
+    match result.code {
+        ErrorCode::NONE => {
+            board.counts().bytes += bytes as u64;
+            board.found(partition, result.log_end_offset.unwrap_or(0));
+            board.update(partition, |copying| {
+                copying.told_start = copying.told_start.max(start);
+                copying.trouble = None;
+            });
+        }
+        // Another process is copying too, or a response was lost: resume at the target's log end offset.
+        ErrorCode::OFFSET_OUT_OF_RANGE if result.log_end_offset.is_some() => {
+            board.update(partition, |copying| copying.copied = result.log_end_offset);
+        }
+        ErrorCode::POLICY_VIOLATION => {
+            board.update(partition, |copying| copying.ended = Some(Ended::Switched))
+        }
+        _ if result.is_retriable() => board.update(partition, |copying| {
+            copying.copied = None;
+            copying.trouble = Some(error());
+        }),
+        _ => board.update(partition, |copying| copying.ended = Some(Ended::Failed(error()))),
+    }
 }
 
 fn piece(partition: &TopicPartition, copying: &Copying, converted: Converted) -> CopyBatches {

@@ -1,0 +1,18 @@
+//! A consumer of manually assigned partitions.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `config`, `event` | settings; what a poll reports |
+//! | `assignment` | the partitions and their positions |
+//! | `poll` | looking up start offsets, fetching and decoding |
+//! | `recovery` | retries, offline partitions and metadata refreshes |
+
+mod assignment;
+mod config;
+mod event;
+mod poll;
+mod recovery;
+
+pub use assignment::Consumer;
+pub use config::ConsumerConfig;
+pub use event::{ConsumeError, ConsumerEvent};
