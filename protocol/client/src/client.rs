@@ -82,18 +82,12 @@ impl<T: Transport> Client<T> {
 
     /// A connection to any broker: an idle one, or a new one to the first reachable bootstrap address or known broker.
     pub async fn any(&self) -> Result<PooledConnection<T::Stream>, ClientError> {
-        match self.routed(Target::AnyBroker).await? {
-            Some(connection) => Ok(connection),
-            None => self.bootstrap().await,
-        }
+        self.routed_or_bootstrap(Target::AnyBroker).await
     }
 
     /// A connection for requests that the active controller handles. See [`Target::Controller`].
     pub async fn controller(&self) -> Result<PooledConnection<T::Stream>, ClientError> {
-        match self.routed(Target::Controller).await? {
-            Some(connection) => Ok(connection),
-            None => self.bootstrap().await,
-        }
+        self.routed_or_bootstrap(Target::Controller).await
     }
 
     /// A connection to the broker with this id.
@@ -149,6 +143,13 @@ impl<T: Transport> Client<T> {
     async fn routed(&self, target: Target) -> Result<Option<PooledConnection<T::Stream>>, ClientError> {
         let route = self.transport.route(target).await?;
         Ok(route.map(|route| PooledConnection::unpooled(Connection::over(route, &self.config))))
+    }
+
+    async fn routed_or_bootstrap(&self, target: Target) -> Result<PooledConnection<T::Stream>, ClientError> {
+        match self.routed(target).await? {
+            Some(connection) => Ok(connection),
+            None => self.bootstrap().await,
+        }
     }
 
     /// Reports the error of the first address, which is the one that the user configured.
