@@ -138,6 +138,12 @@ impl CtlError {
             ClientError::GroupActive { .. } => Some(
                 "stop the members first; a crashed member is removed after its session timeout. 'brokerctl group describe NAME' lists them",
             ),
+            // The broker's message already names the policy.
+            ClientError::Refused { code: ErrorCode::POLICY_VIOLATION, message: Some(message), .. }
+                if !message.is_empty() =>
+            {
+                None
+            }
             ClientError::Refused { code, .. } => code_advice(*code),
             _ => None,
         }
@@ -191,4 +197,24 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::REQUEST_TIMED_OUT => "the broker may be overloaded; increase --timeout",
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_violation_refers_to_the_broker_log_only_if_it_has_no_message() {
+        for (message, has_advice) in
+            [(Some("the topic is being migrated"), false), (Some(""), true), (None, true)]
+        {
+            let refused = ClientError::Refused {
+                what: "producing to t-0".to_owned(),
+                code: ErrorCode::POLICY_VIOLATION,
+                message: message.map(str::to_owned),
+            };
+            let error = CtlError::Partly { cause: Box::new(refused.into()), written: 0 };
+            assert_eq!(error.advice().is_some(), has_advice, "{message:?}");
+        }
+    }
 }
