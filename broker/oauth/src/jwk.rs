@@ -108,7 +108,7 @@ impl Key {
                 key: UnparsedPublicKey::new(&signature::ED25519, bytes("x")?),
             },
             ("OKP", Some("Ed448")) => {
-                let point = bytes("x").filter(|x| has_no_spare_bits(x))?.try_into().ok()?;
+                let point = bytes("x").filter(|x| is_canonical_ed448_point(x))?.try_into().ok()?;
                 Material::Ed448(Box::new(ed448_goldilocks::VerifyingKey::from_bytes(&point).ok()?))
             }
             ("oct", _) => Material::Secret(bytes("k")?),
@@ -136,7 +136,7 @@ impl Key {
             }
             Material::Ed448(key) => {
                 self.supports(algorithm)
-                    && has_no_spare_bits(signature)
+                    && is_canonical_ed448_point(signature)
                     && ed448_goldilocks::Signature::try_from(signature)
                         .is_ok_and(|signature| key.verify_raw(&signature, message).is_ok())
             }
@@ -149,10 +149,14 @@ impl Key {
     }
 }
 
-/// Whether the Ed448 point that starts a key or a signature has only the sign bit in its last byte (RFC 8032, 5.2.3). The library ignores the other bits.
-fn has_no_spare_bits(encoded: &[u8]) -> bool {
-    const LAST_BYTE: usize = 56;
-    encoded.get(LAST_BYTE).is_some_and(|byte| byte & 0x7f == 0)
+/// Whether the point that starts an Ed448 key or signature is encoded as RFC 8032, 5.2.3 requires: y is below the field's prime, and the last byte
+/// holds only the sign of x. The library checks neither.
+fn is_canonical_ed448_point(encoded: &[u8]) -> bool {
+    // 2^448 - 2^224 - 1, big-endian.
+    let mut prime = [0xff; 56];
+    prime[27] = 0xfe;
+    let Some((y, [last, ..])) = encoded.split_at_checked(prime.len()) else { return false };
+    y.iter().rev().lt(&prime) && last & 0x7f == 0
 }
 
 fn rsa_parameters(algorithm: &str) -> Option<&'static signature::RsaParameters> {

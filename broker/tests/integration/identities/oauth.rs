@@ -121,15 +121,20 @@ fn an_ed448_token_with_other_claims_or_a_forged_signature_is_rejected() {
 }
 
 #[test]
-fn an_ed448_key_with_a_spare_bit_set_is_skipped() {
-    let usable = |end: &str| {
-        let x = format!("mBjpL9pB0a_WkmsVtDQAviuIXM88yPhi6K7P-HxgIou1hh-nPho6aQqnxB0Bn6X4f_oNhiACL6{end}");
+fn an_ed448_key_that_is_not_canonically_encoded_is_skipped() {
+    let usable = |x: &str| {
         let set = serde_json::json!({ "keys": [{ "kty": "OKP", "crv": "Ed448", "x": x }] });
         KeySet::parse(set.to_string().as_bytes(), SymmetricKeys::Skip).expect("a key set").usable()
     };
-    assert_eq!(usable("aA"), 1);
+    let ending_in = |end| {
+        usable(&format!("mBjpL9pB0a_WkmsVtDQAviuIXM88yPhi6K7P-HxgIou1hh-nPho6aQqnxB0Bn6X4f_oNhiACL6{end}"))
+    };
+    assert_eq!(ending_in("aA"), 1);
     // Bits 0 to 6 of the last byte.
-    assert_eq!(["aB", "aC", "aE", "aI", "aQ", "ag", "bA"].map(usable), [0; 7]);
+    assert_eq!(["aB", "aC", "aE", "aI", "aQ", "ag", "bA"].map(ending_in), [0; 7]);
+    // The point with y = 19, and the same with the field's prime added.
+    assert_eq!(usable("EwAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"), 1);
+    assert_eq!(usable("EgAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAP____________________________________8A"), 0);
 }
 
 #[test]
