@@ -46,8 +46,8 @@ fn run(flags: &Flags) -> Result<(), Error> {
     }
     let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(port_of);
     let elsewhere = loaded.from_kafka.zookeeper_connect().filter(|_| zookeeper.is_none()).map(str::to_owned);
-    let (mut config, mut notes) = (loaded.merged.config, loaded.from_kafka.notes());
-    notes.extend(config.security_warnings());
+    let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
+    let mut config = loaded.merged.config;
     if flags.check {
         if let Some(port) = zookeeper {
             neighbours::preview(&mut config, port);

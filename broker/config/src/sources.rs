@@ -14,6 +14,7 @@ use protocol::properties;
 use crate::identity;
 use crate::settings::Config;
 use crate::settings::names::normalised;
+use crate::settings::security::Authorizer;
 use crate::sources::environment::is_of_others;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
 use crate::sources::from_kafka::{FromKafka, Given, security};
@@ -90,6 +91,22 @@ pub struct Loaded {
     pub merged: Merged,
     /// What came of settings of Kafka.
     pub from_kafka: FromKafka,
+}
+
+impl Loaded {
+    /// The warnings of [`Config::security_warnings`], and those that depend on where a value comes from.
+    pub fn security_warnings(&self) -> Vec<String> {
+        let Merged { config, origins, .. } = &self.merged;
+        // Compose files pass an unset variable as an empty one, and an empty value is also the only way to disable the authorizer.
+        let is_disabled = config.authorizer_class_name == Authorizer::Off && config.authenticates_clients();
+        let variable = origins
+            .get(security::AUTHORIZER)
+            .filter(|origin| is_disabled && origin.starts_with("environment variable"));
+        let warning = variable.map(|origin| {
+            format!("{origin} disables the authorizer: every client has full access once it has authenticated; unset it to enforce ACLs")
+        });
+        config.security_warnings().into_iter().chain(warning).collect()
+    }
 }
 
 /// As [`read`], for who wants to know nothing else.

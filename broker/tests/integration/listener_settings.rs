@@ -276,6 +276,17 @@ fn an_empty_variable_does_not_turn_off_the_authorizer_of_a_file() {
 }
 
 #[test]
+fn an_empty_variable_that_disables_the_default_authorizer_is_warned_of() {
+    let sasl = file(PROPERTIES, "listeners=SASL_PLAINTEXT://:1");
+    for name in ["KAFKA_AUTHORIZER_CLASS_NAME", "BROKER_AUTHORIZER_CLASS_NAME"] {
+        let printed = Sources { variables: &format!("{name}="), ..sasl }.check();
+        assert!(printed.contains(&format!("{name} disables the authorizer")), "{printed}");
+    }
+    let printed = Sources { flags: "--set authorizer_class_name=", ..sasl }.check();
+    assert!(!printed.contains("disables the authorizer"), "{printed}");
+}
+
+#[test]
 fn an_invalid_protocol_map_beside_a_broker_toml_is_rejected() {
     let variables = "KAFKA_LISTENERS=A://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL,B:TYPO";
     Sources { variables, ..file(TOML, "") }.assert_refused("security setting");
