@@ -59,7 +59,7 @@ pub async fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
     if admin.broker.admin_token.is_none() {
         if enforces_acls(admin).await {
             return refuse(
-                "ACLs are enforced and the console has full administrative access, so it requires a token; set admin_token_file",
+                "the cluster enforces ACLs or authentication and the console has full administrative access, so it requires a token; set admin_token_file",
             );
         }
         if !request.peer.ip().is_loopback()

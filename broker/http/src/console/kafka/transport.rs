@@ -102,7 +102,8 @@ impl<'a> Transport for NodeTransport<'a> {
             Target::Controller => self.0.node_id(),
             Target::Broker(id) => BrokerId(id),
         };
-        let stream = NodeStream { operator: self.0, node, request: None };
+        let is_forwarded = matches!(target, Target::Controller);
+        let stream = NodeStream { operator: self.0, node, is_forwarded, request: None };
         let versions = VERSIONS.iter().map(|&(key, version)| (key as i16, version..=version)).collect();
         Ok(Some(Route { peer: stream.peer(), stream, versions }))
     }
@@ -120,13 +121,18 @@ impl<'a> Transport for NodeTransport<'a> {
 pub struct NodeStream<'a> {
     operator: Operator<'a>,
     node: BrokerId,
+    /// Whether `node` forwards the requests to the active controller.
+    is_forwarded: bool,
     /// The pending request, without its length prefix.
     request: Option<Bytes>,
 }
 
 impl NodeStream<'_> {
     fn peer(&self) -> String {
-        format!("node {}", self.node.0)
+        match self.is_forwarded {
+            true => "the active controller".to_owned(),
+            false => format!("node {}", self.node.0),
+        }
     }
 
     fn error(&self, reason: impl Into<String>) -> ClientError {
