@@ -148,11 +148,14 @@ fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     image.brokers().len() > 0 && image.brokers().all(requires)
 }
 
-/// Whether this is a controller-only node that has no broker to inherit security settings from yet.
-pub fn awaits_first_broker(config: &Config, image: &MetadataImage) -> bool {
-    !config.process_roles.broker()
+/// The rules for changes from other hosts on a controller-only node that has no broker to inherit security settings from yet; none on any other node.
+pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Option<Rules> {
+    let is_waiting = !config.process_roles.broker()
         && config.authorizer_class_name == Authorizer::Auto
-        && image.brokers().len() == 0
+        && config.authorizer_rules().is_none()
+        && image.brokers().len() == 0;
+    is_waiting
+        .then(|| Rules { super_users: config.super_users.0.clone(), allow_everyone_if_no_acl_found: false })
 }
 
 /// Whether all client listeners of the broker are PLAINTEXT.

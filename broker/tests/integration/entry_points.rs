@@ -252,11 +252,12 @@ fn before_the_first_broker_registers_clients_on_other_hosts_may_only_describe() 
 }
 
 #[test]
-fn a_controller_only_node_with_the_authorizer_disabled_is_open_before_the_first_broker_registers() {
-    let settings = [&deployment::SMALL[..], &["authorizer_class_name="]].concat();
-    let cluster = RunningCluster::start_controllers(1, &settings);
-    let mut remote = Client::Kafka(clients::from_another_host(cluster.node(1).kafka));
-    assert_eq!(ACTIONS[0].attempt(&mut remote, "admin"), Outcome::Allowed);
+fn a_controller_only_node_can_be_opened_to_other_hosts_before_the_first_broker_registers() {
+    for setting in ["authorizer_class_name=", "super_users=User:ANONYMOUS"] {
+        let cluster = RunningCluster::start_controllers(1, &[&deployment::SMALL[..], &[setting]].concat());
+        let mut remote = Client::Kafka(clients::from_another_host(cluster.node(1).kafka));
+        assert_eq!(ACTIONS[0].attempt(&mut remote, "admin"), Outcome::Allowed, "{setting}");
+    }
 }
 
 #[test]

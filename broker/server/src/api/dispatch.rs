@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_config::authorizer::awaits_first_broker;
+use broker_config::authorizer::rules_before_first_broker;
 use broker_engine::metrics::requests::name_of;
 use broker_runtime::clock;
 use bytes::Bytes;
@@ -77,14 +77,20 @@ fn route(
 /// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured. It denies changes from other hosts, because a
 /// password set now would be valid then.
 fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSource {
-    let is_provisional = served.answered_by != AnsweredBy::Broker
-        && !served.only_describes()
-        && !connection.is_from_this_host()
-        && shard.live().authorizer.is_none()
-        && awaits_first_broker(shard.config(), &shard.image());
-    match is_provisional {
-        true => RulesSource::Provisional(Arc::default()),
-        false => RulesSource::Local,
+    if served.answered_by == AnsweredBy::Broker || served.only_describes() {
+        return RulesSource::Local;
+    }
+    match rules_before_first_broker(shard.config(), &shard.image()) {
+        Some(rules) if !connection.is_from_this_host() => {
+            broker_log::info!(
+                target: "audit",
+                client_address = %connection.peer.ip(),
+                request = served.key.name(),
+                "no broker has registered yet, so only super users may change the cluster from another host"
+            );
+            RulesSource::Provisional(Arc::new(rules))
+        }
+        _ => RulesSource::Local,
     }
 }
 

@@ -17,7 +17,7 @@ pub use close_reason::CloseReason;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -116,10 +116,11 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Whether the client has the source address that the kernel gives to a connection within this host.
+    /// Whether the client has the address that it connected to, or the source address that this host uses for it.
     pub fn is_from_this_host(&self) -> bool {
         let peer = self.peer.ip().to_canonical();
-        peer == self.local.ip().to_canonical() || peer == Ipv4Addr::LOCALHOST
+        peer == self.local.ip().to_canonical()
+            || socket::source_address_for(self.local).is_ok_and(|source| source.to_canonical() == peer)
     }
 
     /// A connection that has just come to this shard, to be served by the calling task.

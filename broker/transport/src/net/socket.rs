@@ -200,6 +200,13 @@ pub fn local_address(socket: &impl AsRawFd) -> io::Result<std::net::SocketAddr> 
     address.as_socket().ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
 }
 
+/// The source address that the kernel chooses for packets to `target`. Nothing is sent.
+pub fn source_address_for(target: std::net::SocketAddr) -> io::Result<std::net::IpAddr> {
+    let probe = socket2::Socket::new(socket2::Domain::for_address(target), socket2::Type::DGRAM, None)?;
+    probe.connect(&target.into())?;
+    Ok(local_address(&probe)?.ip())
+}
+
 fn would_block(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(count) => Ok(Some(count)),
