@@ -12,9 +12,9 @@ use super::board::Copying;
 use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
-use super::plan::{self, MIGRATION_SOURCE, Planned, TopicState};
+use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
 use super::source_changes::{self, Stage};
-use super::{PrepareArgs, failed, names_text};
+use super::{PrepareArgs, failed, names_text, skipped};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
@@ -55,8 +55,10 @@ pub fn run(
             names_text(&uncopied, "topic has not been copied", "topics have not been copied")
         )));
     }
-    plan::check_nothing_left_behind(planned.iter(), "no topics were switched")?;
     let is_switched = |topic: &Planned| matches!(topic.state, TopicState::Own | TopicState::Empty);
+    let names: Vec<&str> =
+        planned.iter().filter(|topic| is_switched(topic)).map(|topic| topic.old.name.as_str()).collect();
+    skipped::check(&mut migration.old, &mut migration.new, &names, "no topics were switched")?;
     let copies: Vec<Planned> = planned.iter().filter(|topic| !is_switched(topic)).cloned().collect();
     if copies.is_empty() {
         return Err(CtlError::NotFound(

@@ -14,7 +14,7 @@ use super::groups::GroupState;
 use super::migration::Migration;
 use super::pace::{Pace, time_text};
 use super::plan::{self, Planned, TopicState};
-use super::{PrepareArgs, RunArgs, failed};
+use super::{PrepareArgs, RunArgs, failed, skipped};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
@@ -211,8 +211,9 @@ pub fn run(
         json!({ "topics": topics.len(), "partitions": partitions, "bytes": bytes as u64 }),
     )?;
     migration.copy_while(|migration| Watch::new(args, telling).run(migration))?;
-    let skipped = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
-    plan::check_nothing_left_behind(skipped, "only the other topics were copied")
+    let names = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
+    let names: Vec<&str> = names.map(|topic| topic.old.name.as_str()).collect();
+    skipped::check(&mut migration.old, &mut migration.new, &names, "only the other topics were copied")
 }
 
 /// About how many bytes so many offsets stand for.

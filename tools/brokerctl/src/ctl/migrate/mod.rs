@@ -15,6 +15,7 @@
 //! | `groups` | committed offsets |
 //! | `follow`, `finish`, `status` | the steps that people take |
 //! | `source_changes` | changes to the source topics that fail `finish` |
+//! | `skipped` | uncopied records in skipped topics |
 //! | `pace` | the time left |
 
 mod batches;
@@ -30,6 +31,7 @@ mod pace;
 mod plan;
 mod selection;
 mod sides;
+mod skipped;
 mod source_changes;
 mod status;
 

@@ -43,8 +43,6 @@ pub struct Planned {
     pub state: TopicState,
     /// How many partitions that has.
     pub new_partitions: usize,
-    /// Whether the original has records beyond the ends of a topic that is no copy: no migration brings them over.
-    pub has_records_left_behind: bool,
 }
 
 /// Fails unless all brokers of the new cluster take copies.
@@ -81,13 +79,7 @@ pub fn plan(
             Some(copy) => state_of(new, copy, &source)?,
         };
         let new_partitions = copy.map_or(0, |copy| copy.partitions.len());
-        let has_records_left_behind = match (copy, &state) {
-            (Some(copy), TopicState::Empty | TopicState::Own) => {
-                has_records_beyond(old, &original, new, copy)?
-            }
-            _ => false,
-        };
-        planned.push(Planned { old: original, source, state, new_partitions, has_records_left_behind });
+        planned.push(Planned { old: original, source, state, new_partitions });
     }
     Ok(planned)
 }
@@ -95,45 +87,6 @@ pub fn plan(
 /// Whether `current` has replaced the topic with the id `id`. Brokers before Kafka 2.8 report no topic ids.
 pub fn is_recreated(id: Uuid, current: &Topic) -> bool {
     !id.is_nil() && !current.id.is_nil() && id != current.id
-}
-
-/// Whether `original` has records at offsets that `namesake` has not reached.
-pub fn has_records_beyond(
-    old: &mut Client,
-    original: &Topic,
-    new: &mut Client,
-    namesake: &Topic,
-) -> Result<bool, ClientError> {
-    let partitions: Vec<_> = original.topic_partitions().collect();
-    let starts = old.offsets([original], &partitions, OffsetSpec::Earliest)?;
-    let ends = old.offsets([original], &partitions, OffsetSpec::Latest)?;
-    let reached = new.offsets([namesake], &partitions, OffsetSpec::Latest)?;
-    let at = |offsets: &BTreeMap<_, i64>, partition| offsets.get(partition).copied().unwrap_or(0);
-    Ok(partitions
-        .iter()
-        .any(|partition| at(&ends, partition) > at(&starts, partition).max(at(&reached, partition))))
-}
-
-/// Fails if some of these topics have records that are left behind; `outcome` says what has been done.
-pub fn check_nothing_left_behind<'p>(
-    planned: impl Iterator<Item = &'p Planned>,
-    outcome: &str,
-) -> Result<(), CtlError> {
-    let left = planned.filter(|topic| topic.has_records_left_behind);
-    let names: Vec<&str> = left.map(|topic| topic.old.name.as_str()).collect();
-    check_no_uncopied_records(&names, outcome)
-}
-
-/// Fails unless `names`, the skipped topics that have uncopied records, is empty.
-pub fn check_no_uncopied_records(names: &[&str], outcome: &str) -> Result<(), CtlError> {
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(CtlError::Refused(format!(
-        "{outcome}: the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
-         not a copy; use --into-empty if that topic is empty, or exclude it with --exclude-topic",
-        names.join(", ")
-    )))
 }
 
 fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {

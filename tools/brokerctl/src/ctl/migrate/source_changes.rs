@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::migration::Migration;
-use super::names_text;
 use super::plan::{self, Planned, TopicState};
+use super::{names_text, skipped};
 use crate::client::{OffsetSpec, Topic, TopicPartition};
 use crate::ctl::CtlError;
 
@@ -31,13 +31,17 @@ pub fn check(migration: &mut Migration<'_>, planned: &[Planned], stage: Stage) -
     let selected = migration.old.topics()?.into_iter().filter(|topic| migration.selection.has_topic(topic));
     let current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
     check_metadata(planned, &current, stage)?;
-    let (copied, skipped): (Vec<&Planned>, Vec<&Planned>) =
+    let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
-    let current_of = |topics: Vec<&Planned>| -> Vec<&Topic> {
-        topics.into_iter().filter_map(|topic| current.get(&topic.old.name)).collect()
-    };
-    check_end_offsets(migration, &current_of(copied), stage)?;
-    check_skipped(migration, &current_of(skipped), stage)
+    let copied: Vec<&Topic> = copied.iter().filter_map(|topic| current.get(&topic.old.name)).collect();
+    check_end_offsets(migration, &copied, stage)?;
+    let names: Vec<&str> = others.iter().map(|topic| topic.old.name.as_str()).collect();
+    skipped::check(
+        &mut migration.old,
+        &mut migration.new,
+        &names,
+        stage.outcome("only the other topics were switched"),
+    )
 }
 
 /// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
@@ -127,23 +131,6 @@ fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: St
     )))
 }
 
-/// Fails if one of `topics`, whose target topics are not copies, now has records that the target lacks.
-fn check_skipped(migration: &mut Migration<'_>, topics: &[&Topic], stage: Stage) -> Result<(), CtlError> {
-    let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let targets = migration.new.topics_named(&names)?;
-    let mut uncopied = Vec::new();
-    for source in topics {
-        let is_uncopied = match targets.get(&source.name) {
-            Some(target) => plan::has_records_beyond(&mut migration.old, source, &mut migration.new, target)?,
-            None => return Err(migration.new.no_such_topic(&source.name).into()),
-        };
-        if is_uncopied {
-            uncopied.push(source.name.as_str());
-        }
-    }
-    plan::check_no_uncopied_records(&uncopied, stage.outcome("only the other topics were switched"))
-}
-
 #[cfg(test)]
 mod tests {
     use uuid::Uuid;
@@ -169,7 +156,6 @@ mod tests {
             source: String::new(),
             state,
             new_partitions: before.partitions.len(),
-            has_records_left_behind: false,
         };
         let current = now.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
         check_metadata(&[planned], &current, stage).err().map(|error| error.to_string())

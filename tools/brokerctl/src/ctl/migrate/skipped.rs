@@ -1,0 +1,86 @@
+//! Checks that skipped topics, whose target topics are not copies, have no records that the target lacks.
+
+use crate::client::{Client, ClientError, OffsetSpec, Topic};
+use crate::ctl::CtlError;
+
+/// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that unknown.
+pub fn check(old: &mut Client, new: &mut Client, names: &[&str], outcome: &str) -> Result<(), CtlError> {
+    let mut uncopied = Vec::new();
+    for name in names {
+        let source = match old.topic(name, false) {
+            Err(ClientError::NoSuchTopic { .. }) => continue,
+            source => source?,
+        };
+        let target = new.topic(name, false)?;
+        if has_records_beyond(old, &source, new, &target)? {
+            uncopied.push(*name);
+        }
+    }
+    if uncopied.is_empty() {
+        return Ok(());
+    }
+    Err(CtlError::Refused(format!(
+        "{outcome}: the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
+         not a copy; use --into-empty if that topic is empty, or exclude it with --exclude-topic",
+        uncopied.join(", ")
+    )))
+}
+
+/// Whether `source` has records at offsets that `target` has not reached.
+fn has_records_beyond(
+    old: &mut Client,
+    source: &Topic,
+    new: &mut Client,
+    target: &Topic,
+) -> Result<bool, ClientError> {
+    let offsets = |client: &mut Client, topic: &Topic, spec| {
+        let partitions: Vec<_> = topic.topic_partitions().collect();
+        client.require_leaders([topic], &partitions)?;
+        client.offsets([topic], &partitions, spec)
+    };
+    let starts = offsets(old, source, OffsetSpec::Earliest)?;
+    let ends = offsets(old, source, OffsetSpec::Latest)?;
+    let reached = offsets(new, target, OffsetSpec::Latest)?;
+    // The target topic may have fewer partitions.
+    Ok(ends.iter().any(|(partition, end)| {
+        *end > starts[partition] && reached.get(partition).is_none_or(|reached| end > reached)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use fake_broker::{FakeBroker, Log};
+
+    use super::*;
+
+    fn broker(ends: &[i64]) -> FakeBroker {
+        let broker = FakeBroker::start();
+        ends.iter().for_each(|end| broker.add_partition("t", Log { end: *end, ..Log::default() }));
+        broker
+    }
+
+    fn exit_code(source: &FakeBroker, target: &FakeBroker) -> u8 {
+        let client = |broker: &FakeBroker| Client::new(vec![broker.address.clone()], Duration::from_secs(30));
+        check(&mut client(source), &mut client(target), &["t"], "")
+            .map_or_else(|error| error.exit_code(), |()| 0)
+    }
+
+    #[test]
+    fn an_offline_partition_is_not_taken_for_an_empty_one() {
+        let (source, target) = (broker(&[100]), broker(&[0]));
+        assert_eq!(exit_code(&source, &target), 1);
+        source.lead("t", 0, false);
+        assert_eq!(exit_code(&source, &target), 3);
+        source.lead("t", 0, true);
+        target.lead("t", 0, false);
+        assert_eq!(exit_code(&source, &target), 3);
+    }
+
+    #[test]
+    fn a_partition_that_the_target_lacks_counts_only_if_it_has_records() {
+        assert_eq!(exit_code(&broker(&[5, 0]), &broker(&[5])), 0);
+        assert_eq!(exit_code(&broker(&[5, 1]), &broker(&[5])), 1);
+    }
+}
