@@ -28,6 +28,8 @@ pub struct Copying {
     pub moved: Instant,
     /// The copy's end, once it is known.
     pub copied: Option<i64>,
+    /// The value of `copied` before a failed write made it unknown.
+    pub last_copied: Option<i64>,
     /// Where the copy has been told to begin.
     pub told_start: i64,
     /// Below this offset both were compared.
@@ -61,6 +63,7 @@ impl Copying {
             end,
             moved: Instant::now(),
             copied: None,
+            last_copied: None,
             told_start: 0,
             checked: 0,
             bytes_per_offset: bytes as f64 / (end - start).max(1) as f64,
@@ -72,6 +75,11 @@ impl Copying {
     /// Where copying goes on.
     pub fn position(&self) -> i64 {
         self.copied.unwrap_or(0).max(self.start)
+    }
+
+    /// The last log end offset that the target confirmed. Unlike `copied`, it survives a failed write.
+    pub fn confirmed_end(&self) -> Option<i64> {
+        self.copied.or(self.last_copied)
     }
 
     /// Offsets that the copy lacks.

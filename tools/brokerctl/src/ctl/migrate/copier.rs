@@ -345,6 +345,7 @@ fn record_result(
             board.update(partition, |copying| copying.ended = Some(Ended::Switched))
         }
         _ if result.is_retriable() => board.update(partition, |copying| {
+            copying.last_copied = copying.confirmed_end();
             copying.copied = None;
             copying.trouble = Some(error());
         }),

@@ -45,7 +45,9 @@ impl GroupSync {
         let ends: BTreeMap<TopicPartition, i64> = {
             let partitions = board.partitions();
             let copied = partitions.iter().filter(|(_, copying)| copying.is_going_on());
-            copied.filter_map(|(partition, copying)| Some((partition.clone(), copying.copied?))).collect()
+            copied
+                .filter_map(|(partition, copying)| Some((partition.clone(), copying.confirmed_end()?)))
+                .collect()
         };
         let topics: BTreeSet<&str> = ends.keys().map(|partition| partition.topic.as_str()).collect();
         let there: BTreeMap<String, GroupListing> =

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::board::{Board, Copying};
 use super::migration::Migration;
 use super::plan::{self, Planned, TopicState};
 use super::{names_text, skipped};
@@ -115,12 +116,7 @@ fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: St
     let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
     let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
     migration.old.require_leaders(topics(), &partitions)?;
-    let board = migration.board.partitions();
-    let late = ends.iter().filter_map(|(partition, end)| {
-        let copied = board.get(partition).map_or(Some(0), |copying| copying.copied)?;
-        (copied != *end).then(|| format!("{partition} from offset {copied}"))
-    });
-    let late: Vec<String> = late.collect();
+    let late = late_partitions(&migration.board, &ends);
     if late.is_empty() {
         return Ok(());
     }
@@ -129,6 +125,16 @@ fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: St
         stage.outcome("the topics were switched without them"),
         late.join(", ")
     )))
+}
+
+/// The partitions whose copies are not known to end at `ends`.
+fn late_partitions(board: &Board, ends: &BTreeMap<TopicPartition, i64>) -> Vec<String> {
+    let partitions = board.partitions();
+    let late = ends.iter().filter_map(|(partition, end)| {
+        let copied = partitions.get(partition).and_then(Copying::confirmed_end).unwrap_or(0);
+        (copied != *end).then(|| format!("{partition} from offset {copied}"))
+    });
+    late.collect()
 }
 
 #[cfg(test)]
@@ -185,5 +191,15 @@ mod tests {
         assert_eq!(error(&before, TopicState::Copy, &[topic("a", 1, 2)], stage), None);
         assert_eq!(error(&before, TopicState::Copy, &[topic("a", 0, 2)], stage), None);
         assert_eq!(error(&before, TopicState::Own, &[], stage), None);
+    }
+
+    #[test]
+    fn late_records_are_found_while_the_end_of_the_copy_is_unknown() {
+        let (board, partition) = (Board::default(), TopicPartition::new("a", 0));
+        let copying =
+            Copying { last_copied: Some(5), ..Copying::new(String::new(), Uuid::nil(), (0, 5, 5), 0) };
+        board.add([(partition.clone(), copying)], 1);
+        let late = |end| late_partitions(&board, &BTreeMap::from([(partition.clone(), end)]));
+        assert_eq!((late(5), late(6)), (vec![], vec!["a-0 from offset 5".to_owned()]));
     }
 }

@@ -1,5 +1,6 @@
 //! `brokerctl migrate status`: how the topics and groups are in both clusters.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use serde_json::json;
@@ -75,16 +76,36 @@ fn state_names(state: &TopicState) -> (&'static str, &'static str) {
     }
 }
 
-/// Offsets that the copy lacks.
+/// Offsets that the copy lacks; `None` if it is not a copy, or if a partition is offline.
 fn behind(migration: &mut Migration<'_>, topic: &Planned) -> Result<Option<i64>, CtlError> {
     if topic.state != TopicState::Copy {
         return Ok(None);
     }
     let partitions: Vec<TopicPartition> = topic.old.topic_partitions().collect();
     let ends = migration.old.offsets([&topic.old], &partitions, OffsetSpec::Latest)?;
-    let copied: i64 =
-        copy_ends(migration, std::slice::from_ref(topic))?.into_iter().map(|(_, end)| end).sum();
-    Ok(Some((ends.values().sum::<i64>() - copied).max(0)))
+    let target = migration.new.topics_named(&[&topic.old.name])?;
+    let Some(target) = target.get(&topic.old.name) else { return Ok(None) };
+    let copied = migration.new.offsets(
+        [target],
+        &target.topic_partitions().collect::<Vec<_>>(),
+        OffsetSpec::Latest,
+    )?;
+    Ok(lag(&partitions, &ends, target.partitions.len(), &copied))
+}
+
+/// The sum of the lags of `partitions`, of which the target has the first `target_partitions`.
+fn lag(
+    partitions: &[TopicPartition],
+    ends: &BTreeMap<TopicPartition, i64>,
+    target_partitions: usize,
+    copied: &BTreeMap<TopicPartition, i64>,
+) -> Option<i64> {
+    let lag = |partition: &TopicPartition| {
+        let exists = usize::try_from(partition.partition).is_ok_and(|index| index < target_partitions);
+        let copied = if exists { *copied.get(partition)? } else { 0 };
+        Some((ends.get(partition)? - copied).max(0))
+    };
+    partitions.iter().map(lag).sum()
 }
 
 fn copy_ends(
@@ -96,4 +117,19 @@ fn copy_ends(
     let partitions: Vec<TopicPartition> =
         topics.values().flat_map(|topic| topic.topic_partitions()).collect();
     Ok(migration.new.offsets(topics.values(), &partitions, OffsetSpec::Latest)?.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_is_unknown_while_a_partition_is_offline() {
+        let partitions = [TopicPartition::new("t", 0), TopicPartition::new("t", 1)];
+        let offsets = |offsets: &[i64]| partitions.iter().cloned().zip(offsets.iter().copied()).collect();
+        assert_eq!(lag(&partitions, &offsets(&[10, 20]), 2, &offsets(&[9, 18])), Some(3));
+        assert_eq!(lag(&partitions, &offsets(&[10, 20]), 1, &offsets(&[9])), Some(21), "a new partition");
+        assert_eq!(lag(&partitions, &offsets(&[10, 20]), 2, &offsets(&[9])), None);
+        assert_eq!(lag(&partitions, &offsets(&[10]), 2, &offsets(&[9, 18])), None);
+    }
 }
