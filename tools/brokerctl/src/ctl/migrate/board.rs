@@ -87,6 +87,11 @@ impl Copying {
         (self.end - self.position()).max(0)
     }
 
+    /// Offsets that were copied but not yet compared.
+    pub fn unchecked(&self) -> i64 {
+        self.copied.map_or(0, |copied| copied - self.checked)
+    }
+
     /// Whether the copy has all that can be copied now.
     pub fn is_caught_up(&self) -> bool {
         self.copied.is_some_and(|copied| copied >= self.stable)

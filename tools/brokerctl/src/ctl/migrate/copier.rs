@@ -124,9 +124,8 @@ impl<'a> Worker<'a> {
         // Otherwise those that come first would fill all answers.
         let turned = own.iter().cycle().skip(self.rounds % own.len()).take(own.len());
         let positions = turned.map(|(partition, copying)| (partition.clone(), copying.position()));
-        let is_busy = own.values().any(|copying| !copying.is_caught_up()) || self.board.checks();
         let options = FetchOptions {
-            limits: if is_busy { FetchLimits { max_wait_ms: 0, ..FETCH } } else { FETCH },
+            limits: fetch_limits(self.board, own),
             multi_leader_max_wait_ms: MAX_WAIT_AMONG_LEADERS_MS,
             isolation_level: READ_COMMITTED,
         };
@@ -262,9 +261,8 @@ impl<'a> Worker<'a> {
     /// Compares a piece of the partition of which most has not been compared. Any other order would stay with one that always gets more.
     fn check_one(&mut self) -> Result<(), ClientError> {
         let own = self.board.of(self.number);
-        let unchecked = |copying: &Copying| copying.copied.map_or(0, |copied| copied - copying.checked);
-        let most = own.iter().max_by_key(|(_, copying)| unchecked(copying));
-        let Some((partition, copying)) = most.filter(|(_, copying)| unchecked(copying) > 0) else {
+        let most = own.iter().max_by_key(|(_, copying)| copying.unchecked());
+        let Some((partition, copying)) = most.filter(|(_, copying)| copying.unchecked() > 0) else {
             return Ok(());
         };
         let Some(copied) = copying.copied else { return Ok(()) };
@@ -316,6 +314,12 @@ impl<'a> Worker<'a> {
         }
         Ok(())
     }
+}
+
+/// A fetch waits for new records unless the worker has records left to copy or to compare.
+fn fetch_limits(board: &Board, own: &Partitions) -> FetchLimits {
+    let has_work = |copying: &Copying| !copying.is_caught_up() || (board.checks() && copying.unchecked() > 0);
+    if own.values().any(has_work) { FetchLimits { max_wait_ms: 0, ..FETCH } } else { FETCH }
 }
 
 /// Records the target's response to `bytes` of batches that were sent with the log start offset `start`.
@@ -375,4 +379,32 @@ fn converted(copying: &Copying, data: &PartitionData<'_>) -> Result<Converted, S
         converted.end = position;
     }
     Ok(converted)
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// A board with one partition, whose source has the offsets `start..end`.
+    fn board(start: i64, end: i64) -> (Board, TopicPartition) {
+        let (board, partition) = (Board::default(), TopicPartition::new("t", 0));
+        board.add([(partition.clone(), Copying::new(String::new(), Uuid::nil(), (start, end, end), 0))], 1);
+        (board, partition)
+    }
+
+    #[test]
+    fn a_fetch_waits_once_everything_is_copied_and_compared() {
+        let (board, partition) = board(0, 10);
+        let waits = || fetch_limits(&board, &board.of(0)).max_wait_ms > 0;
+        board.found(&partition, 5);
+        assert!(!waits(), "records are left to copy");
+        board.found(&partition, 10);
+        assert!(waits());
+        board.begin_checks();
+        assert!(!waits(), "records are left to compare");
+        board.update(&partition, |copying| copying.checked = 10);
+        assert!(waits());
+    }
 }
