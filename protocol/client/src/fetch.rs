@@ -23,7 +23,8 @@ impl<T: Transport> Client<T> {
     /// throttle time in ms.
     ///
     /// The broker fills the response in the order of `positions`, grouped by topic. `topics` supplies the topic ids, which Fetch
-    /// needs from version 13 on.
+    /// needs from version 13 on. With older versions the ids are verified after the fetch, so in either case a topic that was
+    /// recreated yields UNKNOWN_TOPIC_ID instead of the new topic's records.
     pub async fn fetch(
         &self,
         leader: i32,
@@ -64,6 +65,8 @@ impl<T: Transport> Client<T> {
         let mut connection = self.broker(leader).await?;
         let response = connection.call(&request).await?;
         check(|| format!("fetching from broker {leader}"), response.error_code, None)?;
+        let by_name = response.responses.iter().filter_map(|result| topics.get(result.topic.as_ref()));
+        let stale = self.stale_topics(leader, by_name.collect()).await?;
         for result in &response.responses {
             let name = match result.topic.as_ref() {
                 "" => match topics.values().find(|topic| topic.id == result.topic_id) {
@@ -73,7 +76,15 @@ impl<T: Transport> Client<T> {
                 name => name,
             };
             for data in &result.partitions {
-                visit(&TopicPartition::new(name, data.partition_index), data);
+                let partition_index = data.partition_index;
+                let partition = TopicPartition::new(name, partition_index);
+                match stale.get(name) {
+                    Some(code) => visit(
+                        &partition,
+                        &PartitionData { partition_index, error_code: code.0, ..Default::default() },
+                    ),
+                    None => visit(&partition, data),
+                }
             }
         }
         Ok(response.throttle_time_ms)

@@ -53,7 +53,7 @@ pub use fetch::FetchLimits;
 pub use fetch_round::{FetchOptions, FetchRound, FetchedPartition};
 pub use group::*;
 pub use leaders::LeaderCache;
-pub use metadata::select_partitions;
+pub use metadata::{is_recreated, select_partitions};
 pub use offsets::{LogRange, OffsetSpec};
 pub use pool::PooledConnection;
 pub use position::LogPosition;

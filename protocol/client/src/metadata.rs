@@ -6,6 +6,7 @@ use protocol::client::broker_addresses;
 use protocol::error::ErrorCode;
 use protocol::messages::MetadataRequest;
 use protocol::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
+use uuid::Uuid;
 
 use crate::{Client, ClientError, Topic, TopicPartition, Transport, nearest};
 
@@ -23,6 +24,11 @@ pub fn select_partitions(topic: &Topic, indexes: &[i32]) -> Result<Vec<TopicPart
         None if indexes.is_empty() => Ok(topic.topic_partitions().collect()),
         None => Ok(indexes.iter().map(|index| TopicPartition::new(&topic.name, *index)).collect()),
     }
+}
+
+/// Whether `current` has replaced the topic with the id `id`. Brokers before Kafka 2.8 report no topic ids.
+pub fn is_recreated(id: Uuid, current: &Topic) -> bool {
+    !id.is_nil() && !current.id.is_nil() && id != current.id
 }
 
 impl<T: Transport> Client<T> {
@@ -105,6 +111,31 @@ impl<T: Transport> Client<T> {
         Err(self.no_leader(topic, first.partition, &others).await)
     }
 
+    /// Those of `topics` that `broker` no longer knows by the same id, each with an error code. Topics without an id are ignored.
+    pub(crate) async fn stale_topics(
+        &self,
+        broker: i32,
+        mut topics: Vec<&Topic>,
+    ) -> Result<BTreeMap<String, ErrorCode>, ClientError> {
+        topics.retain(|topic| !topic.id.is_nil());
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let mut connection = self.broker(broker).await?;
+        let response = connection.call(&metadata_request(Some(&names), false)).await?;
+        let current: BTreeMap<_, _> = response.topics.iter().map(topic_result).collect();
+        let stale = topics.into_iter().filter_map(|topic| {
+            let code = match current.get(&topic.name) {
+                Some(Ok(current)) if !is_recreated(topic.id, current) => return None,
+                Some(Err(code)) => *code,
+                Some(Ok(_)) | None => ErrorCode::UNKNOWN_TOPIC_ID,
+            };
+            Some((topic.name.clone(), code))
+        });
+        Ok(stale.collect())
+    }
+
     async fn no_leader(&self, topic: &Topic, partition: i32, also_offline: &[String]) -> ClientError {
         let live_brokers = self.brokers().await.unwrap_or_default();
         let mut why = explain_offline(topic, partition, &live_brokers);
@@ -119,18 +150,18 @@ impl<T: Transport> Client<T> {
         names: Option<&[&str]>,
         allow_auto_topic_creation: bool,
     ) -> Result<BTreeMap<String, Result<Topic, ErrorCode>>, ClientError> {
-        let topics = names.map(|names| {
-            names
-                .iter()
-                .map(|name| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() })
-                .collect()
-        });
-        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+        let request = metadata_request(names, allow_auto_topic_creation);
         let mut connection = self.any().await?;
         let response = connection.call(&request).await?;
         self.cache().brokers = broker_addresses(&response);
         Ok(response.topics.iter().map(topic_result).collect())
     }
+}
+
+fn metadata_request<'a>(names: Option<&[&'a str]>, allow_auto_topic_creation: bool) -> MetadataRequest<'a> {
+    let topic = |name: &&'a str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
+    let topics = names.map(|names| names.iter().map(topic).collect());
+    MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }
 }
 
 fn topic_result(response: &MetadataResponseTopic<'_>) -> (String, Result<Topic, ErrorCode>) {

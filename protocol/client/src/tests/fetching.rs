@@ -10,6 +10,7 @@ use protocol::messages::*;
 use protocol::records::{BatchBuilder, BatchOptions};
 use protocol::wire::Records;
 use protocol::{ApiKey, ErrorCode};
+use uuid::Uuid;
 
 use super::mock::{Call, Cluster, Reply, TIMEOUT, run};
 use crate::{
@@ -37,9 +38,12 @@ fn partition(index: i32) -> TopicPartition {
 
 fn fetched(cluster: &Cluster, call: &Call) -> Reply {
     let request: FetchRequest<'_> = call.request();
+    let topic_id = request.topics[0].topic_id;
     let respond = |wanted: &FetchPartition<'_>| {
         let mut data = PartitionData { partition_index: wanted.partition, ..Default::default() };
-        if cluster.leaders.borrow()["t"][wanted.partition as usize] != call.broker {
+        if call.version >= 13 && topic_id != cluster.topic_id.get() {
+            data.error_code = ErrorCode::UNKNOWN_TOPIC_ID.0;
+        } else if cluster.leaders.borrow()["t"][wanted.partition as usize] != call.broker {
             data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
         } else if wanted.fetch_offset < START {
             data.error_code = ErrorCode::OFFSET_OUT_OF_RANGE.0;
@@ -54,7 +58,7 @@ fn fetched(cluster: &Cluster, call: &Call) -> Reply {
         data
     };
     let partitions = request.topics[0].partitions.iter().map(respond).collect();
-    let topic = FetchableTopicResponse { topic: "t".into(), partitions, ..Default::default() };
+    let topic = FetchableTopicResponse { topic: "t".into(), topic_id, partitions, ..Default::default() };
     call.reply(&FetchResponse { responses: [topic].into_iter().collect(), ..Default::default() })
 }
 
@@ -75,6 +79,14 @@ fn cluster(leaders: &[i32]) -> Cluster {
         };
         call.reply(&ListOffsetsResponse { topics: [topic].into_iter().collect(), ..Default::default() })
     });
+    cluster
+}
+
+/// A cluster whose topic has an id, and that supports Fetch up to `fetch_version`.
+fn cluster_with_topic_id(leaders: &[i32], fetch_version: i16) -> Cluster {
+    let cluster = cluster(leaders);
+    cluster.topic_id.set(Uuid::from_u128(1));
+    cluster.versions.borrow_mut().insert(ApiKey::Fetch as i16, Some(4..=fetch_version));
     cluster
 }
 
@@ -223,4 +235,23 @@ fn a_copy_to_an_offline_partition_has_no_result_and_invalidates_the_leaders() {
         .copy_batches(&mut cache, vec![copy], |partition, result| results.push((partition.clone(), result))))
     .expect("nothing is sent");
     assert_eq!((results, cache.is_stale()), (vec![(partition(0), None)], true));
+}
+
+#[test]
+fn a_fetch_returns_no_records_of_a_recreated_topic_even_by_name() {
+    for (fetch_version, metadata_requests) in [(12, 3), (13, 1)] {
+        let cluster = cluster_with_topic_id(&[2], fetch_version);
+        let (client, mut cache) = (cluster.client(), LeaderCache::default());
+        run(client.refresh_leaders(&mut cache, &["t"])).expect("reachable");
+        let mut has_records = || {
+            let fetched =
+                run(client.fetch_partition(&mut cache, &partition(0), START, LIMITS, READ_COMMITTED));
+            fetched.expect("reachable").is_some()
+        };
+        assert!(has_records());
+        cluster.topic_id.set(Uuid::from_u128(2));
+        assert!(!has_records(), "version {fetch_version}");
+        assert!(cache.is_stale());
+        assert_eq!(cluster.receivers(ApiKey::Metadata), [1, 2, 2][..metadata_requests]);
+    }
 }

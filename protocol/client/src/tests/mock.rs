@@ -18,6 +18,7 @@ use protocol::messages::metadata::{
 use protocol::messages::*;
 use protocol::wire::{Few, Message};
 use protocol::{ApiKey, ErrorCode, frame};
+use uuid::Uuid;
 
 use crate::{Client, ClientError, Config, Route, Stream, Target, Transport};
 
@@ -71,6 +72,8 @@ pub struct State {
     pub down: RefCell<BTreeSet<i32>>,
     /// The leader of each partition, by topic.
     pub leaders: RefCell<BTreeMap<&'static str, Vec<i32>>>,
+    /// The id of every topic.
+    pub topic_id: Cell<Uuid>,
     /// The coordinator of all keys; -1 for none.
     pub coordinator: Cell<i32>,
     /// Replaces the advertised versions of an API; `None` removes it.
@@ -187,6 +190,7 @@ impl Cluster {
                 });
             MetadataResponseTopic {
                 name: Some((*name).into()),
+                topic_id: self.topic_id.get(),
                 partitions: partitions.collect(),
                 ..Default::default()
             }

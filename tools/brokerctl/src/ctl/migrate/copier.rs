@@ -15,11 +15,10 @@ use protocol::messages::fetch::PartitionData;
 use super::batches::{Converted, convert};
 use super::board::{Board, Copying, Ended};
 use super::compare::{Answers, compare};
-use super::plan::is_recreated;
 use super::sides::Side;
 use crate::client::{
     Client, ClientError, CopyBatches, CopyResult, FetchLimits, FetchOptions, FetchRound, LeaderCache,
-    OffsetSpec, TopicPartition, code_text,
+    OffsetSpec, TopicPartition, code_text, is_recreated,
 };
 
 const FETCH: FetchLimits =

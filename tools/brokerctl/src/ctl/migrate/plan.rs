@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
-use uuid::Uuid;
 
 use super::configs::{self, CarriedConfig, Current};
 use super::selection::SelectionArgs;
@@ -82,11 +81,6 @@ pub fn plan(
         planned.push(Planned { old: original, source, state, new_partitions });
     }
     Ok(planned)
-}
-
-/// Whether `current` has replaced the topic with the id `id`. Brokers before Kafka 2.8 report no topic ids.
-pub fn is_recreated(id: Uuid, current: &Topic) -> bool {
-    !id.is_nil() && !current.id.is_nil() && id != current.id
 }
 
 fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Copying};
 use super::migration::Migration;
-use super::plan::{self, Planned, TopicState};
+use super::plan::{Planned, TopicState};
 use super::{names_text, skipped};
-use crate::client::{OffsetSpec, Topic, TopicPartition};
+use crate::client::{OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
 /// When the check runs. Its error states whether the topics were switched.
@@ -60,9 +60,7 @@ fn check_metadata(
         match current.get(name) {
             None => deleted.push(name),
             // Without topic ids, only a lower partition count reveals it.
-            Some(now)
-                if plan::is_recreated(before.id, now) || now.partitions.len() < before.partitions.len() =>
-            {
+            Some(now) if is_recreated(before.id, now) || now.partitions.len() < before.partitions.len() => {
                 recreated.push(name);
             }
             Some(now) if now.partitions.len() > before.partitions.len() => expanded.push(name),
