@@ -308,7 +308,8 @@ def check_source_changes(report: Report, new: Broker) -> None:
     for prefix, change, expected in cases:
         # The workers must detect a recreated topic themselves, before the switch.
         status, stderr = finish_during(new, prefix, change, stop_group=prefix != "recreated")
-        report.check(status == 1 and expected in stderr, f"finish fails if a source topic is {prefix} while it waits (status {status}: {stderr.strip()})")
+        expected_status = 4 if prefix == "deleted" else 1
+        report.check(status == expected_status and expected in stderr, f"finish fails if a source topic is {prefix} while it waits (status {status}: {stderr.strip()})")
     report.check(end_offset(new.bootstrap, "recreated-copied") == 1, "a copy gets no records of a recreated topic")
 
 

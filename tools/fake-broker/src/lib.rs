@@ -54,6 +54,7 @@ pub struct Log {
 struct State {
     topics: BTreeMap<String, Vec<Log>>,
     leaderless: BTreeSet<(String, i32)>,
+    denied: BTreeSet<String>,
     creates_topics: bool,
     refusals: VecDeque<i16>,
     hang_up_before_produce: u32,
@@ -110,6 +111,11 @@ impl FakeBroker {
         } else {
             state.leaderless.insert(partition)
         };
+    }
+
+    /// Denies DESCRIBE on a topic: Metadata omits it from listings, and fails if it is requested by name.
+    pub fn deny(&self, topic: &str) {
+        self.state().denied.insert(topic.to_owned());
     }
 
     /// Adds a partition to a topic.
@@ -253,7 +259,7 @@ impl FakeBroker {
         let (host, port) = self.host_and_port();
         let mut state = self.state();
         let names: Vec<String> = match &request.topics {
-            None => state.topics.keys().cloned().collect(),
+            None => state.topics.keys().filter(|name| !state.denied.contains(*name)).cloned().collect(),
             Some(topics) => {
                 topics.iter().flat_map(|topic| &topic.name).map(|name| name.to_string()).collect()
             }
@@ -264,6 +270,10 @@ impl FakeBroker {
             }
         }
         let topic = |name: String| {
+            if state.denied.contains(&name) {
+                let error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+                return MetadataResponseTopic { error_code, name: Some(name.into()), ..Default::default() };
+            }
             let logs = state.topics.get(&name);
             let leader = |index| if state.leaderless.contains(&(name.clone(), index)) { -1 } else { 1 };
             MetadataResponseTopic {

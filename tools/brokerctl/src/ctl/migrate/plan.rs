@@ -61,9 +61,13 @@ pub fn plan(
     selection: &SelectionArgs,
     old_cluster: &str,
 ) -> Result<Vec<Planned>, CtlError> {
-    let topics = old.topics()?;
-    if let Some(name) = selection.topic_names().find(|name| topics.iter().all(|topic| topic.name != *name)) {
-        return Err(old.no_such_topic(name).into());
+    let mut topics = old.topics()?;
+    for name in selection.topic_names() {
+        if topics.iter().any(|topic| topic.name == name) {
+            continue;
+        }
+        // The listing also omits topics that the principal may not describe.
+        topics.push(old.topic(name, false)?);
     }
     let topics: Vec<Topic> = topics.into_iter().filter(|topic| selection.has_topic(topic)).collect();
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();

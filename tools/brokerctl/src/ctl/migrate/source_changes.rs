@@ -6,7 +6,7 @@ use super::board::{Board, Copying};
 use super::migration::Migration;
 use super::plan::{Planned, TopicState};
 use super::{names_text, skipped};
-use crate::client::{OffsetSpec, Topic, TopicPartition, is_recreated};
+use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
 /// When the check runs. Its error states whether the topics were switched.
@@ -30,7 +30,8 @@ impl Stage {
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
 pub fn check(migration: &mut Migration<'_>, planned: &[Planned], stage: Stage) -> Result<(), CtlError> {
     let selected = migration.old.topics()?.into_iter().filter(|topic| migration.selection.has_topic(topic));
-    let current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
+    let mut current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
+    look_up_unlisted(&mut migration.old, planned, &mut current)?;
     check_metadata(planned, &current, stage)?;
     let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
@@ -43,6 +44,23 @@ pub fn check(migration: &mut Migration<'_>, planned: &[Planned], stage: Stage) -
         &names,
         stage.outcome("only the other topics were switched"),
     )
+}
+
+/// A listing also omits topics that the principal may not describe. Only a request by name tells those from deleted ones.
+fn look_up_unlisted(
+    old: &mut Client,
+    planned: &[Planned],
+    current: &mut BTreeMap<String, Topic>,
+) -> Result<(), ClientError> {
+    for name in planned.iter().map(|topic| &topic.old.name) {
+        if !current.contains_key(name) {
+            match old.topic(name, false) {
+                Err(ClientError::NoSuchTopic { .. }) => continue,
+                topic => current.insert(name.clone(), topic?),
+            };
+        }
+    }
+    Ok(())
 }
 
 /// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
@@ -71,6 +89,7 @@ fn check_metadata(
         Stage::BeforeSwitch => "run 'brokerctl migrate finish' again",
         Stage::AfterSwitch => "add the partitions in the target cluster with 'brokerctl topic alter'",
     };
+    let error = if deleted.is_empty() { CtlError::Refused } else { CtlError::NotFound };
     let changes = [
         (
             created,
@@ -105,7 +124,7 @@ fn check_metadata(
             format!("{change} in the source cluster in the meantime, and {outcome}; {remedy}")
         })
         .collect();
-    if problems.is_empty() { Ok(()) } else { Err(CtlError::Refused(problems.join(". "))) }
+    if problems.is_empty() { Ok(()) } else { Err(error(problems.join(". "))) }
 }
 
 /// Fails if a partition of `topics` does not end where its copy does.
@@ -137,6 +156,10 @@ fn late_partitions(board: &Board, ends: &BTreeMap<TopicPartition, i64>) -> Vec<S
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use fake_broker::FakeBroker;
+    use protocol::error::ErrorCode;
     use uuid::Uuid;
 
     use super::*;
@@ -154,15 +177,13 @@ mod tests {
         Topic { name: name.to_owned(), id: Uuid::from_u128(id), is_internal: false, partitions }
     }
 
+    fn planned(before: &Topic, state: TopicState) -> Planned {
+        Planned { old: before.clone(), source: String::new(), state, new_partitions: before.partitions.len() }
+    }
+
     fn error(before: &Topic, state: TopicState, now: &[Topic], stage: Stage) -> Option<String> {
-        let planned = Planned {
-            old: before.clone(),
-            source: String::new(),
-            state,
-            new_partitions: before.partitions.len(),
-        };
         let current = now.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
-        check_metadata(&[planned], &current, stage).err().map(|error| error.to_string())
+        check_metadata(&[planned(before, state)], &current, stage).err().map(|error| error.to_string())
     }
 
     #[test]
@@ -199,5 +220,25 @@ mod tests {
         board.add([(partition.clone(), copying)], 1);
         let late = |end| late_partitions(&board, &BTreeMap::from([(partition.clone(), end)]));
         assert_eq!((late(5), late(6)), (vec![], vec!["a-0 from offset 5".to_owned()]));
+    }
+
+    #[test]
+    fn a_denied_topic_is_not_taken_for_a_deleted_one() {
+        let broker = FakeBroker::start().with_topic("denied", 1);
+        broker.deny("denied");
+        let mut client = Client::new(vec![broker.address.clone()], Duration::from_secs(30));
+        let mut look_up = |name| {
+            let planned = [planned(&topic(name, 1, 1), TopicState::Copy)];
+            look_up_unlisted(&mut client, &planned, &mut BTreeMap::new()).map_err(|error| error.code())
+        };
+        assert_eq!(look_up("denied"), Err(Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
+        assert_eq!(look_up("deleted"), Ok(()));
+    }
+
+    #[test]
+    fn a_deleted_topic_has_the_exit_code_of_a_missing_topic() {
+        let planned = [planned(&topic("a", 1, 1), TopicState::Copy)];
+        let error = check_metadata(&planned, &BTreeMap::new(), Stage::BeforeSwitch).expect_err("deleted");
+        assert_eq!(error.exit_code(), 4);
     }
 }
