@@ -21,7 +21,7 @@ pub struct ConsumerConfig {
     pub max_records: Option<u64>,
     /// Whether to skip aborted transactions and stop at the last stable offset.
     pub read_committed: bool,
-    /// Whether OFFSET_OUT_OF_RANGE moves a partition to `from` instead of failing.
+    /// Whether OFFSET_OUT_OF_RANGE moves a partition to `from`, or to the nearest offset in range, instead of failing.
     pub reset_out_of_range: bool,
     /// Whether to assign every partition that a metadata refresh finds unassigned, at offset 0.
     pub assign_new_partitions: bool,

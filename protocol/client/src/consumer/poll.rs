@@ -7,7 +7,7 @@ use protocol::records::{RecordIter, decompress, iter_batches};
 
 use super::assignment::Position;
 use super::{ConsumeError, Consumer, ConsumerConfig, ConsumerEvent};
-use crate::{Client, ClientError, FetchRound, TopicPartition, Transport, check};
+use crate::{Client, ClientError, FetchRound, LogPosition, OffsetSpec, TopicPartition, Transport, check};
 
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
@@ -111,9 +111,17 @@ impl Consumer {
         }
         let topics = || self.leaders.topics().values();
         let latest = client.offsets(topics(), partitions, self.config.end_spec()).await?;
-        for (partition, to) in
-            client.resolve_position(topics(), partitions, self.config.from, &latest).await?
-        {
+        let mut resets = client.resolve_position(topics(), partitions, self.config.from, &latest).await?;
+        if matches!(self.config.from, LogPosition::Offset(_)) {
+            // A fixed offset may itself be out of range.
+            let starts = client.offsets(topics(), partitions, OffsetSpec::Earliest).await?;
+            let clamp = |(partition, to): (TopicPartition, i64)| {
+                let to = to.min(*latest.get(&partition)?).max(*starts.get(&partition)?);
+                Some((partition, to))
+            };
+            resets = resets.into_iter().filter_map(clamp).collect();
+        }
+        for (partition, to) in resets {
             if let Some(position) = self.positions.get_mut(&partition) {
                 let from = std::mem::replace(&mut position.next, to);
                 handle(ConsumerEvent::OffsetReset { partition: &partition, from, to })

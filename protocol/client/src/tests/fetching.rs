@@ -45,7 +45,7 @@ fn fetched(cluster: &Cluster, call: &Call) -> Reply {
             data.error_code = ErrorCode::UNKNOWN_TOPIC_ID.0;
         } else if cluster.leaders.borrow()["t"][wanted.partition as usize] != call.broker {
             data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
-        } else if wanted.fetch_offset < START {
+        } else if !(START..=END).contains(&wanted.fetch_offset) {
             data.error_code = ErrorCode::OFFSET_OUT_OF_RANGE.0;
         } else if wanted.fetch_offset < END {
             let mut batch = BatchBuilder::new(BatchOptions { base_offset: START, ..Default::default() });
@@ -253,5 +253,19 @@ fn a_fetch_returns_no_records_of_a_recreated_topic_even_by_name() {
         assert!(!has_records(), "version {fetch_version}");
         assert!(cache.is_stale());
         assert_eq!(cluster.receivers(ApiKey::Metadata), [1, 2, 2][..metadata_requests]);
+    }
+}
+
+#[test]
+fn a_reset_to_an_offset_that_is_out_of_range_uses_the_nearest_offset() {
+    for (offset, expected) in [(2, &["t-0: 2 to 5", "t-0@5", "t-0@6"][..]), (9, &["t-0: 9 to 7"])] {
+        let cluster = cluster(&[1]);
+        let config = ConsumerConfig {
+            from: LogPosition::Offset(offset),
+            follow: true,
+            reset_out_of_range: true,
+            ..CONFIG
+        };
+        assert_eq!(drain(&cluster, &mut consumer(&cluster, config, None)).0, expected);
     }
 }
