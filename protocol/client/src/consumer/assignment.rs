@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::ConsumerConfig;
 use super::recovery::Recovery;
-use crate::{LeaderCache, Topic, TopicPartition};
+use crate::{LeaderCache, LogPosition, OffsetSpec, Topic, TopicPartition};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Position {
@@ -20,8 +20,8 @@ pub struct Consumer {
     pub(super) config: ConsumerConfig,
     pub(super) leaders: LeaderCache,
     pub(super) positions: BTreeMap<TopicPartition, Position>,
-    /// Assigned partitions whose offsets have not been looked up yet, with the start offset if one was given.
-    pub(super) unresolved: BTreeMap<TopicPartition, Option<i64>>,
+    /// Assigned partitions whose offsets have not been looked up yet, with their start positions.
+    pub(super) unresolved: BTreeMap<TopicPartition, LogPosition>,
     pub(super) records_left: Option<u64>,
     /// The sum of the offset ranges of all partitions resolved so far.
     pub(super) total_offsets: i64,
@@ -51,7 +51,7 @@ impl Consumer {
 
     /// Adds a partition, starting at `offset` or else at [`ConsumerConfig::from`].
     pub fn assign(&mut self, partition: TopicPartition, offset: Option<i64>) {
-        self.unresolved.insert(partition, offset);
+        self.unresolved.insert(partition, offset.map_or(self.config.from, LogPosition::Offset));
     }
 
     /// The assigned partitions.
@@ -81,6 +81,20 @@ impl Consumer {
         let is_at_end =
             !self.config.follow && self.unresolved.is_empty() && self.fetchable().next().is_none();
         self.is_at_record_limit() || is_at_end
+    }
+
+    /// Moves the assigned partitions of a recreated topic to their log start offsets.
+    pub(super) fn restart(&mut self, topic: &Topic) {
+        for partition in self.assignment().into_iter().filter(|partition| partition.topic == topic.name) {
+            if let Some(position) = self.positions.remove(&partition) {
+                self.total_offsets -= (position.end - position.next).max(0);
+            }
+            if self.config.assign_new_partitions && topic.partition(partition.partition).is_none() {
+                self.unresolved.remove(&partition);
+            } else {
+                self.unresolved.insert(partition, LogPosition::Spec(OffsetSpec::Earliest));
+            }
+        }
     }
 
     pub(super) fn is_at_record_limit(&self) -> bool {

@@ -17,6 +17,8 @@ pub enum ConsumerEvent<'a> {
         /// The new position.
         to: i64,
     },
+    /// This topic was deleted and created again. Its partitions restart at their log start offsets. Requires topic ids (Kafka 2.8).
+    TopicRecreated(&'a str),
     /// This poll has no more records, and may now back off. Handlers flush their output here.
     FetchesDone,
     /// Partitions have been offline for longer than a leader election takes. Reported once per outage.

@@ -1,5 +1,7 @@
 //! One poll: look up the offsets of new partitions, fetch from each leader, and decode the records.
 
+use std::collections::BTreeMap;
+
 use protocol::client::isolation::AbortedTransactions;
 use protocol::error::ErrorCode;
 use protocol::messages::fetch::PartitionData;
@@ -62,12 +64,21 @@ impl Consumer {
             Some(until) => client.resolve_position(topics(), partitions, until, &latest).await?,
             None => latest.clone(),
         };
-        let given = |partition: &TopicPartition| self.unresolved.get(partition).copied().flatten();
-        let without_offset: Vec<_> =
-            partitions.iter().filter(|partition| given(partition).is_none()).cloned().collect();
-        let mut starts =
-            client.resolve_position(topics(), &without_offset, self.config.from, &latest).await?;
-        starts.extend(partitions.iter().filter_map(|partition| Some((partition.clone(), given(partition)?))));
+        let mut starts = BTreeMap::new();
+        let mut lookups: Vec<(LogPosition, Vec<TopicPartition>)> = Vec::new();
+        for partition in partitions.iter().cloned() {
+            let start = self.unresolved[&partition];
+            if let LogPosition::Offset(offset) = start {
+                starts.insert(partition, offset);
+            } else if let Some((_, same)) = lookups.iter_mut().find(|(position, _)| *position == start) {
+                same.push(partition);
+            } else {
+                lookups.push((start, vec![partition]));
+            }
+        }
+        for (start, partitions) in lookups {
+            starts.extend(client.resolve_position(topics(), &partitions, start, &latest).await?);
+        }
         for (partition, next) in starts {
             let Some(&latest) = latest.get(&partition) else { continue };
             let end = until.get(&partition).map_or(latest, |until| latest.min(*until));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ConsumeError, Consumer, ConsumerEvent};
-use crate::{Client, ClientError, Topic, TopicPartition, Transport};
+use crate::{Client, ClientError, LogPosition, Topic, TopicPartition, Transport, is_recreated};
 
 /// The pause after a failure, and the metadata refresh interval while a partition is offline.
 const BACKOFF: Duration = Duration::from_millis(200);
@@ -71,7 +71,9 @@ impl Consumer {
         } else if now < *state.refreshed_at.get_or_insert(now) + refresh_interval {
             return Ok(());
         }
-        self.refresh_metadata(client).await;
+        for topic in self.refresh_metadata(client).await {
+            handle(ConsumerEvent::TopicRecreated(&topic)).map_err(ConsumeError::Handler)?;
+        }
         Ok(())
     }
 
@@ -82,11 +84,20 @@ impl Consumer {
         unfinished.filter(|partition| self.leaders.leader(partition).is_none()).collect()
     }
 
-    /// A deleted topic keeps its last metadata, so that its former leader reports the error.
-    async fn refresh_metadata(&mut self, client: &Client<impl Transport>) {
+    /// A deleted topic keeps its last metadata, so that its former leader reports the error. Returns the recreated topics.
+    async fn refresh_metadata(&mut self, client: &Client<impl Transport>) -> Vec<String> {
+        let mut recreated = Vec::new();
         let names: Vec<&str> = self.leaders.topics().keys().map(String::as_str).collect();
         match client.topics_named(&names).await {
-            Ok(topics) => self.leaders.update(topics),
+            Ok(topics) => {
+                for (name, topic) in &topics {
+                    if self.topics().get(name).is_some_and(|known| is_recreated(known.id, topic)) {
+                        self.restart(topic);
+                        recreated.push(name.clone());
+                    }
+                }
+                self.leaders.update(topics);
+            }
             Err(error) => {
                 client.reset();
                 self.recovery.refresh_error = Some(error);
@@ -96,8 +107,9 @@ impl Consumer {
         if self.config.assign_new_partitions {
             let all = self.leaders.topics().values().flat_map(Topic::topic_partitions);
             for partition in all.filter(|partition| !self.positions.contains_key(partition)) {
-                self.unresolved.entry(partition).or_insert(Some(0));
+                self.unresolved.entry(partition).or_insert(LogPosition::Offset(0));
             }
         }
+        recreated
     }
 }

@@ -43,7 +43,7 @@ fn fetched(cluster: &Cluster, call: &Call) -> Reply {
         let mut data = PartitionData { partition_index: wanted.partition, ..Default::default() };
         if call.version >= 13 && topic_id != cluster.topic_id.get() {
             data.error_code = ErrorCode::UNKNOWN_TOPIC_ID.0;
-        } else if cluster.leaders.borrow()["t"][wanted.partition as usize] != call.broker {
+        } else if cluster.leaders.borrow()["t"].get(wanted.partition as usize) != Some(&call.broker) {
             data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
         } else if !(START..=END).contains(&wanted.fetch_offset) {
             data.error_code = ErrorCode::OFFSET_OUT_OF_RANGE.0;
@@ -110,6 +110,7 @@ fn drain(cluster: &Cluster, consumer: &mut Consumer) -> (Vec<String>, Option<Cli
                 ConsumerEvent::OffsetReset { partition, from, to } => {
                     Some(format!("{partition}: {from} to {to}"))
                 }
+                ConsumerEvent::TopicRecreated(topic) => Some(format!("{topic} recreated")),
                 ConsumerEvent::WaitingForLeader(_) => Some("waiting".to_owned()),
                 ConsumerEvent::FetchesDone => None,
             });
@@ -267,5 +268,21 @@ fn a_reset_to_an_offset_that_is_out_of_range_uses_the_nearest_offset() {
             ..CONFIG
         };
         assert_eq!(drain(&cluster, &mut consumer(&cluster, config, None)).0, expected);
+    }
+}
+
+#[test]
+fn a_recreated_topic_is_reported_and_read_from_its_beginning() {
+    for fetch_version in [12, 13] {
+        let cluster = cluster_with_topic_id(&[1, 1], fetch_version);
+        let from = LogPosition::Spec(OffsetSpec::Latest);
+        let config = ConsumerConfig { from, follow: true, assign_new_partitions: true, ..CONFIG };
+        let mut consumer = consumer(&cluster, config, None);
+        assert!(drain(&cluster, &mut consumer).0.is_empty());
+        cluster.topic_id.set(Uuid::from_u128(2));
+        cluster.leaders.borrow_mut().insert("t", vec![1]);
+        let (events, error) = drain(&cluster, &mut consumer);
+        assert!(error.is_none(), "{error:?}");
+        assert_eq!(events, ["t recreated", "t-0@5", "t-0@6"], "version {fetch_version}");
     }
 }

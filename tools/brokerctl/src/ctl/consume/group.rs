@@ -99,7 +99,9 @@ impl Session<'_> {
                 sleep(IDLE_PAUSE);
                 continue;
             }
-            self.reader.poll(client, out)?;
+            let recreated = self.reader.poll(client, out)?;
+            // Deleting a topic deletes its committed offsets.
+            self.committed.retain(|partition, _| !recreated.contains(&partition.topic));
             if Instant::now() >= self.next_commit {
                 self.commit(client)?;
             }

@@ -23,8 +23,9 @@ impl<'a> Reader<'a> {
         Reader { consumer, printer, progress: Progress::new(!stdout().is_terminal()) }
     }
 
-    /// Polls once, and prints and flushes the records.
-    pub fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
+    /// Polls once, and prints and flushes the records. Returns the topics that were recreated.
+    pub fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<Vec<String>, CtlError> {
+        let mut recreated = Vec::new();
         let result = client.poll(&mut self.consumer, |event| {
             match event {
                 ConsumerEvent::Record(partition, record) => {
@@ -40,13 +41,20 @@ impl<'a> Reader<'a> {
                         "brokerctl: offset {from} of {partition} is out of range; resuming at offset {to}"
                     );
                 }
+                ConsumerEvent::TopicRecreated(topic) => {
+                    eprintln!(
+                        "brokerctl: topic '{}' was recreated; reading it from the beginning",
+                        printable(topic)
+                    );
+                    recreated.push(topic.to_owned());
+                }
                 ConsumerEvent::WaitingForLeader(error) => {
                     eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
                 }
             }
             Ok(())
         });
-        result.map_err(|error| match error {
+        result.map(|()| recreated).map_err(|error| match error {
             ConsumeError::Client(error) => error.into(),
             ConsumeError::Handler(error) => error,
             ConsumeError::InvalidBatch { .. } => {
