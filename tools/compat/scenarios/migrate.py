@@ -310,6 +310,7 @@ def check_source_changes(report: Report, new: Broker) -> None:
         status, stderr = finish_during(new, prefix, change, stop_group=prefix != "recreated")
         expected_status = 4 if prefix == "deleted" else 1
         report.check(status == expected_status and expected in stderr, f"finish fails if a source topic is {prefix} while it waits (status {status}: {stderr.strip()})")
+        report.check("no topics were switched" in stderr, f"the error states the outcome if a topic is {prefix}")
     report.check(end_offset(new.bootstrap, "recreated-copied") == 1, "a copy gets no records of a recreated topic")
 
 

@@ -42,6 +42,14 @@ pub enum CtlError {
         /// Records that have been written.
         written: u64,
     },
+    /// A command failed, and its user needs to know what it had changed by then.
+    #[error("{cause}; {outcome}")]
+    WithOutcome {
+        /// The failure, which determines the exit code.
+        cause: Box<CtlError>,
+        /// What was changed.
+        outcome: &'static str,
+    },
     /// A file or stream failed.
     #[error("{what}: {source}")]
     Io {
@@ -85,7 +93,7 @@ impl CtlError {
     pub fn exit_code(&self) -> u8 {
         match self {
             CtlError::Data(_) | CtlError::Refused(_) | CtlError::LogDump(LogDumpError::Damaged(_)) => 1,
-            CtlError::Partly { cause, .. } => cause.exit_code(),
+            CtlError::Partly { cause, .. } | CtlError::WithOutcome { cause, .. } => cause.exit_code(),
             CtlError::Usage(_) => 2,
             CtlError::Unreachable(_) => 3,
             CtlError::NotFound(_) => 4,
@@ -117,7 +125,7 @@ impl CtlError {
     pub fn advice(&self) -> Option<&'static str> {
         let error = match self {
             CtlError::Client(error) => error,
-            CtlError::Partly { cause, .. } => return cause.advice(),
+            CtlError::Partly { cause, .. } | CtlError::WithOutcome { cause, .. } => return cause.advice(),
             _ => return None,
         };
         match error {

@@ -334,3 +334,11 @@ fn a_closed_pipe_is_a_failure_where_it_can_cut_changes_short() {
         assert_eq!(cli.command.works_while_printing(), is_failure, "{line}");
     }
 }
+
+#[test]
+fn a_client_error_of_migrate_finish_states_that_nothing_was_switched() {
+    let (source, target) = (FakeBroker::start(), FakeBroker::start());
+    let line = format!("migrate finish --from {}", source.address);
+    let (_, message) = brokerctl(&target, &line, "").expect_err("the target does not support migration");
+    assert!(message.ends_with("; no topics were switched"), "{message}");
+}

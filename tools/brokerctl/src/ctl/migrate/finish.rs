@@ -9,12 +9,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::board::Copying;
+use super::cutover::Cutover;
 use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
 use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
-use super::source_changes::{self, Stage};
-use super::{PrepareArgs, failed, names_text, skipped};
+use super::{PrepareArgs, failed, names_text, skipped, source_changes};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
@@ -36,10 +36,11 @@ pub struct FinishArgs {
     ignore_consumers: bool,
 }
 
-/// Switches the selected topics.
+/// Switches the selected topics, and records in `cutover` how far it got.
 pub fn run(
     migration: &mut Migration<'_>,
     args: &FinishArgs,
+    cutover: &mut Cutover,
     is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
@@ -58,9 +59,10 @@ pub fn run(
     let is_switched = |topic: &Planned| matches!(topic.state, TopicState::Own | TopicState::Empty);
     let names: Vec<&str> =
         planned.iter().filter(|topic| is_switched(topic)).map(|topic| topic.old.name.as_str()).collect();
-    skipped::check(&mut migration.old, &mut migration.new, &names, "no topics were switched")?;
+    skipped::check(&mut migration.old, &mut migration.new, &names)?;
     let copies: Vec<Planned> = planned.iter().filter(|topic| !is_switched(topic)).cloned().collect();
     if copies.is_empty() {
+        *cutover = Cutover::DoneElsewhere;
         return Err(CtlError::NotFound(
             "no migration is in progress: all selected topics have been switched".to_owned(),
         ));
@@ -73,8 +75,8 @@ pub fn run(
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     migration.copy_while(|migration| {
-        let quiet_since = wait_until_still(migration, args, &mut telling)?;
-        switch(migration, &planned, &copies, quiet_since, &mut telling)
+        let quiet_since = wait_until_still(migration, args, cutover, &mut telling)?;
+        switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)
     })
 }
 
@@ -82,6 +84,7 @@ pub fn run(
 fn wait_until_still(
     migration: &mut Migration<'_>,
     args: &FinishArgs,
+    cutover: &mut Cutover,
     telling: &mut Telling<'_>,
 ) -> Result<Instant, CtlError> {
     let begun = Instant::now();
@@ -90,13 +93,14 @@ fn wait_until_still(
     let (mut waits_since, mut copied) = (begun, 0);
     loop {
         if migration.is_interrupted() {
-            return Err(CtlError::Refused("interrupted: no topics were switched".to_owned()));
+            return Err(CtlError::Refused("interrupted".to_owned()));
         }
         let failures = migration.failures();
         failed(&failures, failures.len() as u64)?;
         let counts = migration.board.counts().clone();
         failed(&counts.differences, counts.different)?;
         if !migration.board.partitions().values().any(Copying::is_going_on) {
+            *cutover = Cutover::DoneElsewhere;
             return Err(CtlError::Refused("another process has already switched the topics".to_owned()));
         }
         let moving = topics_where(migration, |one| one.moved.elapsed() < quiet);
@@ -143,7 +147,7 @@ fn wait_until_still(
         let reasons = reasons.join("; ");
         if waits_since.elapsed() >= limit {
             return Err(CtlError::Refused(format!(
-                "no topics were switched because the source cluster is still in use after {} s: {reasons}; use --wait to wait longer",
+                "the source cluster is still in use after {} s: {reasons}; use --wait to wait longer",
                 args.wait
             )));
         }
@@ -163,15 +167,18 @@ fn switch(
     planned: &[Planned],
     copies: &[Planned],
     quiet_since: Instant,
+    cutover: &mut Cutover,
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
     let begun = Instant::now();
-    source_changes::check(migration, planned, Stage::BeforeSwitch)?;
+    source_changes::check(migration, planned, *cutover)?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
+    *cutover = Cutover::Requested;
     migration.new.unset_in_topics(&names, MIGRATION_SOURCE)?;
+    *cutover = Cutover::Done;
     let (took, still) = (begun.elapsed(), quiet_since.elapsed());
     // Nothing locks the source cluster, so it may have changed since the first check.
-    source_changes::check(migration, planned, Stage::AfterSwitch)?;
+    source_changes::check(migration, planned, *cutover)?;
     let line = format!(
         "switched {} in {:.1} s; writes were paused for {:.1} s. Restart producers and consumers with bootstrap servers {}",
         count_text(copies.len(), "topic"),

@@ -213,7 +213,10 @@ pub fn run(
     migration.copy_while(|migration| Watch::new(args, telling).run(migration))?;
     let names = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
     let names: Vec<&str> = names.map(|topic| topic.old.name.as_str()).collect();
-    skipped::check(&mut migration.old, &mut migration.new, &names, "only the other topics were copied")
+    skipped::check(&mut migration.old, &mut migration.new, &names).map_err(|cause| CtlError::WithOutcome {
+        cause: Box::new(cause),
+        outcome: "only the other topics were copied",
+    })
 }
 
 /// About how many bytes so many offsets stand for.

@@ -14,6 +14,7 @@
 //! | `batches`, `compare` | record batches as copies get them; whether both have the same |
 //! | `groups` | committed offsets |
 //! | `follow`, `finish`, `status` | the steps that people take |
+//! | `cutover` | the outcome that errors of `finish` state |
 //! | `source_changes` | changes to the source topics that fail `finish` |
 //! | `skipped` | uncopied records in skipped topics |
 //! | `pace` | the time left |
@@ -23,6 +24,7 @@ mod board;
 mod compare;
 mod configs;
 mod copier;
+mod cutover;
 mod finish;
 mod follow;
 mod groups;
@@ -39,6 +41,7 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 
+use self::cutover::Cutover;
 use self::migration::Migration;
 use super::{CtlError, GlobalArgs};
 
@@ -106,12 +109,17 @@ enum Step {
 
 /// Runs `migrate`.
 pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let mut migration = Migration::open(&args.sides, &args.selection, global, args.workers.into())?;
+    let open = || Migration::open(&args.sides, &args.selection, global, args.workers.into());
     match &args.step {
-        Some(Step::Status) => status::run(&mut migration, global.json, out),
-        Some(Step::Finish(finish)) => finish::run(&mut migration, finish, global.json, out),
-        None if args.run.dry_run => follow::dry_run(&mut migration, &args.run, global.json, out),
-        None => follow::run(&mut migration, &args.run, global.json, out),
+        Some(Step::Status) => status::run(&mut open()?, global.json, out),
+        Some(Step::Finish(finish)) => {
+            let mut cutover = Cutover::NotStarted;
+            open()
+                .and_then(|mut migration| finish::run(&mut migration, finish, &mut cutover, global.json, out))
+                .map_err(|error| cutover.annotate(error))
+        }
+        None if args.run.dry_run => follow::dry_run(&mut open()?, &args.run, global.json, out),
+        None => follow::run(&mut open()?, &args.run, global.json, out),
     }
 }
 

@@ -4,7 +4,7 @@ use crate::client::{Client, ClientError, OffsetSpec, Topic};
 use crate::ctl::CtlError;
 
 /// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that unknown.
-pub fn check(old: &mut Client, new: &mut Client, names: &[&str], outcome: &str) -> Result<(), CtlError> {
+pub fn check(old: &mut Client, new: &mut Client, names: &[&str]) -> Result<(), CtlError> {
     let mut uncopied = Vec::new();
     for name in names {
         let source = match old.topic(name, false) {
@@ -20,7 +20,7 @@ pub fn check(old: &mut Client, new: &mut Client, names: &[&str], outcome: &str) 
         return Ok(());
     }
     Err(CtlError::Refused(format!(
-        "{outcome}: the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
+        "the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
          not a copy; use --into-empty if that topic is empty, or exclude it with --exclude-topic",
         uncopied.join(", ")
     )))
@@ -63,8 +63,7 @@ mod tests {
 
     fn exit_code(source: &FakeBroker, target: &FakeBroker) -> u8 {
         let client = |broker: &FakeBroker| Client::new(vec![broker.address.clone()], Duration::from_secs(30));
-        check(&mut client(source), &mut client(target), &["t"], "")
-            .map_or_else(|error| error.exit_code(), |()| 0)
+        check(&mut client(source), &mut client(target), &["t"]).map_or_else(|error| error.exit_code(), |()| 0)
     }
 
     #[test]

@@ -3,47 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Copying};
+use super::cutover::Cutover;
 use super::migration::Migration;
 use super::plan::{Planned, TopicState};
 use super::{names_text, skipped};
 use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
-/// When the check runs. Its error states whether the topics were switched.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// The target topics are still copies.
-    BeforeSwitch,
-    /// The target topics accept producers, and nothing more is copied.
-    AfterSwitch,
-}
-
-impl Stage {
-    fn outcome(self, after_switch: &'static str) -> &'static str {
-        match self {
-            Stage::BeforeSwitch => "no topics were switched",
-            Stage::AfterSwitch => after_switch,
-        }
-    }
-}
-
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
-pub fn check(migration: &mut Migration<'_>, planned: &[Planned], stage: Stage) -> Result<(), CtlError> {
+pub fn check(migration: &mut Migration<'_>, planned: &[Planned], cutover: Cutover) -> Result<(), CtlError> {
     let selected = migration.old.topics()?.into_iter().filter(|topic| migration.selection.has_topic(topic));
     let mut current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
     look_up_unlisted(&mut migration.old, planned, &mut current)?;
-    check_metadata(planned, &current, stage)?;
+    check_metadata(planned, &current, cutover)?;
     let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
     let copied: Vec<&Topic> = copied.iter().filter_map(|topic| current.get(&topic.old.name)).collect();
-    check_end_offsets(migration, &copied, stage)?;
+    check_end_offsets(migration, &copied)?;
     let names: Vec<&str> = others.iter().map(|topic| topic.old.name.as_str()).collect();
-    skipped::check(
-        &mut migration.old,
-        &mut migration.new,
-        &names,
-        stage.outcome("only the other topics were switched"),
-    )
+    skipped::check(&mut migration.old, &mut migration.new, &names)
 }
 
 /// A listing also omits topics that the principal may not describe. Only a request by name tells those from deleted ones.
@@ -67,7 +45,7 @@ fn look_up_unlisted(
 fn check_metadata(
     planned: &[Planned],
     current: &BTreeMap<String, Topic>,
-    stage: Stage,
+    cutover: Cutover,
 ) -> Result<(), CtlError> {
     let known: BTreeSet<&str> = planned.iter().map(|topic| topic.old.name.as_str()).collect();
     let created: Vec<&str> =
@@ -85,50 +63,41 @@ fn check_metadata(
             Some(_) => {}
         }
     }
-    let add_partitions = match stage {
-        Stage::BeforeSwitch => "run 'brokerctl migrate finish' again",
-        Stage::AfterSwitch => "add the partitions in the target cluster with 'brokerctl topic alter'",
+    let add_partitions = match cutover {
+        Cutover::Done => "add the partitions in the target cluster with 'brokerctl topic alter'",
+        _ => "run 'brokerctl migrate finish' again",
     };
     let error = if deleted.is_empty() { CtlError::Refused } else { CtlError::NotFound };
     let changes = [
         (
             created,
             ("topic was created", "topics were created"),
-            "the other topics were switched",
             "run 'brokerctl migrate' and 'brokerctl migrate finish' again, or exclude them with --exclude-topic",
         ),
         (
             deleted,
             ("topic was deleted", "topics were deleted"),
-            "the copies were switched",
             "delete the copies in the target cluster if they are no longer needed",
         ),
         (
             recreated,
             ("topic was recreated", "topics were recreated"),
-            "the copies of the former topics were switched",
             "delete the copies in the target cluster, and migrate the topics again",
         ),
-        (
-            expanded,
-            ("topic was given more partitions", "topics were given more partitions"),
-            "the topics were switched without them",
-            add_partitions,
-        ),
+        (expanded, ("topic was given more partitions", "topics were given more partitions"), add_partitions),
     ];
     let problems: Vec<String> = changes
         .into_iter()
         .filter(|(names, ..)| !names.is_empty())
-        .map(|(names, (one, many), after_switch, remedy)| {
-            let (change, outcome) = (names_text(&names, one, many), stage.outcome(after_switch));
-            format!("{change} in the source cluster in the meantime, and {outcome}; {remedy}")
+        .map(|(names, (one, many), remedy)| {
+            format!("{} in the source cluster in the meantime; {remedy}", names_text(&names, one, many))
         })
         .collect();
     if problems.is_empty() { Ok(()) } else { Err(error(problems.join(". "))) }
 }
 
 /// Fails if a partition of `topics` does not end where its copy does.
-fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: Stage) -> Result<(), CtlError> {
+fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic]) -> Result<(), CtlError> {
     let topics = || topics.iter().copied();
     let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
     let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
@@ -138,8 +107,7 @@ fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic], stage: St
         return Ok(());
     }
     Err(CtlError::Refused(format!(
-        "new records arrived in the source cluster during the switch, and {}: {}",
-        stage.outcome("the topics were switched without them"),
+        "new records arrived in the source cluster during the switch and were not copied: {}",
         late.join(", ")
     )))
 }
@@ -181,9 +149,11 @@ mod tests {
         Planned { old: before.clone(), source: String::new(), state, new_partitions: before.partitions.len() }
     }
 
-    fn error(before: &Topic, state: TopicState, now: &[Topic], stage: Stage) -> Option<String> {
+    fn error(before: &Topic, state: TopicState, now: &[Topic], cutover: Cutover) -> Option<String> {
         let current = now.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
-        check_metadata(&[planned(before, state)], &current, stage).err().map(|error| error.to_string())
+        check_metadata(&[planned(before, state)], &current, cutover)
+            .err()
+            .map(|error| cutover.annotate(error).to_string())
     }
 
     #[test]
@@ -196,20 +166,20 @@ mod tests {
             (vec![topic("a", 0, 1)], "1 topic was recreated (a)"),
             (vec![topic("a", 1, 3)], "1 topic was given more partitions (a)"),
         ] {
-            for stage in [Stage::BeforeSwitch, Stage::AfterSwitch] {
-                let message = error(&before, TopicState::Copy, &now, stage).expect(expected);
+            for cutover in [Cutover::NotStarted, Cutover::Done] {
+                let message = error(&before, TopicState::Copy, &now, cutover).expect(expected);
                 assert!(message.starts_with(expected), "{message}");
-                assert_eq!(message.contains("no topics were switched"), stage == Stage::BeforeSwitch);
+                assert_eq!(message.contains("no topics were switched"), cutover == Cutover::NotStarted);
             }
         }
     }
 
     #[test]
     fn a_missing_topic_id_and_the_deletion_of_a_skipped_topic_are_not_changes() {
-        let (before, stage) = (topic("a", 1, 2), Stage::BeforeSwitch);
-        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 1, 2)], stage), None);
-        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 0, 2)], stage), None);
-        assert_eq!(error(&before, TopicState::Own, &[], stage), None);
+        let (before, cutover) = (topic("a", 1, 2), Cutover::NotStarted);
+        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 1, 2)], cutover), None);
+        assert_eq!(error(&before, TopicState::Copy, &[topic("a", 0, 2)], cutover), None);
+        assert_eq!(error(&before, TopicState::Own, &[], cutover), None);
     }
 
     #[test]
@@ -238,7 +208,7 @@ mod tests {
     #[test]
     fn a_deleted_topic_has_the_exit_code_of_a_missing_topic() {
         let planned = [planned(&topic("a", 1, 1), TopicState::Copy)];
-        let error = check_metadata(&planned, &BTreeMap::new(), Stage::BeforeSwitch).expect_err("deleted");
+        let error = check_metadata(&planned, &BTreeMap::new(), Cutover::NotStarted).expect_err("deleted");
         assert_eq!(error.exit_code(), 4);
     }
 }
