@@ -1,6 +1,7 @@
 //! How far each partition has come: written by the workers that copy, read by who reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
@@ -20,6 +21,8 @@ pub struct Copying {
     pub worker: usize,
     /// The original's first offset.
     pub start: i64,
+    /// The first offset that an empty copy should get. Records before it were deleted before the migration began.
+    pub first_expected: i64,
     /// The end of what no open transaction holds back in the original.
     pub stable: i64,
     /// The original's end.
@@ -59,6 +62,7 @@ impl Copying {
             topic_id,
             worker: 0,
             start,
+            first_expected: start,
             stable,
             end,
             moved: Instant::now(),
@@ -122,6 +126,8 @@ pub struct Board {
     /// Topics whose originals may have fewer records than were copied.
     compacted: Mutex<BTreeSet<String>>,
     counts: Mutex<Counts>,
+    /// Offsets that the source deleted before they were copied, until they are reported.
+    deleted: Mutex<Vec<(TopicPartition, Range<i64>)>>,
 }
 
 /// What was done so far.
@@ -205,6 +211,23 @@ impl Board {
             }
             copying.copied = Some(end);
         });
+    }
+
+    /// Records the offsets that an append with the log start offset `start` skipped. Call it before [`Board::found`].
+    pub fn note_deleted_before(&self, partition: &TopicPartition, start: i64) {
+        let expected = |copying: &Copying| Some(copying.copied?.max(copying.first_expected));
+        let expected = self.partitions().get(partition).and_then(expected);
+        if let Some(expected) = expected.filter(|expected| *expected < start) {
+            self.deleted
+                .lock()
+                .expect("no thread panics with the lock")
+                .push((partition.clone(), expected..start));
+        }
+    }
+
+    /// Removes and returns the offsets that the source deleted before they were copied.
+    pub fn take_deleted(&self) -> Vec<(TopicPartition, Range<i64>)> {
+        std::mem::take(&mut self.deleted.lock().expect("no thread panics with the lock"))
     }
 
     /// From now on the workers compare what is copied, too.

@@ -334,6 +334,9 @@ fn record_result(
     match result.code {
         ErrorCode::NONE => {
             board.counts().bytes += bytes as u64;
+            if bytes > 0 {
+                board.note_deleted_before(partition, start);
+            }
             board.found(partition, result.log_end_offset.unwrap_or(0));
             board.update(partition, |copying| {
                 copying.told_start = copying.told_start.max(start);
@@ -384,6 +387,7 @@ fn converted(copying: &Copying, data: &PartitionData<'_>) -> Result<Converted, S
 mod tests {
     use uuid::Uuid;
 
+    use super::super::follow::Telling;
     use super::*;
 
     /// A board with one partition, whose source has the offsets `start..end`.
@@ -405,5 +409,25 @@ mod tests {
         assert!(!waits(), "records are left to compare");
         board.update(&partition, |copying| copying.checked = 10);
         assert!(waits());
+    }
+
+    #[test]
+    fn records_that_were_deleted_before_they_were_copied_are_reported_once() {
+        let (board, partition) = board(3, 20);
+        let warnings = |code, sent, log_end_offset| {
+            let result = CopyResult { code, message: None, log_end_offset: Some(log_end_offset) };
+            record_result(&board, &partition, sent, &result);
+            let mut out = Vec::new();
+            Telling::new(&mut out, false).warn_of_deleted(&board).expect("written");
+            String::from_utf8(out).expect("text")
+        };
+        assert_eq!(warnings(ErrorCode::NONE, (0, 0), 0), "");
+        assert_eq!(warnings(ErrorCode::NONE, (100, 3), 5), "", "deleted before the migration began");
+        assert_eq!(warnings(ErrorCode::OFFSET_OUT_OF_RANGE, (100, 7), 8), "", "another process copied them");
+        assert_eq!(
+            warnings(ErrorCode::NONE, (100, 17), 18),
+            "warning: t-0: offsets 8 to 16 were deleted in the source cluster before they were copied\n"
+        );
+        assert_eq!(warnings(ErrorCode::NONE, (100, 17), 20), "");
     }
 }

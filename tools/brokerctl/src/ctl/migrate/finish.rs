@@ -92,6 +92,7 @@ fn wait_until_still(
     // While nobody uses the old topics any more and the copies grow, nobody has to be waited for.
     let (mut waits_since, mut copied) = (begun, 0);
     loop {
+        telling.warn_of_deleted(&migration.board)?;
         if migration.is_interrupted() {
             return Err(CtlError::Refused("interrupted".to_owned()));
         }
@@ -170,6 +171,7 @@ fn switch(
     cutover: &mut Cutover,
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
+    telling.warn_of_deleted(&migration.board)?;
     let begun = Instant::now();
     source_changes::check(migration, planned, *cutover)?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use protocol::client::text::printable;
 use serde_json::{Value, json};
 
-use super::board::{Copying, Ended};
+use super::board::{Board, Copying, Ended};
 use super::configs::CarriedConfig;
 use super::groups::GroupState;
 use super::migration::Migration;
@@ -50,6 +50,22 @@ impl<'o> Telling<'o> {
         fields["event"] = event.into();
         let line = if self.is_json { fields.to_string() } else { printable(line).into_owned() };
         writeln!(self.out, "{line}").and_then(|()| self.out.flush()).map_err(CtlError::stdout)
+    }
+
+    /// Warns of the records that the source has deleted before they were copied, since the last call.
+    pub fn warn_of_deleted(&mut self, board: &Board) -> Result<(), CtlError> {
+        for (partition, offsets) in board.take_deleted() {
+            let (first, last) = (offsets.start, offsets.end - 1);
+            let line = format!(
+                "warning: {partition}: offsets {first} to {last} were deleted in the source cluster before they were copied"
+            );
+            let fields = json!({
+                "topic": partition.topic, "partition": partition.partition,
+                "first_offset": first, "last_offset": last, "text": line,
+            });
+            self.event(&line, "records_deleted", fields)?;
+        }
+        Ok(())
     }
 
     /// How far it is, in place of what was told before.
@@ -261,6 +277,7 @@ impl<'w> Watch<'w> {
         self.set_goal(migration);
         loop {
             sleep(LOOK);
+            self.telling.warn_of_deleted(&migration.board)?;
             if migration.is_interrupted() {
                 let line = "stopped: run the same command to resume";
                 self.telling.event(line, "stopped", json!({}))?;
@@ -470,6 +487,7 @@ impl<'w> Watch<'w> {
     }
 
     fn end(mut self, migration: &Migration<'_>) -> Result<(), CtlError> {
+        self.telling.warn_of_deleted(&migration.board)?;
         let failures = migration.failures();
         failed(&failures, failures.len() as u64)?;
         match self.args.once {

@@ -155,7 +155,12 @@ impl<'a> Migration<'a> {
             let offsets = (starts[partition], stable[partition], ends[partition]);
             let bytes =
                 sizes.get(partition).copied().unwrap_or_else(|| (offsets.2 - offsets.0).max(0) as u64);
-            (partition.clone(), Copying::new(topic.source.clone(), topic.old.id, offsets, bytes))
+            let mut copying = Copying::new(topic.source.clone(), topic.old.id, offsets, bytes);
+            if topic.state == TopicState::Copy {
+                // The migration began in an earlier run, so everything after the end of the copy is expected.
+                copying.first_expected = 0;
+            }
+            (partition.clone(), copying)
         });
         self.board.add(copying, self.workers);
         for topic in olds() {
