@@ -106,7 +106,14 @@ pub fn question(client: &mut Client, names: &[String]) -> Result<String, CtlErro
         [name] => format!("topic {name}"),
         _ => format!("{} ({})", count_text(names.len(), "topic"), names.join(", ")),
     };
-    Ok(format!("Delete {what} with {}?", count_text(usize::try_from(records).unwrap_or(0), "record")))
+    let records = count_text(usize::try_from(records).unwrap_or(0), "record");
+    Ok(match partitions.len() - ends.len() {
+        0 => format!("Delete {what} with {records}?"),
+        offline => format!(
+            "Delete {what} with at least {records} ({} not counted)?",
+            count_text(offline, "offline partition")
+        ),
+    })
 }
 
 /// Runs `topic delete`.
@@ -138,5 +145,25 @@ pub fn delete(
         None => Ok(()),
         Some((name, true, _)) => Err(client.no_such_topic(&name).into()),
         Some((_, false, error)) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use fake_broker::{FakeBroker, Log};
+
+    use super::*;
+
+    #[test]
+    fn the_confirmation_does_not_present_an_offline_partition_as_empty() {
+        let broker = FakeBroker::start();
+        broker.add_partition("t", Log { end: 100, ..Log::default() });
+        let mut client = Client::new(vec![broker.address.clone()], Duration::from_secs(30));
+        let mut ask = || question(&mut client, &["t".to_owned()]).expect("reachable");
+        assert_eq!(ask(), "Delete topic t with 100 records?");
+        broker.lead("t", 0, false);
+        assert_eq!(ask(), "Delete topic t with at least 0 records (1 offline partition not counted)?");
     }
 }
