@@ -84,8 +84,11 @@ impl Consumer {
         unfinished.filter(|partition| self.leaders.leader(partition).is_none()).collect()
     }
 
-    /// A deleted topic keeps its last metadata, so that its former leader reports the error. Returns the recreated topics.
-    async fn refresh_metadata(&mut self, client: &Client<impl Transport>) -> Vec<String> {
+    /// Returns the topics that were recreated, whose assigned partitions start over. Call it before assigning committed offsets, or
+    /// they may be taken for offsets of a former topic. An error is reported by the next poll.
+    ///
+    /// A deleted topic keeps its last metadata, so that its former leader reports the error.
+    pub async fn refresh_metadata(&mut self, client: &Client<impl Transport>) -> Vec<String> {
         let mut recreated = Vec::new();
         let names: Vec<&str> = self.leaders.topics().keys().map(String::as_str).collect();
         match client.topics_named(&names).await {

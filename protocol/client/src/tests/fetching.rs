@@ -286,3 +286,15 @@ fn a_recreated_topic_is_reported_and_read_from_its_beginning() {
         assert_eq!(events, ["t recreated", "t-0@5", "t-0@6"], "version {fetch_version}");
     }
 }
+
+#[test]
+fn an_offset_assigned_after_a_refresh_belongs_to_the_recreated_topic() {
+    let cluster = cluster_with_topic_id(&[1], 13);
+    let mut consumer = consumer(&cluster, CONFIG, None);
+    let assignment = consumer.assignment();
+    consumer.retain(&Default::default());
+    cluster.topic_id.set(Uuid::from_u128(2));
+    assert_eq!(run(consumer.refresh_metadata(&cluster.client())), ["t"]);
+    assignment.into_iter().for_each(|partition| consumer.assign(partition, Some(6)));
+    assert_eq!(drain(&cluster, &mut consumer).0, ["t-0@6"]);
+}

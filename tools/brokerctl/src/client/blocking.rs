@@ -95,6 +95,11 @@ impl Client {
         member.is_due(&self.0)
     }
 
+    /// See [`Consumer::refresh_metadata`].
+    pub fn refresh_consumer(&mut self, consumer: &mut Consumer) -> Vec<String> {
+        block_on(consumer.refresh_metadata(&self.0))
+    }
+
     /// See [`Member::heartbeat`].
     pub fn heartbeat(&mut self, member: &mut Member) -> Result<Heartbeat, ClientError> {
         block_on(member.heartbeat(&self.0))

@@ -100,8 +100,7 @@ impl Session<'_> {
                 continue;
             }
             let recreated = self.reader.poll(client, out)?;
-            // Deleting a topic deletes its committed offsets.
-            self.committed.retain(|partition, _| !recreated.contains(&partition.topic));
+            self.forget_committed(&recreated);
             if Instant::now() >= self.next_commit {
                 self.commit(client)?;
             }
@@ -127,6 +126,9 @@ impl Session<'_> {
         let had = self.reader.consumer.assignment();
         let mut new = partitions.difference(&had).peekable();
         if new.peek().is_some() {
+            // A member without partitions does not poll, so its metadata may be of former topics.
+            let recreated = self.reader.refresh(client);
+            self.forget_committed(&recreated);
             let committed = client.committed(self.group)?;
             for partition in new {
                 let known = committed.get(partition).map(|committed| committed.offset);
@@ -141,6 +143,11 @@ impl Session<'_> {
         };
         self.member.set_owned(partitions);
         Ok(())
+    }
+
+    /// Deleting a topic deletes its committed offsets.
+    fn forget_committed(&mut self, recreated: &[String]) {
+        self.committed.retain(|partition, _| !recreated.contains(&partition.topic));
     }
 
     fn forget(&mut self) {

@@ -23,6 +23,15 @@ impl<'a> Reader<'a> {
         Reader { consumer, printer, progress: Progress::new(!stdout().is_terminal()) }
     }
 
+    /// Refreshes the metadata. Returns the topics that were recreated.
+    pub fn refresh(&mut self, client: &mut Client) -> Vec<String> {
+        let recreated = client.refresh_consumer(&mut self.consumer);
+        let assigned = self.consumer.assignment();
+        let is_assigned = |topic: &&String| assigned.iter().any(|partition| partition.topic == **topic);
+        recreated.iter().filter(is_assigned).for_each(|topic| report_recreated(topic));
+        recreated
+    }
+
     /// Polls once, and prints and flushes the records. Returns the topics that were recreated.
     pub fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<Vec<String>, CtlError> {
         let mut recreated = Vec::new();
@@ -42,10 +51,7 @@ impl<'a> Reader<'a> {
                     );
                 }
                 ConsumerEvent::TopicRecreated(topic) => {
-                    eprintln!(
-                        "brokerctl: topic '{}' was recreated; reading it from the beginning",
-                        printable(topic)
-                    );
+                    report_recreated(topic);
                     recreated.push(topic.to_owned());
                 }
                 ConsumerEvent::WaitingForLeader(error) => {
@@ -68,4 +74,8 @@ impl<'a> Reader<'a> {
         let (consumed, total) = self.consumer.progress();
         self.progress.set_share(consumed, total);
     }
+}
+
+fn report_recreated(topic: &str) {
+    eprintln!("brokerctl: topic '{}' was recreated; reading it from the beginning", printable(topic));
 }
