@@ -273,3 +273,27 @@ fn nothing_is_switched_if_a_topic_is_created_while_finish_waits() {
     let finished = brokerctl(&new, &finish, "");
     assert!(finished.starts_with("switched 2 topics"), "{finished}");
 }
+
+#[test]
+fn a_copy_whose_source_topic_is_denied_is_not_left_behind() {
+    let old = RunningBroker::start(&[
+        "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "--set=allow_everyone_if_no_acl_found=true",
+    ]);
+    let new = RunningBroker::start(&[]);
+    brokerctl(&old, "topic create orders", "");
+    brokerctl(&old, "topic create payments", "");
+    brokerctl(&new, "topic create unrelated", "");
+    let migrate = format!("migrate --from {}", old.kafka);
+    brokerctl(&new, &format!("{migrate} --once"), "");
+    brokerctl(&old, "acl add User:ANONYMOUS --topic orders --topic unrelated --operation all --deny", "");
+
+    let (code, message) =
+        try_brokerctl(&new, &format!("{migrate} finish --quiet 0"), "").expect_err("denied");
+    assert!(
+        code == 1 && message.contains("topic 'orders'") && message.contains("AUTHORIZATION"),
+        "{message}"
+    );
+    let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic orders"), "");
+    assert!(finished.starts_with("switched 1 topic"), "{finished}");
+}

@@ -340,5 +340,5 @@ fn a_client_error_of_migrate_finish_states_that_nothing_was_switched() {
     let (source, target) = (FakeBroker::start(), FakeBroker::start());
     let line = format!("migrate finish --from {}", source.address);
     let (_, message) = brokerctl(&target, &line, "").expect_err("the target does not support migration");
-    assert!(message.ends_with("; no topics were switched"), "{message}");
+    assert!(message.ends_with("; no topics were switched by this run"), "{message}");
 }

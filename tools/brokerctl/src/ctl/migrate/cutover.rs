@@ -19,7 +19,7 @@ impl Cutover {
     /// Adds this state to `error`, and keeps its exit code.
     pub fn annotate(self, error: CtlError) -> CtlError {
         let outcome = match self {
-            Cutover::NotStarted => "no topics were switched",
+            Cutover::NotStarted => "no topics were switched by this run",
             Cutover::Requested => "some topics may have been switched: check with 'brokerctl migrate status'",
             Cutover::Done if error.is_stdout_closed() => return error,
             Cutover::Done => "the copied topics were switched",

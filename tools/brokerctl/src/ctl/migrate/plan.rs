@@ -1,6 +1,6 @@
 //! Which topics there are, what has become of each in the new cluster, and how a copy is made.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
@@ -70,6 +70,7 @@ pub fn plan(
         topics.push(old.topic(name, false)?);
     }
     let topics: Vec<Topic> = topics.into_iter().filter(|topic| selection.has_topic(topic)).collect();
+    check_no_source_is_hidden(old, new, selection, old_cluster, &topics)?;
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     let there = new.topics_named(&names)?;
     let mut planned = Vec::new();
@@ -87,11 +88,42 @@ pub fn plan(
     Ok(planned)
 }
 
-fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {
-    let resource = ConfigResource { kind: ResourceKind::Topic, name: copy.name.clone() };
+/// Fails if a selected copy's source topic is not in `listed` because the principal may not describe it. The copy would be left behind unnoticed.
+fn check_no_source_is_hidden(
+    old: &mut Client,
+    new: &mut Client,
+    selection: &SelectionArgs,
+    old_cluster: &str,
+    listed: &[Topic],
+) -> Result<(), ClientError> {
+    let listed: BTreeSet<&str> = listed.iter().map(|topic| topic.name.as_str()).collect();
+    for target in new.topics()? {
+        if listed.contains(target.name.as_str()) || !selection.has_topic(&target) {
+            continue;
+        }
+        // A topic whose configs the principal may not read is not a copy that it has made.
+        let source = match migration_source(new, &target) {
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => continue,
+            source => source?,
+        };
+        if source.is_some_and(|source| source.starts_with(&format!("{old_cluster}/"))) {
+            match old.topic(&target.name, false) {
+                Ok(_) | Err(ClientError::NoSuchTopic { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn migration_source(new: &mut Client, topic: &Topic) -> Result<Option<String>, ClientError> {
+    let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.name.clone() };
     let configs = new.describe_configs(&resource, false)?;
-    let marked = configs.into_iter().find(|config| config.name == MIGRATION_SOURCE);
-    match marked.and_then(|config| config.value).as_deref() {
+    Ok(configs.into_iter().find(|config| config.name == MIGRATION_SOURCE).and_then(|config| config.value))
+}
+
+fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {
+    match migration_source(new, copy)?.as_deref() {
         Some(known) if known == source => return Ok(TopicState::Copy),
         Some(known) if !known.is_empty() => return Ok(TopicState::Other(known.to_owned())),
         _ => {}

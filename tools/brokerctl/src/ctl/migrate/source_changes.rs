@@ -116,8 +116,12 @@ fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic]) -> Result
 fn late_partitions(board: &Board, ends: &BTreeMap<TopicPartition, i64>) -> Vec<String> {
     let partitions = board.partitions();
     let late = ends.iter().filter_map(|(partition, end)| {
-        let copied = partitions.get(partition).and_then(Copying::confirmed_end).unwrap_or(0);
-        (copied != *end).then(|| format!("{partition} from offset {copied}"))
+        let copying = partitions.get(partition);
+        let copied = copying.and_then(Copying::confirmed_end).unwrap_or(0);
+        (copied != *end).then(|| match copying.and_then(|copying| copying.trouble.as_ref()) {
+            Some(cause) => format!("{partition} from offset {copied} ({cause})"),
+            None => format!("{partition} from offset {copied}"),
+        })
     });
     late.collect()
 }
@@ -190,6 +194,8 @@ mod tests {
         board.add([(partition.clone(), copying)], 1);
         let late = |end| late_partitions(&board, &BTreeMap::from([(partition.clone(), end)]));
         assert_eq!((late(5), late(6)), (vec![], vec!["a-0 from offset 5".to_owned()]));
+        board.partitions().values_mut().for_each(|copying| copying.trouble = Some("denied".to_owned()));
+        assert_eq!(late(6), ["a-0 from offset 5 (denied)"]);
     }
 
     #[test]
