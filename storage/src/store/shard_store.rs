@@ -436,6 +436,13 @@ impl<D: Disk> ShardStore<D> {
         logs.iter().flatten().map(|log| (log.id, log.state.borrow().size_bytes())).collect()
     }
 
+    /// Shrinks the cache by memory that the shard uses outside the store. The cache keeps at least a quarter of its size.
+    pub fn set_external_bytes(&self, bytes: usize) {
+        if self.shared.external_bytes.replace(bytes) < bytes {
+            self.shared.evict();
+        }
+    }
+
     /// Figures of this moment. Walks over all partitions.
     pub fn stats(&self) -> StoreStats {
         let shared = &self.shared;

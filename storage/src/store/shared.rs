@@ -111,6 +111,8 @@ pub(crate) struct Shared<D: Disk> {
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
     pub producers: ProducerLimit,
+    /// Memory outside the store by which the cache shrinks. Bytes.
+    pub external_bytes: Cell<usize>,
     /// When what was only written has to be synced, at the latest.
     pub sync_due_ms: Cell<Option<MonotonicMs>>,
     /// When compaction last looked for work.
@@ -152,6 +154,7 @@ impl<D: Disk> Shared<D> {
             gates: DiskGates::default(),
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
+            external_bytes: Cell::new(0),
             disk,
             config,
             journal,
@@ -323,10 +326,11 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Drops released commits beyond the cache's bound, of which what waits to be written and producer state take their parts.
+    /// Drops released commits beyond the cache's bound, of which what waits to be written, producer state and external memory take their parts.
     pub fn evict(&self) {
         let waiting = self.journal.pressure().waiting_bytes as usize;
-        let taken = waiting + self.producers.bytes().min(self.config.cache_bytes / 2);
+        let state = self.producers.bytes() + self.external_bytes.get();
+        let taken = waiting + state.min(self.config.cache_bytes / 4 * 3);
         let evicted = self.cache.borrow_mut().evict(self.config.cache_bytes.saturating_sub(taken));
         for e in evicted {
             if let Some(log) = self.log(e.log) {

@@ -115,3 +115,24 @@ fn a_broker_that_is_killed_again_and_again_does_not_let_its_journal_grow() {
         disk = disk.crash(Survival::Everything, life);
     }
 }
+
+#[test]
+fn the_cache_shrinks_by_external_memory_down_to_a_quarter() {
+    const CACHE_BYTES: usize = 1 << 20;
+    let spec = spec(0, &Rc::new(small_log_config()));
+    let mut config = small_store_config(0, 1);
+    config.cache_bytes = CACHE_BYTES;
+    let mut run = Run::open(&SimDisk::new(1), config, vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    for number in 0..400 {
+        run.append_durably(&log, &batch(BatchOptions::default(), number, 4, 900, NOW));
+    }
+    run.settle();
+    let cached_with = |external_bytes| {
+        run.store.set_external_bytes(external_bytes);
+        run.store.stats().cache_bytes
+    };
+    assert!(cached_with(0) > CACHE_BYTES / 2);
+    assert!((CACHE_BYTES / 4..=CACHE_BYTES / 2).contains(&cached_with(CACHE_BYTES / 2)));
+    assert!((1..=CACHE_BYTES / 4).contains(&cached_with(10 * CACHE_BYTES)));
+}

@@ -17,6 +17,9 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     /// Idle-priority threads.
     fn background(&self) -> &Background;
 
+    /// The memory that its group and transaction coordinators use, in bytes.
+    fn coordinator_bytes(&self) -> usize;
+
     /// Its store takes nothing because the disk is full, or does again: the active controller has to hear of it.
     fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()>;
 }

@@ -67,6 +67,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
             broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
         shard.store().check_producers(producer_check_interval_ms);
+        shard.store().set_external_bytes(shard.coordinator_bytes());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.note_disk(is_full).await;

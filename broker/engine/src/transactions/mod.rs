@@ -72,6 +72,12 @@ impl<H: Host> Transactions<H> {
         }
     }
 
+    /// The estimated memory of all transactional ids and their transactions, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let used = self.memory.get();
+        used.ids + used.partitions
+    }
+
     /// A coordinator without transactional ids.
     pub fn new_coordinator(&self) -> TransactionCoordinator {
         TransactionCoordinator::new(Rc::clone(&self.config), self.memory.clone())

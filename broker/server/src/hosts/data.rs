@@ -89,6 +89,10 @@ impl LogsHost for Shard {
         &self.background
     }
 
+    fn coordinator_bytes(&self) -> usize {
+        self.groups.memory_bytes() + self.transactions.memory_bytes()
+    }
+
     fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {
         let id = self.id;
         let told = self.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {

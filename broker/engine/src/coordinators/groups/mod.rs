@@ -10,7 +10,7 @@ mod metrics;
 
 use std::rc::Rc;
 
-use coord::group::memory::GroupMemory;
+use coord::group::memory::{GroupMemory, Pool};
 use coord::group::{GroupConfig, GroupCoordinator};
 
 use super::decide;
@@ -52,6 +52,11 @@ impl<H: Host> Groups<H> {
     pub fn with_shard_memory(self, bytes: u64) -> Self {
         let memory = GroupMemory::new(usize::try_from(bytes).unwrap_or(usize::MAX));
         Groups { memory: Rc::new(memory), ..self }
+    }
+
+    /// The estimated memory of all groups, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        Pool::ALL.into_iter().map(|pool| self.memory.used_bytes(pool)).sum()
     }
 
     /// A coordinator without groups. The ids of its members come from `seed`, and must differ from those of an earlier start.
