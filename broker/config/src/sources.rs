@@ -96,17 +96,24 @@ pub struct Loaded {
 impl Loaded {
     /// The warnings of [`Config::security_warnings`], and those that depend on where a value comes from.
     pub fn security_warnings(&self) -> Vec<String> {
-        let Merged { config, origins, .. } = &self.merged;
-        // Compose files pass an unset variable as an empty one, and an empty value is also the only way to disable the authorizer.
-        let is_disabled = config.authorizer_class_name == Authorizer::Off && config.authenticates_clients();
-        let variable = origins
-            .get(security::AUTHORIZER)
-            .filter(|origin| is_disabled && origin.starts_with("environment variable"));
+        let config = &self.merged.config;
+        let variable = variable_that_disables_authorizer(&self.merged);
         let warning = variable.map(|origin| {
             format!("{origin} disables the authorizer: every client has full access once it has authenticated; unset it to enforce ACLs")
         });
         config.security_warnings().into_iter().chain(warning).collect()
     }
+}
+
+/// The empty variable that disables an authorizer which authentication would have enabled.
+///
+/// Compose files pass an unset variable as an empty one, but without a configuration file an empty value is also the only way to disable the authorizer.
+fn variable_that_disables_authorizer(merged: &Merged) -> Option<&String> {
+    let Merged { config, origins, .. } = merged;
+    let is_disabled = config.authorizer_class_name == Authorizer::Off && config.authenticates_clients();
+    origins
+        .get(security::AUTHORIZER)
+        .filter(|origin| is_disabled && origin.starts_with("environment variable"))
 }
 
 /// As [`read`], for who wants to know nothing else.
@@ -131,6 +138,7 @@ pub fn read(
     environment: impl Iterator<Item = (OsString, OsString)>,
     overrides: &[(String, String)],
 ) -> Result<Loaded, ConfigError> {
+    let has_file = file.is_some();
     let file = file.map(File::read).transpose()?;
     // What is no text is no name of ours.
     let environment: Vec<(String, OsString)> =
@@ -188,6 +196,15 @@ pub fn read(
     }
     choose_node_id(&mut merged.config);
     from_kafka.settle(&mut merged)?;
+    if let Some(origin) = variable_that_disables_authorizer(&merged).filter(|_| has_file) {
+        return Err(ConfigError::Refused {
+            origin: origin.clone(),
+            key: "an empty authorizer.class.name".to_owned(),
+            reason: "it would give every authenticated client full access. Unset the variable to enforce ACLs, or set the \
+                     empty value in the configuration file to disable them"
+                .to_owned(),
+        });
+    }
     merged.config.check().map_err(ConfigError::Contradiction)?;
     Ok(Loaded { merged, from_kafka })
 }

@@ -276,14 +276,21 @@ fn an_empty_variable_does_not_turn_off_the_authorizer_of_a_file() {
 }
 
 #[test]
-fn an_empty_variable_that_disables_the_default_authorizer_is_warned_of() {
-    let sasl = file(PROPERTIES, "listeners=SASL_PLAINTEXT://:1");
-    for name in ["KAFKA_AUTHORIZER_CLASS_NAME", "BROKER_AUTHORIZER_CLASS_NAME"] {
-        let printed = Sources { variables: &format!("{name}="), ..sasl }.check();
-        assert!(printed.contains(&format!("{name} disables the authorizer")), "{printed}");
+fn an_empty_variable_disables_the_default_authorizer_only_without_a_file() {
+    let listeners = "SASL_PLAINTEXT://:1";
+    for prefix in ["KAFKA", "BROKER"] {
+        let empty = &format!("{prefix}_AUTHORIZER_CLASS_NAME=");
+        let text = format!("listeners={listeners}");
+        let beside_file = Sources { variables: empty, ..file(PROPERTIES, &text) };
+        beside_file.assert_refused("Unset the variable to enforce ACLs");
+        let printed = Sources { flags: "--set authorizer_class_name=", ..beside_file }.check();
+        assert!(!printed.contains("disables the authorizer"), "{printed}");
+        Sources { variables: empty, ..file(PROPERTIES, &format!("{text}\nauthorizer.class.name=")) }.check();
+
+        let variables = &format!("{empty} {prefix}_LISTENERS={listeners}");
+        let printed = Sources { variables, ..Sources::default() }.check();
+        assert!(printed.contains("_AUTHORIZER_CLASS_NAME disables the authorizer"), "{printed}");
     }
-    let printed = Sources { flags: "--set authorizer_class_name=", ..sasl }.check();
-    assert!(!printed.contains("disables the authorizer"), "{printed}");
 }
 
 #[test]
