@@ -12,6 +12,7 @@
 //! | [`security`] | who may do what: access control lists, the authorizer's rules, users |
 //! | [`znode`] | ZooKeeper's tree of znodes, its sessions and watches |
 //! | [`timers`] | deadlines, ordered |
+//! | `reserve` | memory beyond a full pool, for the principals that did not fill it |
 //! | `pattern` | regular expressions of names |
 //! | [`planted`] | rules that tests of the tests can leave out |
 //! | [`types`] | identifiers that must not be swapped |
@@ -29,6 +30,7 @@ pub mod metadata;
 pub mod pattern;
 pub mod quorum;
 pub mod replica;
+mod reserve;
 pub mod security;
 pub mod timers;
 pub mod transaction;

@@ -7,7 +7,7 @@ use super::api::RequestContext;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::coordinator::GroupCoordinator;
 use super::either::Group;
-use super::memory::{self, Growth, Pool};
+use super::memory::{self, Claimant, Growth, Pool};
 
 /// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with every commit.
 const SHORT_METADATA_BYTES: usize = 64;
@@ -37,7 +37,12 @@ impl GroupCoordinator {
     }
 
     fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
-        self.memory.shard.admits(pool, growth, group_id, self.now.monotonic)
+        self.admits_more(pool, 0, growth, group_id)
+    }
+
+    fn admits_more(&self, pool: Pool, claimed_bytes: usize, growth: Growth, group_id: &str) -> bool {
+        let claimant = Claimant { principal: self.principal.as_ref(), group_id, claimed_bytes };
+        self.memory.shard.admits(pool, growth, claimant, self.now.monotonic)
     }
 
     /// Whether members may grow by this much, and their group be created if it does not exist.
@@ -106,12 +111,15 @@ impl GroupCoordinator {
         metadata: &str,
     ) -> Result<(), ErrorCode> {
         // Every record repeats the group id, so a request can be far smaller than its records.
-        let record_bytes = claim.record_bytes + memory::pending_offset_bytes(group_id, topic, metadata);
+        let own_bytes = memory::pending_offset_bytes(group_id, topic, metadata);
+        let record_bytes = claim.record_bytes + own_bytes;
         if record_bytes > self.memory.shard.limit_bytes(Pool::Offsets) {
             return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
         // Retriable: other transactions end soon.
-        if claim.is_transactional && !self.admits(Pool::PendingOffsets, Growth::New(record_bytes), group_id) {
+        if claim.is_transactional
+            && !self.admits_more(Pool::PendingOffsets, claim.record_bytes, Growth::New(own_bytes), group_id)
+        {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         let of_topic = self.offsets.group(group_id).and_then(|topics| topics.get(topic));
@@ -128,12 +136,11 @@ impl GroupCoordinator {
                     + usize::from(is_new_group) * memory::group_bytes(group_id)
             }
         };
-        let total = claim.offset_bytes + bytes;
-        let growth = if committed.is_some() { Growth::Existing(total) } else { Growth::New(total) };
-        if bytes > 0 && !self.admits(Pool::Offsets, growth, group_id) {
+        let growth = if committed.is_some() { Growth::Existing(bytes) } else { Growth::New(bytes) };
+        if bytes > 0 && !self.admits_more(Pool::Offsets, claim.offset_bytes, growth, group_id) {
             return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
-        (claim.record_bytes, claim.offset_bytes) = (record_bytes, total);
+        (claim.record_bytes, claim.offset_bytes) = (record_bytes, claim.offset_bytes + bytes);
         if committed.is_none() {
             claim.topic = Some(topic);
         }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use protocol::ErrorCode;
 use storage::clock::MonotonicMs;
 
-use super::api::{GroupReply, Now, Output};
+use super::api::{GroupReply, Now, Output, RequestContext};
 use super::classic::record::group_metadata_tombstone;
 use super::classic::{ClassicGroup, ClassicGroupState, ClassicOperation};
 use super::config::GroupConfig;
@@ -20,6 +20,7 @@ use super::table::GroupTable;
 use super::timers::Timer;
 use crate::coordinator::{Coordinator, do_due};
 use crate::metadata::names::GROUP_METADATA_TOPIC;
+use crate::security::Principal;
 use crate::timers::Timers;
 
 /// How long work that nobody waits for rests after its records could not be appended, in ms.
@@ -43,6 +44,8 @@ pub struct GroupCoordinator {
     pub(super) ids: IdGenerator,
     /// The time of the latest call.
     pub(super) now: Now,
+    /// The sender of the current request, if ACLs are enforced.
+    pub(super) principal: Option<Principal>,
     /// Whether the partition has been loaded; sessions run from then on.
     pub(super) is_loaded: bool,
 }
@@ -61,6 +64,7 @@ impl GroupCoordinator {
             timers: Timers::default(),
             ids: IdGenerator::new(seed),
             now: Now::default(),
+            principal: None,
             is_loaded: false,
         }
     }
@@ -136,6 +140,13 @@ impl GroupCoordinator {
     pub(super) fn advance_clock(&mut self, now: Now) {
         debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
         self.now = now;
+        self.principal = None;
+    }
+
+    /// Begins a request that may take memory.
+    pub(super) fn begin_request(&mut self, context: &RequestContext<'_>) {
+        self.advance_clock(context.now);
+        self.principal = context.rights.map(|rights| rights.asker.principal.clone());
     }
 
     /// Runs one operation on a classic group; nothing happens if there is none of this name.

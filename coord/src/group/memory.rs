@@ -9,6 +9,9 @@ use std::rc::Rc;
 use storage::clock::MonotonicMs;
 use tracing::warn;
 
+use crate::reserve::{Demand, Reserve};
+use crate::security::Principal;
+
 /// Existing members and offsets may grow until a pool holds this multiple of its limit, so that new ones are rejected first.
 const GROWTH_FACTOR: usize = 2;
 /// The shortest time between two warnings about one pool, in ms.
@@ -93,9 +96,20 @@ pub(super) enum Growth {
     Existing(usize),
 }
 
+/// Who asks for memory, and for which group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claimant<'a> {
+    /// None if ACLs are not enforced.
+    pub principal: Option<&'a Principal>,
+    pub group_id: &'a str,
+    /// What the same request has been granted before. The pool does not hold it yet.
+    pub claimed_bytes: usize,
+}
+
 #[derive(Debug, Default)]
 struct Usage {
     bytes: Cell<usize>,
+    reserve: Reserve,
     rejections: Cell<u64>,
     next_warning: Cell<Option<MonotonicMs>>,
 }
@@ -139,20 +153,25 @@ impl GroupMemory {
         self.pools[pool as usize].rejections.get()
     }
 
-    fn has_room(&self, pool: Pool, growth: Growth) -> bool {
-        let (bytes, limit) = match growth {
-            Growth::New(bytes) => (bytes, self.limit_bytes(pool)),
-            Growth::Existing(bytes) => (bytes, self.limit_bytes(pool) * GROWTH_FACTOR),
+    /// Whether the pool or the claimant's reserve has room. A rejection is counted and logged.
+    pub(super) fn admits(
+        &self,
+        pool: Pool,
+        growth: Growth,
+        claimant: Claimant<'_>,
+        now: MonotonicMs,
+    ) -> bool {
+        let Claimant { principal, group_id, claimed_bytes } = claimant;
+        let usage = &self.pools[pool as usize];
+        let (used, limit) = (usage.bytes.get() + claimed_bytes, self.limit_bytes(pool));
+        let size_max = limit * GROWTH_FACTOR;
+        let (bytes, admitted_up_to) = match growth {
+            Growth::New(bytes) => (bytes, limit),
+            Growth::Existing(bytes) => (bytes, size_max),
         };
-        bytes == 0 || self.used_bytes(pool) + bytes <= limit
-    }
-
-    /// Whether the pool has room. A rejection is counted and logged.
-    pub(super) fn admits(&self, pool: Pool, growth: Growth, group_id: &str, now: MonotonicMs) -> bool {
-        if self.has_room(pool, growth) {
+        if usage.reserve.admits(principal, Demand { bytes, used, limit, admitted_up_to, size_max }) {
             return true;
         }
-        let usage = &self.pools[pool as usize];
         usage.rejections.set(usage.rejections.get() + 1);
         if usage.next_warning.get().is_none_or(|next| now >= next) {
             usage.next_warning.set(Some(now + WARNING_INTERVAL_MS));
@@ -160,6 +179,7 @@ impl GroupMemory {
                 pool = pool.name(),
                 used_bytes = usage.bytes.get(),
                 limit_bytes = self.limit_bytes(pool),
+                principal = principal.map(tracing::field::display),
                 group = &group_id[..group_id.floor_char_boundary(255)],
                 "group coordinator memory limit reached: delete unused groups or raise the memory setting"
             );

@@ -14,6 +14,7 @@ use super::state::{Transaction, TransactionState};
 use crate::coordinator::{Coordinator, Now, ReplyToken, do_due};
 use crate::metadata::names::TRANSACTION_STATE_TOPIC;
 use crate::planted::PlantedBug;
+use crate::security::Principal;
 use crate::timers::Timers;
 
 /// How long work that nobody waits for rests after its record could not be appended, in ms.
@@ -58,6 +59,8 @@ pub struct TransactionCoordinator {
     pub(super) memory: MemoryShare,
     /// The time of the latest call.
     pub(super) now: Now,
+    /// The sender of the current request, if known.
+    pub(super) principal: Option<Principal>,
     /// Whether the partition has been loaded; time-outs run from then on.
     is_loaded: bool,
 }
@@ -71,6 +74,7 @@ impl TransactionCoordinator {
             timers: Timers::default(),
             memory: MemoryShare { total: usage, own: Memory::default() },
             now: Now::default(),
+            principal: None,
             is_loaded: false,
         }
     }
@@ -105,6 +109,21 @@ impl TransactionCoordinator {
         }
         let until_ms = now.monotonic + self.config.patience_ms;
         self.serve(transactional_id, request, token, until_ms)
+    }
+
+    /// As [`request`](Self::request), for a principal that may use its reserve if transactional ids have reached their memory limit.
+    pub fn request_as(
+        &mut self,
+        principal: Option<Principal>,
+        transactional_id: &str,
+        request: Request,
+        token: ReplyToken,
+        now: Now,
+    ) -> Output {
+        self.principal = principal;
+        let output = self.request(transactional_id, request, token, now);
+        self.principal = None;
+        output
     }
 
     /// Answers a request, or lets it wait while a transaction ends.

@@ -5,7 +5,6 @@ use storage::clock::{MonotonicMs, WallClockMs};
 
 use super::api::{Answer, Output, Partitions, Request};
 use super::coordinator::TransactionCoordinator;
-use super::limits::Memory;
 use super::state::{
     EPOCH_PER_TRANSACTION, LAST_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction,
     TransactionState,
@@ -28,8 +27,10 @@ impl TransactionCoordinator {
         }
         let fresh = spare_producer_id.map(|id| Producer { id, epoch: self.config.first_epoch });
         let Some((key, entry)) = self.ids.get_key_value(id) else {
-            let needed = self.memory.total.get().ids + Memory::of(id, &Partitions::new()).ids;
-            if needed > self.config.memory_max.ids {
+            // Without a producer id, the request is repeated with one, and must not be counted twice.
+            if fresh.is_some()
+                && !self.memory.total.admits_id(id, self.principal.as_ref(), self.config.memory_max.ids)
+            {
                 return refused(ErrorCode::POLICY_VIOLATION);
             }
             return self.begin(id, fresh, expected, timeout_ms, token);

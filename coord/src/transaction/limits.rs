@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::api::Partitions;
+use crate::reserve::{Demand, Reserve};
+use crate::security::Principal;
 
 /// The longest transactional id: the key of its record is a string with a 16-bit length. Bytes.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -44,12 +46,22 @@ impl Memory {
 
 /// The memory that all transaction coordinators of a shard use together.
 #[derive(Debug, Clone, Default)]
-pub struct MemoryUsage(Rc<Cell<Memory>>);
+pub struct MemoryUsage {
+    used: Rc<Cell<Memory>>,
+    id_reserve: Rc<Reserve>,
+}
 
 impl MemoryUsage {
     /// The current estimate.
     pub fn get(&self) -> Memory {
-        self.0.get()
+        self.used.get()
+    }
+
+    /// Whether there is room for a new id within `limit` bytes, or in the principal's reserve.
+    pub(super) fn admits_id(&self, id: &str, principal: Option<&Principal>, limit: usize) -> bool {
+        let (bytes, used) = (Memory::of(id, &Partitions::new()).ids, self.get().ids);
+        self.id_reserve
+            .admits(principal, Demand { bytes, used, limit, admitted_up_to: limit, size_max: limit })
     }
 }
 
@@ -64,7 +76,7 @@ impl MemoryShare {
     /// Something that took `before` now takes `after`.
     pub fn replace(&mut self, before: Memory, after: Memory) {
         self.own = self.own.replaced(before, after);
-        self.total.0.set(self.total.get().replaced(before, after));
+        self.total.used.set(self.total.get().replaced(before, after));
     }
 }
 

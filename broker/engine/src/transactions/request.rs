@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use coord::coordinator::Now;
 use coord::metadata::MetadataImage;
+use coord::security::Principal;
 use coord::transaction::api::Output;
 use coord::transaction::{Answer, Producer, Request, TransactionCoordinator};
 use coord::types::BrokerId;
@@ -23,18 +24,31 @@ use crate::data::partitions;
 pub async fn request<H: TransactionHost>(
     host: &Rc<H>,
     transactional_id: &str,
+    request: Request,
+) -> Result<Producer, ErrorCode> {
+    request_as(host, None, transactional_id, request).await
+}
+
+/// As [`request`], for a principal that may use its reserve if transactional ids have reached their memory limit.
+///
+/// # Errors
+/// What a client is told instead of an answer.
+pub async fn request_as<H: TransactionHost>(
+    host: &Rc<H>,
+    principal: Option<&Principal>,
+    transactional_id: &str,
     mut request: Request,
 ) -> Result<Producer, ErrorCode> {
     loop {
         let home = home_of::<_, TransactionCoordinator>(&**host, transactional_id)?;
-        let (id, asked) = (transactional_id.to_owned(), request.clone());
+        let (id, asked, principal) = (transactional_id.to_owned(), request.clone(), principal.cloned());
         let answer = host.call(home.owner, move |host: &Rc<H>| {
             let shard = Rc::clone(host);
             let decision = move |coordinator: &mut TransactionCoordinator, now: Now, token| {
                 if adds_unknown_partition(&shard.image(), &asked) {
                     return Output::reply(token, Answer::Refused(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
                 }
-                let output = coordinator.request(&id, asked, token, now);
+                let output = coordinator.request_as(principal, &id, asked, token, now);
                 if output.replies.contains(&(token, Answer::Refused(ErrorCode::POLICY_VIOLATION))) {
                     shard.transactions().log_limit(&id, now.monotonic);
                 }

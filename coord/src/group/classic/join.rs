@@ -26,7 +26,7 @@ const MAX_PENDING_MEMBERS: usize = 10_000;
 impl GroupCoordinator {
     /// JoinGroup, versions 0-9.
     pub fn join_group(&mut self, context: &RequestContext<'_>, request: &JoinGroupRequest<'_>) -> Output {
-        self.advance_clock(context.now);
+        self.begin_request(context);
         if let Err(code) = self.check_join(request) {
             let reply = join_error(context.api_version, "", code);
             return Output::reply(context.token, GroupReply::JoinGroup(reply));

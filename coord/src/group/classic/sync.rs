@@ -17,7 +17,7 @@ use crate::group::timers::Timer;
 impl GroupCoordinator {
     /// SyncGroup, versions 0-5.
     pub fn sync_group(&mut self, context: &RequestContext<'_>, request: &SyncGroupRequest<'_>) -> Output {
-        self.advance_clock(context.now);
+        self.begin_request(context);
         let waiting = Waiting { token: context.token, api_version: context.api_version };
         match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => sync_error(waiting, ErrorCode::INVALID_GROUP_ID),

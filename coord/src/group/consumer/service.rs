@@ -71,7 +71,7 @@ impl GroupCoordinator {
         context: &RequestContext<'_>,
         request: &ConsumerGroupHeartbeatRequest<'_>,
     ) -> Output {
-        self.advance_clock(context.now);
+        self.begin_request(context);
         let result = match heartbeat::validate(&self.environment(), context.api_version, request) {
             Err(refusal) => Err(refusal),
             Ok(()) if request.member_epoch < 0 => self.leave(request),

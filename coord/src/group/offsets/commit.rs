@@ -32,7 +32,7 @@ impl GroupCoordinator {
         context: &RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
     ) -> Output {
-        self.advance_clock(context.now);
+        self.begin_request(context);
         if let Err(code) = self.validate_commit(context.api_version, request) {
             let topics = request.topics.iter();
             let topics = topics.map(|topic| respond(topic, topic.partitions.iter().map(|_| code))).collect();

@@ -28,7 +28,7 @@ impl GroupCoordinator {
         context: &RequestContext<'_>,
         request: &TxnOffsetCommitRequest<'_>,
     ) -> Output {
-        self.advance_clock(context.now);
+        self.begin_request(context);
         let verdict = self.validate_txn_commit(context.api_version, request);
         let mut records = Vec::new();
         let mut claim = CommitClaim::new(true);

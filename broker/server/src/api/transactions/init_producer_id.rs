@@ -38,7 +38,9 @@ pub async fn handle(call: Call) -> Answer {
                 expected: (expected.id != NO_PRODUCER_ID).then_some(expected),
                 spare_producer_id: None,
             };
-            transactions::request::request(&call.shard, transactional_id, init).await
+            let principal =
+                call.ask(|authority| authority.rules.is_some()).then_some(&call.session.principal);
+            transactions::request::request_as(&call.shard, principal, transactional_id, init).await
         }
     };
     let response = match begun {
