@@ -33,6 +33,9 @@ pub struct AuthorizerSettings {
     /// Whether every client listener requires SASL or a client certificate.
     #[serde(default)]
     pub requires_authentication: bool,
+    /// Whether `authorizer.class.name` is set to the empty value.
+    #[serde(default)]
+    pub is_explicitly_disabled: bool,
 }
 
 /// A broker's settings in the metadata log.
@@ -52,6 +55,7 @@ impl AuthorizerSettings {
             super_users: config.super_users.0.iter().map(Principal::to_string).collect(),
             allow_everyone_if_no_acl_found: config.allow_everyone_if_no_acl_found,
             requires_authentication: config.requires_authentication(),
+            is_explicitly_disabled: config.authorizer_class_name == Authorizer::Off,
         }
     }
 
@@ -66,6 +70,17 @@ impl AuthorizerSettings {
         let mut rules = enforcing.map(|recorded| recorded.settings.own_rules()).reduce(strictest)?;
         rules.super_users.extend(self.own_rules().super_users);
         Some(rules)
+    }
+
+    /// The rules of a controller-only node with these settings that inherits none: it must not be an open way into a secured cluster.
+    pub fn controller_rules(&self, image: &MetadataImage) -> Option<Rules> {
+        let must_deny = has_unknown_secured_broker(image)
+            || (!self.is_explicitly_disabled && all_brokers_require_authentication(image));
+        must_deny.then(|| self.deny_by_default())
+    }
+
+    fn deny_by_default(&self) -> Rules {
+        Rules { allow_everyone_if_no_acl_found: false, ..self.own_rules() }
     }
 
     fn own_rules(&self) -> Rules {
@@ -120,13 +135,8 @@ pub fn affects_rules(record: &MetadataRecord) -> bool {
 /// The rules for clients of the node with this configuration; none if ACLs are not enforced there.
 pub fn rules_in_force(config: &Config, image: &MetadataImage) -> Option<Rules> {
     let settings = AuthorizerSettings::of(config);
-    settings.rules(BrokerId(config.node_id), image).or_else(|| {
-        let must_deny = !config.process_roles.broker()
-            && (has_unknown_secured_broker(image)
-                || config.authorizer_class_name == Authorizer::Auto
-                    && all_brokers_require_authentication(image));
-        must_deny.then(|| Rules { allow_everyone_if_no_acl_found: false, ..settings.own_rules() })
-    })
+    let rules = settings.rules(BrokerId(config.node_id), image);
+    if config.process_roles.broker() { rules } else { rules.or_else(|| settings.controller_rules(image)) }
 }
 
 /// Whether a broker may enforce ACLs, and its settings are not recorded: it is new, or the active controller runs an older release.
@@ -154,8 +164,7 @@ pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Opti
         && config.authorizer_class_name == Authorizer::Auto
         && config.authorizer_rules().is_none()
         && image.brokers().len() == 0;
-    is_waiting
-        .then(|| Rules { super_users: config.super_users.0.clone(), allow_everyone_if_no_acl_found: false })
+    is_waiting.then(|| AuthorizerSettings::of(config).deny_by_default())
 }
 
 /// Whether all client listeners of the broker are PLAINTEXT.

@@ -6,6 +6,7 @@
 mod actions;
 mod clients;
 mod deployment;
+mod reserve;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -207,6 +208,19 @@ fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_sasl_wi
     assert_eq!(set_password.attempt(&mut alice, "bob"), Outcome::Allowed);
     let mut anonymous = clients::plaintext(&deployment, Node::ControllerOnly, Anonymous);
     assert_eq!(set_password.attempt(&mut anonymous, "admin"), Outcome::Denied);
+}
+
+#[test]
+fn a_controller_only_node_is_opened_by_its_own_setting_under_any_active_controller() {
+    let deployment =
+        Deployment::start_cluster_with(&["authorizer.class.name=", "listeners=SASL_PLAINTEXT://127.0.0.1:0"]);
+    for (id, settings, expected) in
+        [(4, &["authorizer_class_name="][..], Outcome::Allowed), (5, &[], Outcome::Denied)]
+    {
+        let node = deployment.add_controller(id, settings);
+        let mut anonymous = Client::Kafka(clients::from_this_host(node.kafka));
+        assert_eq!(ACTIONS[0].attempt(&mut anonymous, "bob"), expected, "{settings:?}");
+    }
 }
 
 #[test]

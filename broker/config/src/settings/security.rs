@@ -115,26 +115,25 @@ impl Config {
 
     /// Whether any listener has SASL or asks for client certificates.
     pub fn authenticates_clients(&self) -> bool {
-        let authenticates = |listener: &Listener| {
-            listener.protocol.has_sasl()
-                || (listener.protocol == SecurityProtocol::Ssl
-                    && self
-                        .for_listener(&listener.name)
-                        .is_ok_and(|own| own.ssl_client_auth != ClientAuth::None))
-        };
-        self.client_listeners().is_ok_and(|all| all.iter().any(authenticates))
+        let authenticates = |listener| self.authentication_of(listener) != ClientAuth::None;
+        self.client_listeners().is_ok_and(|all| all.into_iter().any(authenticates))
     }
 
     /// Whether every listener has SASL or requires client certificates.
     pub fn requires_authentication(&self) -> bool {
-        let requires = |listener: &Listener| {
-            listener.protocol.has_sasl()
-                || (listener.protocol == SecurityProtocol::Ssl
-                    && self
-                        .for_listener(&listener.name)
-                        .is_ok_and(|own| own.ssl_client_auth == ClientAuth::Required))
-        };
-        self.client_listeners().is_ok_and(|all| all.iter().all(requires))
+        let requires = |listener| self.authentication_of(listener) == ClientAuth::Required;
+        self.client_listeners().is_ok_and(|all| all.into_iter().all(requires))
+    }
+
+    /// Whether the clients of a listener authenticate, by SASL or by certificate.
+    fn authentication_of(&self, listener: Listener) -> ClientAuth {
+        match listener.protocol {
+            protocol if protocol.has_sasl() => ClientAuth::Required,
+            SecurityProtocol::Ssl => {
+                self.for_listener(&listener.name).map_or(ClientAuth::None, |own| own.ssl_client_auth)
+            }
+            _ => ClientAuth::None,
+        }
     }
 
     /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.

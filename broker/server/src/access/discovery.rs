@@ -93,12 +93,13 @@ pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rule
     };
     let image = shard.image();
     let settings = settings.or_else(|| Some(RecordedSettings::read(&image, sender)?.settings));
-    let is_known_broker = settings.is_some() && image.broker(sender).is_some();
-    // A controller with an authorizer of its own never accepts a request unchecked.
-    settings.and_then(|settings| settings.rules(sender, &image)).or_else(|| match is_known_broker {
-        true => shard.config().authorizer_rules(),
-        false => rules_in_force(shard.config(), &image),
-    })
+    let Some(settings) = settings else { return rules_in_force(shard.config(), &image) };
+    let is_broker = image.broker(sender).is_some();
+    settings
+        .rules(sender, &image)
+        // A controller with an authorizer of its own never accepts a request unchecked.
+        .or_else(|| shard.config().authorizer_rules())
+        .or_else(|| if is_broker { None } else { settings.controller_rules(&image) })
 }
 
 /// Waits until the cluster has users, if this broker brings the first ones: a broker that is ready accepts their logins. Runs on shard 0.
@@ -200,7 +201,7 @@ async fn describe_settings(shard: &Rc<Shard>, broker: BrokerId) -> Result<Author
             is_enabled: ErrorCode(error) != ErrorCode::SECURITY_DISABLED,
             super_users: super_users.map(str::to_owned).collect(),
             allow_everyone_if_no_acl_found: value(ALLOW_EVERYONE) == "true",
-            requires_authentication: false,
+            ..AuthorizerSettings::default()
         }
     })
     .await

@@ -31,8 +31,7 @@ impl Call {
         let (live, image) = (self.shard.live(), self.shard.image());
         let rules = match &self.rules {
             RulesSource::Local => live.authorizer.as_ref(),
-            RulesSource::Sender(rules) => rules.as_ref(),
-            RulesSource::Provisional(rules) => Some(rules),
+            RulesSource::Given(rules) => rules.as_ref(),
         };
         ask(Authority { rules, image: &image, session: &self.session })
     }

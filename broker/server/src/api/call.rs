@@ -111,10 +111,8 @@ pub struct Call {
 pub(super) enum RulesSource {
     /// This node's.
     Local,
-    /// Those of the node that forwarded it; none if ACLs are not enforced.
-    Sender(Option<Arc<Rules>>),
-    /// These, although this node does not enforce ACLs.
-    Provisional(Arc<Rules>),
+    /// These, such as those of the node that forwarded it; none if ACLs are not enforced.
+    Given(Option<Arc<Rules>>),
 }
 
 /// What a handler returns.

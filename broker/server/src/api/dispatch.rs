@@ -88,7 +88,7 @@ fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSo
                 request = served.key.name(),
                 "no broker has registered yet, so only super users may change the cluster from another host"
             );
-            RulesSource::Provisional(Arc::new(rules))
+            RulesSource::Given(Some(Arc::new(rules)))
         }
         _ => RulesSource::Local,
     }
@@ -136,7 +136,7 @@ pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) 
     };
     let rules = match session.is_node || received_by == shard.broker_id() {
         true => RulesSource::Local,
-        false => RulesSource::Sender(discovery::rules_of_sender(shard, received_by).await.map(Arc::new)),
+        false => RulesSource::Given(discovery::rules_of_sender(shard, received_by).await.map(Arc::new)),
     };
     let (header, body) = decode_request_header(&frame).ok()?;
     let (key, version) = (header.request_api_key, header.request_api_version);

@@ -89,6 +89,11 @@ impl Deployment {
         deployment
     }
 
+    /// Starts a further controller-only node, which forwards requests to the first.
+    pub fn add_controller(&self, id: i32, settings: &[&str]) -> RunningBroker {
+        self.cluster.join_as_controller_with(id, settings)
+    }
+
     /// Kills all nodes of the cluster, and starts only the controller again.
     pub fn restart_controller_alone(&mut self) {
         (self.secured, self.unconfigured) = (None, None);

@@ -103,9 +103,14 @@ impl RunningCluster {
 
     /// Starts a node that is to be a controller only, and names itself among the voters although it does not vote yet; waits until it is ready.
     pub fn join_as_controller(&self, id: i32) -> RunningBroker {
+        self.join_as_controller_with(id, &[])
+    }
+
+    /// The same with settings of its own.
+    pub fn join_as_controller_with(&self, id: i32, settings: &[&str]) -> RunningBroker {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
         let voters = format!("{},{id}@127.0.0.1:{}", self.voters, free_ports(1)[0]);
-        self.join_with(dir, id, &voters, &["process_roles=controller"])
+        self.join_with(dir, id, &voters, &[&["process_roles=controller"], settings].concat())
     }
 
     fn join_with(&self, dir: tempfile::TempDir, id: i32, voters: &str, settings: &[&str]) -> RunningBroker {
