@@ -1,5 +1,6 @@
 //! The end of a poll: whether to give up, back off or refresh the metadata.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ConsumeError, Consumer, ConsumerEvent};
@@ -71,7 +72,13 @@ impl Consumer {
         } else if now < *state.refreshed_at.get_or_insert(now) + refresh_interval {
             return Ok(());
         }
-        for topic in self.refresh_metadata(client).await {
+        let names: Vec<&str> = self.leaders.topics().keys().map(String::as_str).collect();
+        let topics = client.topics_named(&names).await.unwrap_or_else(|error| {
+            client.reset();
+            self.recovery.refresh_error = Some(error);
+            BTreeMap::new()
+        });
+        for topic in self.update_metadata(topics, client.transport().now()) {
             handle(ConsumerEvent::TopicRecreated(&topic)).map_err(ConsumeError::Handler)?;
         }
         Ok(())
@@ -85,28 +92,31 @@ impl Consumer {
     }
 
     /// Returns the topics that were recreated, whose assigned partitions start over. Call it before assigning committed offsets, or
-    /// they may be taken for offsets of a former topic. An error is reported by the next poll.
+    /// they may be taken for offsets of a former topic.
     ///
-    /// A deleted topic keeps its last metadata, so that its former leader reports the error.
-    pub async fn refresh_metadata(&mut self, client: &Client<impl Transport>) -> Vec<String> {
+    /// # Errors
+    /// A retriable error after the client's retry timeout. Any other error immediately.
+    pub async fn refresh_metadata(
+        &mut self,
+        client: &Client<impl Transport>,
+    ) -> Result<Vec<String>, ClientError> {
+        let names: Vec<&str> = self.topics().keys().map(String::as_str).collect();
+        let attempt = async || client.topics_named(&names).await.inspect_err(|_| client.reset());
+        let topics = client.retry(attempt, ClientError::is_retriable).await?;
+        Ok(self.update_metadata(topics, client.transport().now()))
+    }
+
+    /// Returns the topics that were recreated. A deleted topic keeps its last metadata, so that its former leader reports the error.
+    fn update_metadata(&mut self, topics: BTreeMap<String, Topic>, now: Duration) -> Vec<String> {
         let mut recreated = Vec::new();
-        let names: Vec<&str> = self.leaders.topics().keys().map(String::as_str).collect();
-        match client.topics_named(&names).await {
-            Ok(topics) => {
-                for (name, topic) in &topics {
-                    if self.topics().get(name).is_some_and(|known| is_recreated(known.id, topic)) {
-                        self.restart(topic);
-                        recreated.push(name.clone());
-                    }
-                }
-                self.leaders.update(topics);
-            }
-            Err(error) => {
-                client.reset();
-                self.recovery.refresh_error = Some(error);
+        for (name, topic) in &topics {
+            if self.topics().get(name).is_some_and(|known| is_recreated(known.id, topic)) {
+                self.restart(topic);
+                recreated.push(name.clone());
             }
         }
-        self.recovery.refreshed_at = Some(client.transport().now());
+        self.leaders.update(topics);
+        self.recovery.refreshed_at = Some(now);
         if self.config.assign_new_partitions {
             let all = self.leaders.topics().values().flat_map(Topic::topic_partitions);
             for partition in all.filter(|partition| !self.positions.contains_key(partition)) {

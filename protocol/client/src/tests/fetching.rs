@@ -294,7 +294,26 @@ fn an_offset_assigned_after_a_refresh_belongs_to_the_recreated_topic() {
     let assignment = consumer.assignment();
     consumer.retain(&Default::default());
     cluster.topic_id.set(Uuid::from_u128(2));
-    assert_eq!(run(consumer.refresh_metadata(&cluster.client())), ["t"]);
+    assert_eq!(run(consumer.refresh_metadata(&cluster.client())).expect("reachable"), ["t"]);
     assignment.into_iter().for_each(|partition| consumer.assign(partition, Some(6)));
     assert_eq!(drain(&cluster, &mut consumer).0, ["t-0@6"]);
+}
+
+#[test]
+fn a_refresh_is_retried_and_fails_rather_than_keep_stale_metadata() {
+    let cluster = cluster_with_topic_id(&[1], 13);
+    let mut consumer = consumer(&cluster, CONFIG, None);
+    let earlier = cluster.calls(ApiKey::Metadata).len();
+    cluster.on(ApiKey::Metadata, move |cluster, call| {
+        if cluster.calls(ApiKey::Metadata).len() <= earlier + 2 {
+            return Reply::Disconnect;
+        }
+        call.reply(&cluster.metadata(&call.request()))
+    });
+    cluster.topic_id.set(Uuid::from_u128(2));
+    assert_eq!(run(consumer.refresh_metadata(&cluster.client())).expect("retried"), ["t"]);
+
+    cluster.on(ApiKey::Metadata, |_, _| Reply::Disconnect);
+    let result = run(consumer.refresh_metadata(&cluster.client()));
+    assert!(matches!(result, Err(ClientError::Connection { .. })), "{result:?}");
 }

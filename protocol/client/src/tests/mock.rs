@@ -165,7 +165,7 @@ impl Cluster {
         }
     }
 
-    fn metadata(&self, request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
+    pub fn metadata(&self, request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
         let brokers =
             (1..=3).filter(|id| !self.down.borrow().contains(id)).map(|node_id| MetadataResponseBroker {
                 node_id,

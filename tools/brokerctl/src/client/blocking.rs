@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// See [`Consumer::refresh_metadata`].
-    pub fn refresh_consumer(&mut self, consumer: &mut Consumer) -> Vec<String> {
+    pub fn refresh_consumer(&mut self, consumer: &mut Consumer) -> Result<Vec<String>, ClientError> {
         block_on(consumer.refresh_metadata(&self.0))
     }
 

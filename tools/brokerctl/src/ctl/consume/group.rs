@@ -127,7 +127,7 @@ impl Session<'_> {
         let mut new = partitions.difference(&had).peekable();
         if new.peek().is_some() {
             // A member without partitions does not poll, so its metadata may be of former topics.
-            let recreated = self.reader.refresh(client);
+            let recreated = self.reader.refresh(client)?;
             self.forget_committed(&recreated);
             let committed = client.committed(self.group)?;
             for partition in new {

@@ -24,12 +24,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Refreshes the metadata. Returns the topics that were recreated.
-    pub fn refresh(&mut self, client: &mut Client) -> Vec<String> {
-        let recreated = client.refresh_consumer(&mut self.consumer);
+    pub fn refresh(&mut self, client: &mut Client) -> Result<Vec<String>, CtlError> {
+        let recreated = client.refresh_consumer(&mut self.consumer)?;
         let assigned = self.consumer.assignment();
         let is_assigned = |topic: &&String| assigned.iter().any(|partition| partition.topic == **topic);
         recreated.iter().filter(is_assigned).for_each(|topic| report_recreated(topic));
-        recreated
+        Ok(recreated)
     }
 
     /// Polls once, and prints and flushes the records. Returns the topics that were recreated.
