@@ -1,5 +1,6 @@
 //! An in-memory broker for client tests, with one thread per connection and injectable faults.
 
+mod configs;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,10 +25,11 @@ use protocol::records::{BatchView, assign, iter_batches, sequence_after};
 use protocol::wire::{Decoder, Few, Message, Records};
 use protocol::{ApiKey, ErrorCode, frame};
 
+use configs::Configs;
 use transactions::Transactions;
 
 /// The supported APIs, with their lowest and highest versions.
-const SERVED: [(ApiKey, i16, i16); 11] = [
+const SERVED: [(ApiKey, i16, i16); 12] = [
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 12),
     (ApiKey::ListOffsets, 1, 7),
@@ -35,6 +37,7 @@ const SERVED: [(ApiKey, i16, i16); 11] = [
     (ApiKey::ApiVersions, 0, 3),
     (ApiKey::CreateTopics, 2, 7),
     (ApiKey::DeleteTopics, 1, 5),
+    (ApiKey::DescribeConfigs, 1, 4),
     (ApiKey::InitProducerId, 0, 4),
     (ApiKey::FindCoordinator, 0, 3),
     (ApiKey::AddPartitionsToTxn, 0, 3),
@@ -55,6 +58,7 @@ struct State {
     topics: BTreeMap<String, Vec<Log>>,
     leaderless: BTreeSet<(String, i32)>,
     denied: BTreeSet<String>,
+    configs: Configs,
     creates_topics: bool,
     refusals: VecDeque<i16>,
     hang_up_before_produce: u32,
@@ -217,6 +221,7 @@ impl FakeBroker {
             ApiKey::Metadata => reply(id, &self.metadata(&read(d, version)), version),
             ApiKey::CreateTopics => reply(id, &self.create(&read(d, version)), version),
             ApiKey::DeleteTopics => reply(id, &self.delete(&read(d, version)), version),
+            ApiKey::DescribeConfigs => reply(id, &self.state().configs.describe(&read(d, version)), version),
             ApiKey::ListOffsets => reply(id, &self.offsets(&read(d, version)), version),
             ApiKey::Fetch if self.state().hangs_up_on_fetch => None,
             ApiKey::Fetch => reply(id, &self.fetch(&read(d, version)), version),

@@ -1,9 +1,12 @@
 //! Configs of topics, brokers and groups.
 
+use std::collections::BTreeMap;
+
 use protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
+use crate::error::missing_result;
 use crate::{Client, ClientError, PooledConnection, Transport, check};
 
 const DEFAULT: &str = "default";
@@ -131,6 +134,9 @@ pub struct ConfigChange {
     pub value: String,
 }
 
+/// The value of one config, or an error, by topic name. The value is `None` if it is sensitive or unset.
+pub type TopicConfigValues = BTreeMap<String, Result<Option<String>, ClientError>>;
+
 impl<T: Transport> Client<T> {
     /// The configs of a resource, sorted by name.
     pub async fn describe_configs(
@@ -164,6 +170,36 @@ impl<T: Transport> Client<T> {
         }
         entries.sort_by(|a: &ConfigEntry, b| a.name.cmp(&b.name));
         Ok(entries)
+    }
+
+    /// Describes one config of several topics in one request. There is a result for each of `topics`.
+    pub async fn config_in_topics(
+        &self,
+        topics: &[&str],
+        name: &str,
+    ) -> Result<TopicConfigValues, ClientError> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let resources = topics.iter().map(|topic| DescribeConfigsResource {
+            resource_type: ResourceKind::Topic.wire(),
+            resource_name: (*topic).into(),
+            configuration_keys: Some(vec![name.into()]),
+            ..Default::default()
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        let results: BTreeMap<&str, _> =
+            response.results.iter().map(|result| (result.resource_name.as_ref(), result)).collect();
+        let value = |topic: &str| {
+            let what = || format!("describing the configuration of topic '{topic}'");
+            let result = results.get(topic).ok_or_else(|| missing_result(what()))?;
+            check(what, result.error_code, result.error_message.as_deref())?;
+            let config = result.configs.iter().find(|config| config.name == name);
+            Ok(config.and_then(|config| config.value.as_deref()).map(str::to_owned))
+        };
+        Ok(topics.iter().map(|topic| ((*topic).to_owned(), value(topic))).collect())
     }
 
     /// Removes the override of one config from several topics in one request.

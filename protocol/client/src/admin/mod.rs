@@ -17,7 +17,9 @@ mod users;
 #[cfg(feature = "acls")]
 pub use acls::AclFilter;
 pub use cluster::{ClusterBroker, ClusterDescription, Feature};
-pub use configs::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind};
+pub use configs::{
+    ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind, TopicConfigValues,
+};
 pub use copy::{CopyBatches, CopyResult};
 pub use quorum::{Quorum, QuorumMember};
 pub use quotas::QuotaEntry;

@@ -1,5 +1,6 @@
 //! Tests of whole operations, against scripted brokers on an in-memory transport with virtual time.
 
+mod configs;
 mod connection;
 mod fetching;
 mod groups;

@@ -198,6 +198,7 @@ blocking! {
     fn create_partitions(topic: &str, count: i32, validate_only: bool) -> ClientResult<()>;
     fn describe_configs(resource: &ConfigResource, documentation: bool) -> ClientResult<Vec<ConfigEntry>>;
     fn alter_configs(resource: &ConfigResource, changes: &[ConfigChange], validate_only: bool) -> ClientResult<()>;
+    fn config_in_topics(topics: &[&str], name: &str) -> ClientResult<TopicConfigValues>;
     fn unset_in_topics(topics: &[&str], name: &str) -> ClientResult<()>;
 
     fn describe_cluster() -> ClientResult<ClusterDescription>;

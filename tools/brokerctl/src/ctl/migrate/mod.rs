@@ -6,6 +6,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `sides`, `selection` | the two clusters, and what is moved |
+//! | `source_topics` | the source topics, including those that a listing omits |
 //! | `plan` | what has become of each topic, and how a copy is made |
 //! | `configs` | which topic configs a copy gets |
 //! | `migration` | what all steps have in common |
@@ -35,6 +36,7 @@ mod selection;
 mod sides;
 mod skipped;
 mod source_changes;
+mod source_topics;
 mod status;
 
 use std::io::Write;

@@ -1,12 +1,13 @@
 //! Which topics there are, what has become of each in the new cluster, and how a copy is made.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
 
 use super::configs::{self, CarriedConfig, Current};
 use super::selection::SelectionArgs;
+use super::source_topics;
 use crate::client::{
     Client, ClientError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, NewTopic, OffsetSpec,
     ResourceKind, Topic,
@@ -61,18 +62,18 @@ pub fn plan(
     selection: &SelectionArgs,
     old_cluster: &str,
 ) -> Result<Vec<Planned>, CtlError> {
-    let mut topics = old.topics()?;
-    for name in selection.topic_names() {
-        if topics.iter().any(|topic| topic.name == name) {
-            continue;
-        }
-        // The listing also omits topics that the principal may not describe.
-        topics.push(old.topic(name, false)?);
+    let mut topics = source_topics::list(old)?;
+    if let Some(name) = source_topics::add_unlisted(old, &mut topics, selection.topic_names())?.first() {
+        return Err(old.no_such_topic(name).into());
     }
-    let topics: Vec<Topic> = topics.into_iter().filter(|topic| selection.has_topic(topic)).collect();
-    check_no_source_is_hidden(old, new, selection, old_cluster, &topics)?;
+    // A copy whose source topic is hidden by an ACL would be left behind unnoticed.
+    let copies = copies_without_source(new, selection, old_cluster, &topics)?;
+    source_topics::add_unlisted(old, &mut topics, copies.iter().map(String::as_str))?;
+    let topics: Vec<Topic> = topics.into_values().filter(|topic| selection.has_topic(topic)).collect();
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     let there = new.topics_named(&names)?;
+    let existing: Vec<&str> = there.keys().map(String::as_str).collect();
+    let mut marks = new.config_in_topics(&existing, MIGRATION_SOURCE)?;
     let mut planned = Vec::new();
     for original in topics {
         let id = if original.id.is_nil() { original.name.clone() } else { uuid_text(original.id) };
@@ -80,7 +81,10 @@ pub fn plan(
         let copy = there.get(&original.name);
         let state = match copy {
             None => TopicState::Missing,
-            Some(copy) => state_of(new, copy, &source)?,
+            Some(copy) => {
+                let mark = marks.remove(&copy.name).expect("a result for each requested topic")?;
+                state_of(new, copy, mark.as_deref(), &source)?
+            }
         };
         let new_partitions = copy.map_or(0, |copy| copy.partitions.len());
         planned.push(Planned { old: original, source, state, new_partitions });
@@ -88,42 +92,42 @@ pub fn plan(
     Ok(planned)
 }
 
-/// Fails if a selected copy's source topic is not in `listed` because the principal may not describe it. The copy would be left behind unnoticed.
-fn check_no_source_is_hidden(
-    old: &mut Client,
+/// The selected target topics that are copies from `old_cluster`, and whose source topics are not in `sources`.
+fn copies_without_source(
     new: &mut Client,
     selection: &SelectionArgs,
     old_cluster: &str,
-    listed: &[Topic],
-) -> Result<(), ClientError> {
-    let listed: BTreeSet<&str> = listed.iter().map(|topic| topic.name.as_str()).collect();
-    for target in new.topics()? {
-        if listed.contains(target.name.as_str()) || !selection.has_topic(&target) {
-            continue;
-        }
-        // A topic whose configs the principal may not read is not a copy that it has made.
-        let source = match migration_source(new, &target) {
-            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => continue,
-            source => source?,
-        };
-        if source.is_some_and(|source| source.starts_with(&format!("{old_cluster}/"))) {
-            match old.topic(&target.name, false) {
-                Ok(_) | Err(ClientError::NoSuchTopic { .. }) => {}
-                Err(error) => return Err(error),
-            }
+    sources: &BTreeMap<String, Topic>,
+) -> Result<Vec<String>, ClientError> {
+    let targets = new.topics()?;
+    let names: Vec<&str> = targets
+        .iter()
+        .filter(|target| selection.has_topic(target) && !sources.contains_key(&target.name))
+        .map(|target| target.name.as_str())
+        .collect();
+    let (prefix, mut copies) = (format!("{old_cluster}/"), Vec::new());
+    for (name, mark) in new.config_in_topics(&names, MIGRATION_SOURCE)? {
+        match mark {
+            Ok(Some(mark)) if mark.starts_with(&prefix) => copies.push(name),
+            Ok(_) => {}
+            // A topic whose configs the principal may not read is not a copy that it has made.
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {}
+            // It was deleted after the listing.
+            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
+            Err(error) => return Err(error),
         }
     }
-    Ok(())
+    Ok(copies)
 }
 
-fn migration_source(new: &mut Client, topic: &Topic) -> Result<Option<String>, ClientError> {
-    let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.name.clone() };
-    let configs = new.describe_configs(&resource, false)?;
-    Ok(configs.into_iter().find(|config| config.name == MIGRATION_SOURCE).and_then(|config| config.value))
-}
-
-fn state_of(new: &mut Client, copy: &Topic, source: &str) -> Result<TopicState, CtlError> {
-    match migration_source(new, copy)?.as_deref() {
+/// `mark` is the value of [`MIGRATION_SOURCE`] in `copy`.
+fn state_of(
+    new: &mut Client,
+    copy: &Topic,
+    mark: Option<&str>,
+    source: &str,
+) -> Result<TopicState, CtlError> {
+    match mark {
         Some(known) if known == source => return Ok(TopicState::Copy),
         Some(known) if !known.is_empty() => return Ok(TopicState::Other(known.to_owned())),
         _ => {}
@@ -253,5 +257,78 @@ fn create_topic(
             Err(ClientError::Refused { what: format!("{what} in the target cluster"), code, message })
         }
         created => Ok(created?.configs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use clap::Parser;
+    use fake_broker::FakeBroker;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        selection: SelectionArgs,
+    }
+
+    /// The planned topics of the source cluster `old`, or the exit code.
+    fn states(source: &FakeBroker, target: &FakeBroker, args: &[&str]) -> Result<Vec<TopicState>, u8> {
+        let client = |broker: &FakeBroker| Client::new(vec![broker.address.clone()], Duration::from_secs(30));
+        let line = Line::parse_from(["migrate"].iter().chain(args));
+        let planned = plan(&mut client(source), &mut client(target), &line.selection, "old");
+        Ok(planned.map_err(|error| error.exit_code())?.into_iter().map(|topic| topic.state).collect())
+    }
+
+    fn broker(topics: &[&str]) -> FakeBroker {
+        topics.iter().fold(FakeBroker::start(), |broker, name| broker.with_topic(name, 1))
+    }
+
+    #[test]
+    fn a_named_topic_must_exist_and_be_visible() {
+        let (source, target) = (broker(&["denied"]), broker(&[]));
+        source.deny("denied");
+        assert_eq!(states(&source, &target, &[]), Ok(vec![]));
+        assert_eq!(states(&source, &target, &["--topic", "denied"]), Err(1));
+        assert_eq!(states(&source, &target, &["--topic", "missing"]), Err(4));
+    }
+
+    #[test]
+    fn only_a_hidden_source_of_a_selected_copy_is_an_error() {
+        let (source, target) = (broker(&["t"]), broker(&["t", "deleted"]));
+        source.deny("t");
+        target.set_config("deleted", MIGRATION_SOURCE, "old/deleted");
+        target.set_config("t", MIGRATION_SOURCE, "older/t");
+        assert_eq!(states(&source, &target, &[]), Ok(vec![]));
+        target.set_config("t", MIGRATION_SOURCE, "old/t");
+        assert_eq!(states(&source, &target, &[]), Err(1));
+        assert_eq!(states(&source, &target, &["--exclude-topic", "t"]), Ok(vec![]));
+    }
+
+    #[test]
+    fn an_unrelated_target_topic_may_be_denied_or_deleted_during_the_plan() {
+        let (source, target) = (broker(&[]), broker(&["unrelated"]));
+        for (code, expected) in [
+            (ErrorCode::TOPIC_AUTHORIZATION_FAILED, Ok(vec![])),
+            (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Ok(vec![])),
+            (ErrorCode::UNKNOWN_SERVER_ERROR, Err(1)),
+        ] {
+            target.refuse_configs("unrelated", code);
+            assert_eq!(states(&source, &target, &[]), expected, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn the_configs_of_target_topics_are_described_in_batches() {
+        let (source, target) = (broker(&["a", "b", "c", "d"]), broker(&["a", "b", "c", "x", "y", "z"]));
+        target.set_config("a", MIGRATION_SOURCE, "old/a");
+        target.set_config("b", MIGRATION_SOURCE, "other/b");
+        let other = TopicState::Other("other/b".to_owned());
+        let expected = vec![TopicState::Copy, other, TopicState::Empty, TopicState::Missing];
+        assert_eq!(states(&source, &target, &[]), Ok(expected));
+        assert_eq!(target.described_configs(), 2);
     }
 }

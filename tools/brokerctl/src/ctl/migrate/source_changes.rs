@@ -6,15 +6,16 @@ use super::board::{Board, Copying};
 use super::cutover::Cutover;
 use super::migration::Migration;
 use super::plan::{Planned, TopicState};
-use super::{names_text, skipped};
-use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition, is_recreated};
+use super::{names_text, skipped, source_topics};
+use crate::client::{OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
 pub fn check(migration: &mut Migration<'_>, planned: &[Planned], cutover: Cutover) -> Result<(), CtlError> {
-    let selected = migration.old.topics()?.into_iter().filter(|topic| migration.selection.has_topic(topic));
-    let mut current: BTreeMap<String, Topic> = selected.map(|topic| (topic.name.clone(), topic)).collect();
-    look_up_unlisted(&mut migration.old, planned, &mut current)?;
+    let mut current = source_topics::list(&mut migration.old)?;
+    current.retain(|_, topic| migration.selection.has_topic(topic));
+    let names = planned.iter().map(|topic| topic.old.name.as_str());
+    source_topics::add_unlisted(&mut migration.old, &mut current, names)?;
     check_metadata(planned, &current, cutover)?;
     let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
@@ -22,23 +23,6 @@ pub fn check(migration: &mut Migration<'_>, planned: &[Planned], cutover: Cutove
     check_end_offsets(migration, &copied)?;
     let names: Vec<&str> = others.iter().map(|topic| topic.old.name.as_str()).collect();
     skipped::check(&mut migration.old, &mut migration.new, &names)
-}
-
-/// A listing also omits topics that the principal may not describe. Only a request by name tells those from deleted ones.
-fn look_up_unlisted(
-    old: &mut Client,
-    planned: &[Planned],
-    current: &mut BTreeMap<String, Topic>,
-) -> Result<(), ClientError> {
-    for name in planned.iter().map(|topic| &topic.old.name) {
-        if !current.contains_key(name) {
-            match old.topic(name, false) {
-                Err(ClientError::NoSuchTopic { .. }) => continue,
-                topic => current.insert(name.clone(), topic?),
-            };
-        }
-    }
-    Ok(())
 }
 
 /// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
@@ -128,10 +112,6 @@ fn late_partitions(board: &Board, ends: &BTreeMap<TopicPartition, i64>) -> Vec<S
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use fake_broker::FakeBroker;
-    use protocol::error::ErrorCode;
     use uuid::Uuid;
 
     use super::*;
@@ -196,19 +176,6 @@ mod tests {
         assert_eq!((late(5), late(6)), (vec![], vec!["a-0 from offset 5".to_owned()]));
         board.partitions().values_mut().for_each(|copying| copying.trouble = Some("denied".to_owned()));
         assert_eq!(late(6), ["a-0 from offset 5 (denied)"]);
-    }
-
-    #[test]
-    fn a_denied_topic_is_not_taken_for_a_deleted_one() {
-        let broker = FakeBroker::start().with_topic("denied", 1);
-        broker.deny("denied");
-        let mut client = Client::new(vec![broker.address.clone()], Duration::from_secs(30));
-        let mut look_up = |name| {
-            let planned = [planned(&topic(name, 1, 1), TopicState::Copy)];
-            look_up_unlisted(&mut client, &planned, &mut BTreeMap::new()).map_err(|error| error.code())
-        };
-        assert_eq!(look_up("denied"), Err(Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
-        assert_eq!(look_up("deleted"), Ok(()));
     }
 
     #[test]
