@@ -1,7 +1,11 @@
 //! Checks that skipped topics, whose target topics are not copies, have no records that the target lacks.
 
-use crate::client::{Client, ClientError, OffsetSpec, Topic};
+use std::collections::BTreeMap;
+
+use crate::client::{Client, ClientError, OffsetSpec, Topic, TopicPartition};
 use crate::ctl::CtlError;
+
+type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that unknown.
 pub fn check(old: &mut Client, new: &mut Client, names: &[&str]) -> Result<(), CtlError> {
@@ -32,7 +36,7 @@ fn has_records_beyond(
     source: &Topic,
     new: &mut Client,
     target: &Topic,
-) -> Result<bool, ClientError> {
+) -> Result<bool, CtlError> {
     let offsets = |client: &mut Client, topic: &Topic, spec| {
         let partitions: Vec<_> = topic.topic_partitions().collect();
         client.require_leaders([topic], &partitions)?;
@@ -41,9 +45,21 @@ fn has_records_beyond(
     let starts = offsets(old, source, OffsetSpec::Earliest)?;
     let ends = offsets(old, source, OffsetSpec::Latest)?;
     let reached = offsets(new, target, OffsetSpec::Latest)?;
+    has_offsets_beyond(&starts, &ends, &reached)
+}
+
+/// Whether a partition has offsets in `starts..ends` that are not below `reached`.
+fn has_offsets_beyond(starts: &Offsets, ends: &Offsets, reached: &Offsets) -> Result<bool, CtlError> {
+    let is_incomplete =
+        |partition: &&TopicPartition| starts.contains_key(partition) != ends.contains_key(partition);
+    if let Some(partition) = starts.keys().chain(ends.keys()).find(is_incomplete) {
+        return Err(CtlError::Data(format!(
+            "cannot check {partition} for uncopied records: the source cluster returned only one of its start and end offsets"
+        )));
+    }
     // The target topic may have fewer partitions.
-    Ok(ends.iter().any(|(partition, end)| {
-        *end > starts[partition] && reached.get(partition).is_none_or(|reached| end > reached)
+    Ok(ends.iter().zip(starts.values()).any(|((partition, end), start)| {
+        end > start && reached.get(partition).is_none_or(|reached| end > reached)
     }))
 }
 
@@ -81,5 +97,15 @@ mod tests {
     fn a_partition_that_the_target_lacks_counts_only_if_it_has_records() {
         assert_eq!(exit_code(&broker(&[5, 0]), &broker(&[5])), 0);
         assert_eq!(exit_code(&broker(&[5, 1]), &broker(&[5])), 1);
+    }
+
+    #[test]
+    fn a_partition_with_only_a_start_or_only_an_end_is_an_error() {
+        let offsets = |count| (0..count).map(|index| (TopicPartition::new("t", index), 0)).collect();
+        for (starts, ends) in [(1, 2), (2, 1)] {
+            let result = has_offsets_beyond(&offsets(starts), &offsets(ends), &offsets(2));
+            let message = result.expect_err("the partitions differ").to_string();
+            assert!(message.starts_with("cannot check t-1"), "{message}");
+        }
     }
 }
