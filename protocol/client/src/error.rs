@@ -92,6 +92,9 @@ pub enum ClientError {
         /// A group with a similar id.
         nearest: Option<String>,
     },
+    /// The transactional id is empty, so it cannot exist.
+    #[error("the transactional id is empty")]
+    EmptyTransactionalId,
     /// The offsets of a group with members cannot be reset.
     #[error(
         "group '{name}' has {members} active member{} ({}) that would overwrite the new offsets",

@@ -59,9 +59,6 @@ fn transaction_json(transaction: &TransactionDescription) -> Value {
 /// `POST /v1/transaction/abort?id=…`: aborts the open transaction and fences its producer
 pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let id = request.query.needed("id")?;
-    if id.is_empty() {
-        return Err(Response::error(404, "the transactional id is empty"));
-    }
     operator.client().terminate_transaction(id).await?;
     Ok(Response::json(&json!({ "id": id })))
 }

@@ -7,7 +7,7 @@ use protocol::messages::*;
 use protocol::{ApiKey, ErrorCode};
 
 use super::mock::{Call, Cluster, Reply, run};
-use crate::{AbortError, AbortRisk, PartitionsByBroker, TopicPartition, TransactionalProducer};
+use crate::{AbortError, AbortRisk, ClientError, PartitionsByBroker, TopicPartition, TransactionalProducer};
 
 const START: i64 = 5;
 
@@ -172,4 +172,12 @@ fn a_transaction_ends_after_its_coordinator_and_only_bootstrap_broker_fails() {
     cluster.coordinator.set(3);
     run(producer.end(true, |_| {})).expect("committed");
     assert_eq!(cluster.receivers(ApiKey::EndTxn), [3]);
+}
+
+#[test]
+fn an_empty_transactional_id_is_rejected_without_a_request() {
+    let cluster = cluster(&[0]);
+    let error = run(cluster.client().terminate_transaction("")).expect_err("empty");
+    assert!(matches!(error, ClientError::EmptyTransactionalId), "{error}");
+    assert_eq!(cluster.connections.get(), 0);
 }

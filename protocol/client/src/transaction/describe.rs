@@ -129,6 +129,9 @@ impl<T: Transport> Client<T> {
     /// Aborts the open transaction of an existing transactional id and fences its producer, like Kafka's
     /// `forceTerminateTransaction`.
     pub async fn terminate_transaction(&self, id: &str) -> Result<(), ClientError> {
+        if id.is_empty() {
+            return Err(ClientError::EmptyTransactionalId);
+        }
         // InitProducerId would create an unknown id.
         self.describe_transaction(id).await?;
         let request = InitProducerIdRequest {

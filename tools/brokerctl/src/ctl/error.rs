@@ -107,7 +107,8 @@ impl CtlError {
                 | ClientError::UnknownBroker { .. } => 3,
                 ClientError::NoSuchTopic { .. }
                 | ClientError::NoSuchPartition { .. }
-                | ClientError::NoSuchGroup { .. } => 4,
+                | ClientError::NoSuchGroup { .. }
+                | ClientError::EmptyTransactionalId => 4,
                 ClientError::Refused { code, .. } => match *code {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                     | ErrorCode::GROUP_ID_NOT_FOUND

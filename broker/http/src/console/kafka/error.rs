@@ -34,6 +34,7 @@ impl From<ClientError> for Response {
             ClientError::NoLeader { partition, .. } if partition.topic == OFFSETS_TOPIC => {
                 error_response(ErrorCode::COORDINATOR_NOT_AVAILABLE, Some(&text))
             }
+            ClientError::EmptyTransactionalId => Response::error(404, text),
             ClientError::GroupActive { .. } => {
                 Response::error(409, format!("{text}; stop the consumers first"))
             }
@@ -84,6 +85,7 @@ mod tests {
             (ClientError::GroupActive { name: "g".to_owned(), members: 1, clients: Vec::new() }, 409, None),
             (offline(OFFSETS_TOPIC), 503, Some("COORDINATOR_NOT_AVAILABLE")),
             (offline("t"), 503, None),
+            (ClientError::EmptyTransactionalId, 404, None),
             (
                 ClientError::Connection { address: address(), source: io::Error::other("timed out") },
                 503,
