@@ -89,6 +89,7 @@ impl Member {
     }
 }
 
+/// Does not wait for a missing coordinator, which would delay the end of the run.
 async fn connected<'a>(
     coordinator: &'a mut Option<Connection>,
     client: &Client,
@@ -96,6 +97,6 @@ async fn connected<'a>(
 ) -> Result<&'a mut Connection, ClientError> {
     Ok(match coordinator {
         Some(connection) => connection,
-        none => none.insert(client.dedicated_connection(CoordinatorType::Group, group).await?),
+        none => none.insert(client.try_dedicated_connection(CoordinatorType::Group, group).await?),
     })
 }

@@ -38,12 +38,21 @@ pub struct UnavailableCoordinator {
 impl<T: Transport> Client<T> {
     /// The broker id of a coordinator. The result is cached; the lookup is retried while there is no coordinator.
     pub async fn coordinator(&self, kind: CoordinatorType, key: &str) -> Result<i32, ClientError> {
+        self.coordinator_with_retry(kind, key, ClientError::is_coordinator_error).await
+    }
+
+    async fn coordinator_with_retry(
+        &self,
+        kind: CoordinatorType,
+        key: &str,
+        should_retry: fn(&ClientError) -> bool,
+    ) -> Result<i32, ClientError> {
         let cached = self.cache().coordinators.get(&(kind, key.to_owned())).copied();
         if let Some(id) = cached {
             return Ok(id);
         }
         let lookup = async || self.find_coordinator(kind, key).await;
-        let (id, address) = match self.retry(lookup, ClientError::is_coordinator_error).await {
+        let (id, address) = match self.retry(lookup, should_retry).await {
             Ok(found) => found,
             Err(error)
                 if kind == CoordinatorType::Group
@@ -66,7 +75,23 @@ impl<T: Transport> Client<T> {
         kind: CoordinatorType,
         key: &str,
     ) -> Result<Connection<T::Stream>, ClientError> {
-        let connection = async { Ok(self.broker(self.coordinator(kind, key).await?).await?.detach()) }.await;
+        self.connect_and_reset(self.coordinator(kind, key).await).await
+    }
+
+    /// Like [`Client::dedicated_connection`], but fails at once if there is no coordinator.
+    pub async fn try_dedicated_connection(
+        &self,
+        kind: CoordinatorType,
+        key: &str,
+    ) -> Result<Connection<T::Stream>, ClientError> {
+        self.connect_and_reset(self.coordinator_with_retry(kind, key, |_| false).await).await
+    }
+
+    async fn connect_and_reset(
+        &self,
+        coordinator: Result<i32, ClientError>,
+    ) -> Result<Connection<T::Stream>, ClientError> {
+        let connection = async { Ok(self.broker(coordinator?).await?.detach()) }.await;
         self.reset();
         connection
     }

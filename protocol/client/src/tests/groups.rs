@@ -9,7 +9,7 @@ use protocol::messages::*;
 use protocol::{ApiKey, ErrorCode};
 
 use super::mock::{Call, Cluster, Reply, TIMEOUT, run};
-use crate::{ClientError, Heartbeat, Member, OFFSETS_TOPIC, TopicPartition, Transport};
+use crate::{ClientError, CoordinatorType, Heartbeat, Member, OFFSETS_TOPIC, TopicPartition, Transport};
 
 fn deleted(call: &Call, code: ErrorCode) -> Reply {
     let results = vec![DeletableGroupResult { error_code: code.0, ..Default::default() }];
@@ -124,4 +124,16 @@ fn a_member_heartbeats_at_the_interval_and_rejoins_when_fenced() {
     assert!(member.is_due(&client));
     assert_eq!(run(member.heartbeat(&client)).expect("handled"), Heartbeat::Lost);
     assert!(member.identity().1 == 0 && member.is_due(&client));
+}
+
+#[test]
+fn trying_a_dedicated_connection_looks_the_coordinator_up_once() {
+    let cluster = Cluster::new(&[1]);
+    let client = cluster.client();
+    let connect = || run(client.try_dedicated_connection(CoordinatorType::Group, "g")).map(drop);
+    cluster.coordinator.set(-1);
+    assert!(connect().expect_err("no coordinator").is_retriable());
+    assert_eq!(cluster.calls(ApiKey::FindCoordinator).len(), 1);
+    cluster.coordinator.set(2);
+    connect().expect("a coordinator");
 }
