@@ -99,18 +99,19 @@ impl Loaded {
         let config = &self.merged.config;
         let variable = variable_that_disables_authorizer(&self.merged);
         let warning = variable.map(|origin| {
-            format!("{origin} disables the authorizer: every client has full access once it has authenticated; unset it to enforce ACLs")
+            format!("{origin} disables the authorizer: every client that can connect to this node may have full access; unset it to enforce ACLs")
         });
         config.security_warnings().into_iter().chain(warning).collect()
     }
 }
 
-/// The empty variable that disables an authorizer which authentication would have enabled.
+/// The empty variable that disables an authorizer which authentication would have enabled, or that opens a controller-only node.
 ///
 /// Compose files pass an unset variable as an empty one, but without a configuration file an empty value is also the only way to disable the authorizer.
 fn variable_that_disables_authorizer(merged: &Merged) -> Option<&String> {
     let Merged { config, origins, .. } = merged;
-    let is_disabled = config.authorizer_class_name == Authorizer::Off && config.authenticates_clients();
+    let is_disabled = config.authorizer_class_name == Authorizer::Off
+        && (config.authenticates_clients() || !config.process_roles.broker());
     origins
         .get(security::AUTHORIZER)
         .filter(|origin| is_disabled && origin.starts_with("environment variable"))
@@ -200,7 +201,7 @@ pub fn read(
         return Err(ConfigError::Refused {
             origin: origin.clone(),
             key: "an empty authorizer.class.name".to_owned(),
-            reason: "it would give every authenticated client full access. Unset the variable to enforce ACLs, or set the \
+            reason: "it could give every client of this node full access. Unset the variable to enforce ACLs, or set the \
                      empty value in the configuration file to disable them"
                 .to_owned(),
         });

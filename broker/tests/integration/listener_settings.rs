@@ -294,6 +294,16 @@ fn an_empty_variable_disables_the_default_authorizer_only_without_a_file() {
 }
 
 #[test]
+fn an_empty_variable_does_not_silently_open_a_controller_only_node() {
+    let variables = "BROKER_AUTHORIZER_CLASS_NAME=";
+    let flags = "--set process_roles=controller --set node_id=1 --set controller_quorum_voters=1@127.0.0.1:2 \
+                 --set cluster_secret_file=secret";
+    Sources { variables, flags, ..file(TOML, "") }.assert_refused("Unset the variable to enforce ACLs");
+    let printed = Sources { variables, flags, file: None }.check();
+    assert!(printed.contains("BROKER_AUTHORIZER_CLASS_NAME disables the authorizer"), "{printed}");
+}
+
+#[test]
 fn an_invalid_protocol_map_beside_a_broker_toml_is_rejected() {
     let variables = "KAFKA_LISTENERS=A://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL,B:TYPO";
     Sources { variables, ..file(TOML, "") }.assert_refused("security setting");
