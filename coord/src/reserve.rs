@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::security::Principal;
 
@@ -13,11 +14,13 @@ const RESERVE_DIVISOR: usize = 4;
 /// The allowance of a principal is the limit divided by this.
 const ALLOWANCE_DIVISOR: usize = 32;
 /// The most principals that are tracked per pool. Further ones get no allowance.
-const PRINCIPALS_MAX: usize = 4_096;
+const PRINCIPALS_MAX: usize = 1_024;
+/// The most groups per principal whose releases are credited.
+const GROUPS_MAX: usize = 64;
 
 /// A request for memory from a pool. All sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Demand {
+pub(crate) struct Demand<'a> {
     /// What the request adds.
     pub bytes: usize,
     /// The pool's size without that.
@@ -26,37 +29,83 @@ pub(crate) struct Demand {
     pub limit: usize,
     /// The size up to which this request needs no reserve.
     pub admitted_up_to: usize,
-    /// The largest size that any request can reach without the reserve.
+    /// The size beyond which the reserve is not available. It bounds the pool over restarts, each of which renews the reserve.
     pub size_max: usize,
+    /// The group that will hold the memory, if [`Reserve::credit`] is told of its releases.
+    pub group_id: Option<&'a str>,
 }
 
-/// The bytes that each principal has added to a pool since it was last less than half full.
+/// The reserve of one pool.
 #[derive(Debug, Default)]
-pub(crate) struct Reserve(RefCell<BTreeMap<Principal, usize>>);
+pub(crate) struct Reserve(RefCell<Ledger>);
+
+/// All sizes are in bytes.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// What each principal has added since the pool was last less than half full.
+    added: BTreeMap<Principal, Account>,
+    /// The part of the reserve that is in use.
+    drawn: usize,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    bytes: usize,
+    /// Parts of `bytes`, by the hash of a group id: ids can be 32 KiB long.
+    by_group: BTreeMap<u64, usize>,
+}
+
+fn hash(group_id: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(group_id)
+}
 
 impl Reserve {
     /// Whether the demand fits in the pool or in the principal's allowance. If so, it is counted. Anonymous clients have no allowance.
-    pub fn admits(&self, principal: Option<&Principal>, demand: Demand) -> bool {
-        let Demand { bytes, used, limit, admitted_up_to, size_max } = demand;
-        let needed = used + bytes;
-        let fits = bytes == 0 || needed <= admitted_up_to;
-        let mut added = self.0.borrow_mut();
+    pub fn admits(&self, principal: Option<&Principal>, demand: Demand<'_>) -> bool {
+        let Demand { bytes, used, limit, admitted_up_to, size_max, group_id } = demand;
+        let Ledger { added, drawn } = &mut *self.0.borrow_mut();
         if used < limit / 2 {
             added.clear();
         }
-        let is_tracked =
-            |principal: &&Principal| added.len() < PRINCIPALS_MAX || added.contains_key(principal);
-        let principal =
-            principal.filter(|one| bytes > 0 && needed >= limit / 2 && **one != Principal::anonymous());
+        *drawn = used.saturating_sub(limit).min(*drawn);
+        let needed = used + bytes;
+        let fits = bytes == 0 || needed <= admitted_up_to;
+        let is_tracked = |principal: &&Principal| {
+            bytes > 0
+                && needed >= limit / 2
+                && **principal != Principal::anonymous()
+                && (added.len() < PRINCIPALS_MAX || added.contains_key(principal))
+        };
         let Some(principal) = principal.filter(is_tracked) else { return fits };
-        let total = added.get(principal).map_or(bytes, |before| before.saturating_add(bytes));
-        let is_admitted = fits
-            || (total <= limit / ALLOWANCE_DIVISOR
-                && needed <= size_max.saturating_add(limit / RESERVE_DIVISOR));
-        if is_admitted {
-            added.insert(principal.clone(), total);
+        if !fits {
+            let total = added.get(principal).map_or(0, |account| account.bytes).saturating_add(bytes);
+            if total > limit / ALLOWANCE_DIVISOR
+                || *drawn + bytes > limit / RESERVE_DIVISOR
+                || needed > size_max
+            {
+                return false;
+            }
+            *drawn += bytes;
         }
-        is_admitted
+        let Account { bytes: total, by_group } = added.entry(principal.clone()).or_default();
+        *total = total.saturating_add(bytes);
+        if let Some(group) =
+            group_id.map(hash).filter(|group| by_group.len() < GROUPS_MAX || by_group.contains_key(group))
+        {
+            *by_group.entry(group).or_default() += bytes;
+        }
+        true
+    }
+
+    /// Credits the principal with what it has added to a group beyond the group's current size in this pool: that much has been released.
+    pub fn credit(&self, principal: &Principal, group_id: &str, group_bytes: impl FnOnce() -> usize) {
+        let Ledger { added, drawn } = &mut *self.0.borrow_mut();
+        let Some(account) = added.get_mut(principal) else { return };
+        let Some(in_group) = account.by_group.get_mut(&hash(group_id)) else { return };
+        let released = in_group.saturating_sub(group_bytes());
+        *in_group -= released;
+        account.bytes -= released;
+        *drawn = drawn.saturating_sub(released);
     }
 }
 
@@ -65,34 +114,81 @@ mod tests {
     use super::*;
 
     const LIMIT: usize = 3_200;
+    const ALLOWANCE: usize = 100;
 
-    /// Adds 10 bytes at a time until the pool rejects them; returns how much was added.
-    fn fill(reserve: &Reserve, used: &mut usize, user: &str) -> usize {
-        let (principal, before) = (Principal::user(user), *used);
-        let demand = |used| Demand { bytes: 10, used, limit: LIMIT, admitted_up_to: LIMIT, size_max: LIMIT };
-        while reserve.admits(Some(&principal), demand(*used)) {
-            *used += 10;
+    #[derive(Default)]
+    struct Pool {
+        reserve: Reserve,
+        used: usize,
+    }
+
+    impl Pool {
+        /// Adds 10 bytes, if they are admitted.
+        fn add(&mut self, user: &str) -> bool {
+            let demand = Demand {
+                bytes: 10,
+                used: self.used,
+                limit: LIMIT,
+                admitted_up_to: LIMIT,
+                size_max: 2 * LIMIT,
+                group_id: Some(user),
+            };
+            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand);
+            self.used += 10 * usize::from(is_admitted);
+            is_admitted
         }
-        *used - before
+
+        /// Adds until it is rejected; returns how much was added.
+        fn fill(&mut self, user: &str) -> usize {
+            let before = self.used;
+            while self.add(user) {}
+            self.used - before
+        }
     }
 
     #[test]
     fn those_who_did_not_fill_the_pool_share_a_bounded_reserve() {
-        let (reserve, used) = (Reserve::default(), &mut 0);
-        assert_eq!(fill(&reserve, used, "greedy"), LIMIT);
-        assert_eq!(fill(&reserve, used, "ANONYMOUS"), 0);
-        let added: Vec<usize> = (0..9).map(|number| fill(&reserve, used, &number.to_string())).collect();
-        assert_eq!(added, [100, 100, 100, 100, 100, 100, 100, 100, 0]);
+        let mut pool = Pool::default();
+        assert_eq!((pool.fill("greedy"), pool.fill("ANONYMOUS")), (LIMIT, 0));
+        // Existing entries grow without a demand.
+        pool.used += LIMIT / 2;
+        let added: Vec<usize> = (0..9).map(|number| pool.fill(&number.to_string())).collect();
+        assert_eq!((&added[..8], added[8]), (&[ALLOWANCE; 8][..], 0));
     }
 
     #[test]
     fn allowances_start_over_only_when_the_pool_is_less_than_half_full() {
-        let (reserve, used) = (Reserve::default(), &mut 0);
-        fill(&reserve, used, "first");
-        *used = LIMIT / 2;
-        assert_eq!((fill(&reserve, used, "second"), fill(&reserve, used, "first")), (LIMIT / 2, 0));
-        *used = LIMIT / 4;
-        fill(&reserve, used, "second");
-        assert_eq!(fill(&reserve, used, "first"), 100);
+        let mut pool = Pool::default();
+        pool.fill("first");
+        pool.used = LIMIT / 2;
+        assert_eq!((pool.fill("second"), pool.fill("first")), (LIMIT / 2, 0));
+        pool.used = LIMIT / 4;
+        pool.fill("second");
+        assert_eq!(pool.fill("first"), ALLOWANCE);
+    }
+
+    #[test]
+    fn a_principal_that_releases_what_it_adds_is_never_locked_out() {
+        let mut pool = Pool::default();
+        for _ in 0..1_000 {
+            pool.reserve.credit(&Principal::user("steady"), "steady", || 0);
+            assert!(pool.add("steady") && pool.add("steady"));
+            pool.used -= 20;
+            pool.reserve.credit(&Principal::user("greedy"), "greedy", || pool.used);
+            pool.add("greedy");
+        }
+        assert_eq!(pool.used, LIMIT);
+    }
+
+    #[test]
+    fn restarts_leave_the_reserve_to_others_until_the_pool_has_its_largest_size() {
+        let mut pool = Pool::default();
+        pool.fill("greedy");
+        for restart in 1..=40 {
+            pool.reserve = Reserve::default();
+            pool.fill("greedy");
+            assert_eq!(pool.add("other"), restart < 30, "{restart}");
+        }
+        assert_eq!(pool.used, 2 * LIMIT);
     }
 }

@@ -42,6 +42,15 @@ impl GroupCoordinator {
 
     fn admits_more(&self, pool: Pool, claimed_bytes: usize, growth: Growth, group_id: &str) -> bool {
         let claimant = Claimant { principal: self.principal.as_ref(), group_id, claimed_bytes };
+        match pool {
+            Pool::Members => self.memory.shard.credit(pool, claimant, || {
+                self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id))
+            }),
+            Pool::PendingOffsets if claimed_bytes == 0 => {
+                self.memory.shard.credit(pool, claimant, || self.pending.group_bytes(group_id));
+            }
+            Pool::PendingOffsets | Pool::Offsets => {}
+        }
         self.memory.shard.admits(pool, growth, claimant, self.now.monotonic)
     }
 
@@ -155,6 +164,7 @@ mod tests {
     use super::*;
     use crate::group::harness::{Commit, GROUP, Harness, Join};
     use crate::group::memory::GroupMemory;
+    use crate::security::Principal;
 
     const SHARD_BYTES: usize = 1 << 20;
     const WEEK_AND_A_DAY_MS: i64 = 8 * 86_400_000;
@@ -238,6 +248,23 @@ mod tests {
         (0..5_000).for_each(|producer_id| harness.end_transaction(producer_id, producer_id == 7));
         assert_eq!(memory.used_bytes(Pool::PendingOffsets), 0);
         assert_eq!(harness.commit_in_transaction(1, &Commit::default()), ErrorCode::NONE);
+    }
+
+    #[test]
+    fn another_principal_keeps_running_transactions_while_one_holds_the_pending_offsets() {
+        let (mut harness, _) = start();
+        harness.principal = Some(Principal::user("greedy"));
+        let hold = |producer_id: i32| harness.commit_in_transaction(producer_id.into(), &Commit::default());
+        assert_eq!(fill(ErrorCode::NONE, hold), Some(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        harness.principal = Some(Principal::user("steady"));
+        let own = Commit { group_id: "own", ..Commit::default() };
+        for _ in 0..100 {
+            assert_eq!(harness.commit_in_transaction(9_000, &own), ErrorCode::NONE);
+            harness.end_transaction(9_000, true);
+        }
+        harness.principal = Some(Principal::user("greedy"));
+        let more = harness.commit_in_transaction(9_001, &Commit::default());
+        assert_eq!(more, ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
 
     #[test]

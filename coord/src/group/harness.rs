@@ -24,6 +24,7 @@ use super::coordinator::GroupCoordinator;
 use super::either::Group;
 use super::record::GroupRecord;
 use crate::coordinator::{Coordinator, CoordinatorRecord};
+use crate::security::{Acls, Asker, Principal, Rights, Rules};
 
 /// The name of the group in tests that have one.
 pub const GROUP: &str = "group";
@@ -64,6 +65,8 @@ pub struct Harness {
     pub replies: BTreeMap<ReplyToken, GroupReply>,
     /// Why nothing can be appended at the moment.
     pub refuses: Option<ErrorCode>,
+    /// Who sends the requests; none if ACLs are not enforced.
+    pub principal: Option<Principal>,
     next_token: u64,
 }
 
@@ -83,6 +86,7 @@ impl Harness {
             proven_ahead_ms: 0,
             replies: BTreeMap::new(),
             refuses: None,
+            principal: None,
             next_token: 0,
         };
         let output = harness.coordinator.loaded(harness.now());
@@ -106,11 +110,18 @@ impl Harness {
     ) -> ReplyToken {
         self.next_token += 1;
         let token = ReplyToken(self.next_token);
+        let (principal, acls) = (self.principal.clone(), Acls::default());
+        let rules =
+            Rules { super_users: principal.iter().cloned().collect(), allow_everyone_if_no_acl_found: false };
         let context = RequestContext {
             api_version,
             client_id: "client",
             client_host: "/127.0.0.1",
-            rights: None,
+            rights: principal.as_ref().map(|principal| Rights {
+                acls: &acls,
+                rules: &rules,
+                asker: Asker { principal, host: [127, 0, 0, 1].into() },
+            }),
             now: self.now(),
             token,
         };

@@ -153,6 +153,13 @@ impl GroupMemory {
         self.pools[pool as usize].rejections.get()
     }
 
+    /// Credits the claimant with what its group has released, given the group's current size in the pool.
+    pub(super) fn credit(&self, pool: Pool, claimant: Claimant<'_>, group_bytes: impl FnOnce() -> usize) {
+        if let Some(principal) = claimant.principal {
+            self.pools[pool as usize].reserve.credit(principal, claimant.group_id, group_bytes);
+        }
+    }
+
     /// Whether the pool or the claimant's reserve has room. A rejection is counted and logged.
     pub(super) fn admits(
         &self,
@@ -164,12 +171,16 @@ impl GroupMemory {
         let Claimant { principal, group_id, claimed_bytes } = claimant;
         let usage = &self.pools[pool as usize];
         let (used, limit) = (usage.bytes.get() + claimed_bytes, self.limit_bytes(pool));
-        let size_max = limit * GROWTH_FACTOR;
         let (bytes, admitted_up_to) = match growth {
             Growth::New(bytes) => (bytes, limit),
-            Growth::Existing(bytes) => (bytes, size_max),
+            Growth::Existing(bytes) => (bytes, limit * GROWTH_FACTOR),
         };
-        if usage.reserve.admits(principal, Demand { bytes, used, limit, admitted_up_to, size_max }) {
+        let size_max = limit * (GROWTH_FACTOR + 1);
+        let credited = (pool != Pool::Offsets).then_some(group_id);
+        if usage
+            .reserve
+            .admits(principal, Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited })
+        {
             return true;
         }
         usage.rejections.set(usage.rejections.get() + 1);

@@ -60,8 +60,17 @@ impl MemoryUsage {
     /// Whether there is room for a new id within `limit` bytes, or in the principal's reserve.
     pub(super) fn admits_id(&self, id: &str, principal: Option<&Principal>, limit: usize) -> bool {
         let (bytes, used) = (Memory::of(id, &Partitions::new()).ids, self.get().ids);
-        self.id_reserve
-            .admits(principal, Demand { bytes, used, limit, admitted_up_to: limit, size_max: limit })
+        self.id_reserve.admits(
+            principal,
+            Demand {
+                bytes,
+                used,
+                limit,
+                admitted_up_to: limit,
+                size_max: limit.saturating_mul(2),
+                group_id: None,
+            },
+        )
     }
 }
 

@@ -32,6 +32,17 @@ impl PendingOffsets {
         self.offsets.bytes()
     }
 
+    /// The part of [`bytes`](Self::bytes) that belongs to one group.
+    pub(in crate::group) fn group_bytes(&self, group_id: &str) -> usize {
+        let topics = self.offsets.group(group_id).into_iter().flatten();
+        topics
+            .map(|(topic, partitions)| {
+                memory::topic_bytes(topic)
+                    + partitions.values().map(|all| all.bytes(group_id, topic)).sum::<usize>()
+            })
+            .sum()
+    }
+
     /// Those of a group, if it has any.
     pub fn group(&self, group_id: &str) -> Option<&GroupOffsets<PendingForPartition>> {
         self.offsets.group(group_id)
