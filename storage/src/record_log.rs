@@ -90,7 +90,7 @@ impl<D: Disk> RecordLog<D> {
     /// Overwrites what an interrupted append has left behind the end, and makes durable what was found before it.
     async fn clear_remains(&self, content: &[u8]) -> Result<(), StorageError> {
         let remains = content.get(self.end as usize..).unwrap_or_default();
-        if let Some(last) = remains.iter().rposition(|byte| *byte != 0) {
+        if let Some(last) = without_trailing_zeros(remains).len().checked_sub(1) {
             tracing::warn!(path = %self.path.display(), position = self.end, bytes = last + 1,
                 "discarding an incomplete append at the end of the log");
             let from = self.end - self.tail.len() as u64;
@@ -264,6 +264,13 @@ fn padded_buffer<D: Disk>(disk: &D, bytes: &[u8]) -> FrozenBuf {
     buffer.freeze()
 }
 
+/// Compares whole blocks first, because most of a preallocated file is zeros.
+fn without_trailing_zeros(bytes: &[u8]) -> &[u8] {
+    let zero_blocks = bytes.rchunks_exact(BLOCK).take_while(|block| **block == [0; BLOCK]).count();
+    let rest = &bytes[..bytes.len() - zero_blocks * BLOCK];
+    &rest[..rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
+}
+
 fn too_large(path: &Path) -> StorageError {
     StorageError::InvalidConfig(format!("{}: record log is too large", path.display()))
 }
@@ -353,7 +360,7 @@ fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageEr
         at += len;
         next_sequence += 1;
     }
-    let later = (at..content.len()).find(|later| {
+    let later = (at..without_trailing_zeros(content).len()).find(|later| {
         content[*later] == GROUP_MAGIC[0]
             && group_at(&content[*later..]).is_some_and(|(sequence, _)| sequence >= next_sequence)
     });

@@ -142,7 +142,7 @@ impl Change {
                     if survives() {
                         let at = *pos as usize + i * SECTOR;
                         if content.len() < at + sector.len() {
-                            content.resize(at + sector.len(), 0);
+                            set_len(content, at + sector.len());
                         }
                         content[at..at + sector.len()].copy_from_slice(sector);
                     }
@@ -150,11 +150,17 @@ impl Change {
             }
             Change::SetLen(len) => {
                 if survives() {
-                    content.resize(*len as usize, 0);
+                    set_len(content, *len as usize);
                 }
             }
         }
     }
+}
+
+/// `Vec::resize` writes one byte at a time in an unoptimized build.
+fn set_len(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
 }
 
 impl State {

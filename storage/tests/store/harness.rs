@@ -75,7 +75,7 @@ pub fn batch(
     let mut builder = BatchBuilder::new(options);
     for i in 0..records {
         let mut value = (first_value + i as u64).to_be_bytes().to_vec();
-        value.resize(value_bytes.max(8), (first_value + i as u64) as u8);
+        value.append(&mut vec![(first_value + i as u64) as u8; value_bytes.saturating_sub(8)]);
         builder.append(timestamp + i as i64, None, Some(&value), &[]);
     }
     builder.build().unwrap().to_vec()
