@@ -31,8 +31,17 @@ pub(crate) struct Demand<'a> {
     pub admitted_up_to: usize,
     /// The size beyond which the reserve is not available. It bounds the pool over restarts, each of which renews the reserve.
     pub size_max: usize,
-    /// The group that will hold the memory, if [`Reserve::credit`] is told of its releases.
+    /// The group that will hold the memory, if its releases are credited.
     pub group_id: Option<&'a str>,
+}
+
+/// What a group holds of a pool, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Holding {
+    /// Now.
+    pub bytes: usize,
+    /// The most that open transactions may add to it.
+    pub promised_bytes: usize,
 }
 
 /// The reserve of one pool.
@@ -43,43 +52,57 @@ pub(crate) struct Reserve(RefCell<Ledger>);
 #[derive(Debug, Default)]
 struct Ledger {
     /// What each principal has added since the pool was last less than half full.
-    added: BTreeMap<Principal, Account>,
+    accounts: BTreeMap<Principal, Account>,
     /// The part of the reserve that is in use.
     drawn: usize,
 }
 
 #[derive(Debug, Default)]
 struct Account {
-    bytes: usize,
-    /// Parts of `bytes`, by the hash of a group id: ids can be 32 KiB long.
-    by_group: BTreeMap<u64, usize>,
+    added: usize,
+    /// Parts of `added`, by the hash of a group id: ids can be 32 KiB long.
+    by_group: BTreeMap<u64, GroupCharge>,
 }
 
-fn hash(group_id: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(group_id)
+#[derive(Debug)]
+struct GroupCharge {
+    added: usize,
+    /// The smallest size that the group has had since the principal first added to it.
+    baseline: usize,
 }
 
 impl Reserve {
     /// Whether the demand fits in the pool or in the principal's allowance. If so, it is counted. Anonymous clients have no allowance.
-    pub fn admits(&self, principal: Option<&Principal>, demand: Demand<'_>) -> bool {
+    ///
+    /// `holding` gives the size of the demand's group, by which the principal is credited with what the group has released. It may decline if it was asked
+    /// before in the same request, and is not called while the pool is less than half full.
+    pub fn admits(
+        &self,
+        principal: Option<&Principal>,
+        demand: Demand<'_>,
+        holding: impl FnOnce() -> Option<Holding>,
+    ) -> bool {
         let Demand { bytes, used, limit, admitted_up_to, size_max, group_id } = demand;
-        let Ledger { added, drawn } = &mut *self.0.borrow_mut();
+        let Ledger { accounts, drawn } = &mut *self.0.borrow_mut();
         if used < limit / 2 {
-            added.clear();
+            accounts.clear();
         }
-        *drawn = used.saturating_sub(limit).min(*drawn);
         let needed = used + bytes;
         let fits = bytes == 0 || needed <= admitted_up_to;
         let is_tracked = |principal: &&Principal| {
             bytes > 0
                 && needed >= limit / 2
                 && **principal != Principal::anonymous()
-                && (added.len() < PRINCIPALS_MAX || added.contains_key(principal))
+                && (accounts.len() < PRINCIPALS_MAX || accounts.contains_key(principal))
         };
         let Some(principal) = principal.filter(is_tracked) else { return fits };
+        let account = accounts.entry(principal.clone()).or_default();
+        let group = group_id.map(|id| BuildHasherDefault::<DefaultHasher>::default().hash_one(id));
+        let released = group.and_then(|group| Some(account.credit(group, holding()?))).unwrap_or(0);
+        *drawn = drawn.saturating_sub(released).min(used.saturating_sub(limit));
+        let added = account.added.saturating_add(bytes);
         if !fits {
-            let total = added.get(principal).map_or(0, |account| account.bytes).saturating_add(bytes);
-            if total > limit / ALLOWANCE_DIVISOR
+            if added > limit / ALLOWANCE_DIVISOR
                 || *drawn + bytes > limit / RESERVE_DIVISOR
                 || needed > size_max
             {
@@ -87,25 +110,26 @@ impl Reserve {
             }
             *drawn += bytes;
         }
-        let Account { bytes: total, by_group } = added.entry(principal.clone()).or_default();
-        *total = total.saturating_add(bytes);
-        if let Some(group) =
-            group_id.map(hash).filter(|group| by_group.len() < GROUPS_MAX || by_group.contains_key(group))
-        {
-            *by_group.entry(group).or_default() += bytes;
+        account.added = added;
+        if let Some(charge) = group.and_then(|group| account.by_group.get_mut(&group)) {
+            charge.added += bytes;
         }
         true
     }
+}
 
-    /// Credits the principal with what it has added to a group beyond the group's current size in this pool: that much has been released.
-    pub fn credit(&self, principal: &Principal, group_id: &str, group_bytes: impl FnOnce() -> usize) {
-        let Ledger { added, drawn } = &mut *self.0.borrow_mut();
-        let Some(account) = added.get_mut(principal) else { return };
-        let Some(in_group) = account.by_group.get_mut(&hash(group_id)) else { return };
-        let released = in_group.saturating_sub(group_bytes());
-        *in_group -= released;
-        account.bytes -= released;
-        *drawn = drawn.saturating_sub(released);
+impl Account {
+    /// Takes back what was added to a group beyond the group's growth, and returns how much that is.
+    fn credit(&mut self, group: u64, holding: Holding) -> usize {
+        if self.by_group.len() >= GROUPS_MAX && !self.by_group.contains_key(&group) {
+            return 0;
+        }
+        let charge = self.by_group.entry(group).or_insert(GroupCharge { added: 0, baseline: holding.bytes });
+        charge.baseline = charge.baseline.min(holding.bytes);
+        let released = charge.added.saturating_sub(holding.bytes - charge.baseline + holding.promised_bytes);
+        charge.added -= released;
+        self.added -= released;
+        released
     }
 }
 
@@ -120,6 +144,8 @@ mod tests {
     struct Pool {
         reserve: Reserve,
         used: usize,
+        /// By user, each of whom has one group.
+        held: BTreeMap<String, usize>,
     }
 
     impl Pool {
@@ -133,7 +159,10 @@ mod tests {
                 size_max: 2 * LIMIT,
                 group_id: Some(user),
             };
-            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand);
+            let held = self.held.entry(user.to_owned()).or_default();
+            let holding = || Some(Holding { bytes: *held, promised_bytes: 0 });
+            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand, holding);
+            *held += 10 * usize::from(is_admitted);
             self.used += 10 * usize::from(is_admitted);
             is_admitted
         }
@@ -169,15 +198,16 @@ mod tests {
 
     #[test]
     fn a_principal_that_releases_what_it_adds_is_never_locked_out() {
-        let mut pool = Pool::default();
-        for _ in 0..1_000 {
-            pool.reserve.credit(&Principal::user("steady"), "steady", || 0);
-            assert!(pool.add("steady") && pool.add("steady"));
-            pool.used -= 20;
-            pool.reserve.credit(&Principal::user("greedy"), "greedy", || pool.used);
-            pool.add("greedy");
+        for established in [0, 3 * ALLOWANCE] {
+            let mut pool = Pool { used: established, ..Pool::default() };
+            for _ in 0..1_000 {
+                pool.held.insert("steady".to_owned(), established);
+                assert!(pool.add("steady") && pool.add("steady"));
+                pool.used -= 20;
+                pool.add("greedy");
+            }
+            assert_eq!(pool.used, LIMIT);
         }
-        assert_eq!(pool.used, LIMIT);
     }
 
     #[test]

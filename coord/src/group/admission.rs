@@ -8,6 +8,7 @@ use super::classic::{ClassicGroup, ClassicGroupState};
 use super::coordinator::GroupCoordinator;
 use super::either::Group;
 use super::memory::{self, Claimant, Growth, Pool};
+use crate::reserve::Holding;
 
 /// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with every commit.
 const SHORT_METADATA_BYTES: usize = 64;
@@ -18,6 +19,8 @@ pub(super) struct CommitClaim<'a> {
     is_transactional: bool,
     record_bytes: usize,
     offset_bytes: usize,
+    /// Whether room was asked for before, by pool.
+    has_asked: [bool; Pool::ALL.len()],
     /// The topic of the latest new offset; its cost and that of the group are claimed.
     topic: Option<&'a str>,
 }
@@ -36,22 +39,43 @@ impl GroupCoordinator {
         self.memory.set(Pool::Members, self.groups.member_bytes());
     }
 
-    fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
-        self.admits_more(pool, 0, growth, group_id)
+    fn claimant<'a>(&'a self, group_id: &'a str) -> Claimant<'a> {
+        Claimant { principal: self.principal.as_ref(), group_id, claimed_bytes: 0, is_permanent: false }
     }
 
-    fn admits_more(&self, pool: Pool, claimed_bytes: usize, growth: Growth, group_id: &str) -> bool {
-        let claimant = Claimant { principal: self.principal.as_ref(), group_id, claimed_bytes };
-        match pool {
-            Pool::Members => self.memory.shard.credit(pool, claimant, || {
-                self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id))
-            }),
-            Pool::PendingOffsets if claimed_bytes == 0 => {
-                self.memory.shard.credit(pool, claimant, || self.pending.group_bytes(group_id));
+    /// What a group holds of a pool. For offsets this visits each of them, so a request must ask only once.
+    fn holding(&self, pool: Pool, group_id: &str) -> Holding {
+        let (bytes, promised_bytes) = match pool {
+            Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
+            Pool::PendingOffsets => (self.pending.group_bytes(group_id), 0),
+            Pool::Offsets => {
+                let own = if self.groups.contains_key(group_id) { memory::group_bytes(group_id) } else { 0 };
+                (own + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
             }
-            Pool::PendingOffsets | Pool::Offsets => {}
-        }
-        self.memory.shard.admits(pool, growth, claimant, self.now.monotonic)
+        };
+        Holding { bytes, promised_bytes }
+    }
+
+    fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
+        let claimant = Claimant { is_permanent: pool == Pool::Offsets, ..self.claimant(group_id) };
+        self.memory.shard.admits(
+            pool,
+            growth,
+            claimant,
+            || Some(self.holding(pool, group_id)),
+            self.now.monotonic,
+        )
+    }
+
+    /// Whether one more partition of a commit fits. The offsets of a transaction are released if it aborts.
+    fn admits_offset(&self, claim: &mut CommitClaim<'_>, pool: Pool, growth: Growth, group_id: &str) -> bool {
+        let claimed_bytes = if pool == Pool::Offsets { claim.offset_bytes } else { claim.record_bytes };
+        let claimant =
+            Claimant { claimed_bytes, is_permanent: !claim.is_transactional, ..self.claimant(group_id) };
+        // Once the request has been granted something, the group's size no longer matches what was charged for it.
+        let is_first = !std::mem::replace(&mut claim.has_asked[pool as usize], true);
+        let holding = || is_first.then(|| self.holding(pool, group_id));
+        self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
     }
 
     /// Whether members may grow by this much, and their group be created if it does not exist.
@@ -127,7 +151,7 @@ impl GroupCoordinator {
         }
         // Retriable: other transactions end soon.
         if claim.is_transactional
-            && !self.admits_more(Pool::PendingOffsets, claim.record_bytes, Growth::New(own_bytes), group_id)
+            && !self.admits_offset(claim, Pool::PendingOffsets, Growth::New(own_bytes), group_id)
         {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -146,7 +170,7 @@ impl GroupCoordinator {
             }
         };
         let growth = if committed.is_some() { Growth::Existing(bytes) } else { Growth::New(bytes) };
-        if bytes > 0 && !self.admits_more(Pool::Offsets, claim.offset_bytes, growth, group_id) {
+        if bytes > 0 && !self.admits_offset(claim, Pool::Offsets, growth, group_id) {
             return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
         (claim.record_bytes, claim.offset_bytes) = (record_bytes, claim.offset_bytes + bytes);
@@ -265,6 +289,21 @@ mod tests {
         harness.principal = Some(Principal::user("greedy"));
         let more = harness.commit_in_transaction(9_001, &Commit::default());
         assert_eq!(more, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    }
+
+    #[test]
+    fn aborted_offsets_do_not_use_up_a_principal_s_reserve() {
+        let memory = Rc::new(GroupMemory::new(4 * SHARD_BYTES));
+        let mut harness = limited(Harness::new(), &memory);
+        harness.principal = Some(Principal::user("greedy"));
+        let commit = |partition| harness.commit(&Commit { partition, ..Commit::default() });
+        assert_eq!(fill(ErrorCode::NONE, commit), Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
+        harness.principal = Some(Principal::user("steady"));
+        for _ in 0..100 {
+            let own = Commit { group_id: "own", ..Commit::default() };
+            assert_eq!(harness.commit_in_transaction(1, &own), ErrorCode::NONE);
+            harness.end_transaction(1, false);
+        }
     }
 
     #[test]

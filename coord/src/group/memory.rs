@@ -9,7 +9,7 @@ use std::rc::Rc;
 use storage::clock::MonotonicMs;
 use tracing::warn;
 
-use crate::reserve::{Demand, Reserve};
+use crate::reserve::{Demand, Holding, Reserve};
 use crate::security::Principal;
 
 /// Existing members and offsets may grow until a pool holds this multiple of its limit, so that new ones are rejected first.
@@ -104,6 +104,8 @@ pub(super) struct Claimant<'a> {
     pub group_id: &'a str,
     /// What the same request has been granted before. The pool does not hold it yet.
     pub claimed_bytes: usize,
+    /// Whether the memory is normally kept, so that its release need not be credited.
+    pub is_permanent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -153,22 +155,16 @@ impl GroupMemory {
         self.pools[pool as usize].rejections.get()
     }
 
-    /// Credits the claimant with what its group has released, given the group's current size in the pool.
-    pub(super) fn credit(&self, pool: Pool, claimant: Claimant<'_>, group_bytes: impl FnOnce() -> usize) {
-        if let Some(principal) = claimant.principal {
-            self.pools[pool as usize].reserve.credit(principal, claimant.group_id, group_bytes);
-        }
-    }
-
     /// Whether the pool or the claimant's reserve has room. A rejection is counted and logged.
     pub(super) fn admits(
         &self,
         pool: Pool,
         growth: Growth,
         claimant: Claimant<'_>,
+        holding: impl FnOnce() -> Option<Holding>,
         now: MonotonicMs,
     ) -> bool {
-        let Claimant { principal, group_id, claimed_bytes } = claimant;
+        let Claimant { principal, group_id, claimed_bytes, is_permanent } = claimant;
         let usage = &self.pools[pool as usize];
         let (used, limit) = (usage.bytes.get() + claimed_bytes, self.limit_bytes(pool));
         let (bytes, admitted_up_to) = match growth {
@@ -176,11 +172,12 @@ impl GroupMemory {
             Growth::Existing(bytes) => (bytes, limit * GROWTH_FACTOR),
         };
         let size_max = limit * (GROWTH_FACTOR + 1);
-        let credited = (pool != Pool::Offsets).then_some(group_id);
-        if usage
-            .reserve
-            .admits(principal, Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited })
-        {
+        let credited = (!is_permanent).then_some(group_id);
+        if usage.reserve.admits(
+            principal,
+            Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
+            holding,
+        ) {
             return true;
         }
         usage.rejections.set(usage.rejections.get() + 1);

@@ -70,6 +70,7 @@ impl MemoryUsage {
                 size_max: limit.saturating_mul(2),
                 group_id: None,
             },
+            || None,
         )
     }
 }

@@ -34,13 +34,7 @@ impl PendingOffsets {
 
     /// The part of [`bytes`](Self::bytes) that belongs to one group.
     pub(in crate::group) fn group_bytes(&self, group_id: &str) -> usize {
-        let topics = self.offsets.group(group_id).into_iter().flatten();
-        topics
-            .map(|(topic, partitions)| {
-                memory::topic_bytes(topic)
-                    + partitions.values().map(|all| all.bytes(group_id, topic)).sum::<usize>()
-            })
-            .sum()
+        self.offsets.group_bytes(group_id)
     }
 
     /// Those of a group, if it has any.

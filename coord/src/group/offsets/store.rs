@@ -86,6 +86,17 @@ impl<V: Footprint> ByPartition<V> {
         self.bytes
     }
 
+    /// The part of [`bytes`](Self::bytes) that belongs to one group.
+    pub(in crate::group) fn group_bytes(&self, group_id: &str) -> usize {
+        let topics = self.group(group_id).into_iter().flatten();
+        topics
+            .map(|(topic, partitions)| {
+                memory::topic_bytes(topic)
+                    + partitions.values().map(|value| value.bytes(group_id, topic)).sum::<usize>()
+            })
+            .sum()
+    }
+
     /// How many there are.
     pub fn len(&self) -> usize {
         self.count
