@@ -118,6 +118,8 @@ struct Place {
     hit: BTreeSet<TopicIdPartition>,
     /// The large batches that it names, each by the offset behind it.
     named: Vec<(TopicIdPartition, Offset)>,
+    /// The partitions that it deletes.
+    deleted: Vec<TopicIdPartition>,
 }
 
 /// Removes what a crash left half-made.
@@ -175,10 +177,9 @@ impl<D: Disk> Scan<D> {
             });
         }
         let seq = place.header.seq;
-        let is_hit = |partition| self.hit.get(partition).is_some_and(|from| *from <= seq);
         let entries = entries
             .iter()
-            .filter(|entry| entry.is_intact && !is_hit(&entry.partition))
+            .filter(|entry| entry.is_intact && !self.is_hit(&entry.partition, seq))
             .filter_map(|entry| {
                 let location =
                     Location { start: entry.payload_start as u32, len: entry.payload_bytes as u32 };
@@ -201,6 +202,18 @@ impl<D: Disk> Scan<D> {
         self.pending
             .iter()
             .flat_map(|place| place.named.iter().map(|(id, end)| (place.header.seq, *id, *end)))
+    }
+
+    /// The partition deletions among the entries to come, in order.
+    pub fn deletions(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition)> {
+        let all =
+            self.pending.iter().flat_map(|place| place.deleted.iter().map(|id| (place.header.seq, *id)));
+        all.filter(|(seq, id)| !self.is_hit(id, *seq))
+    }
+
+    /// Whether an entry of the partition is damaged in commit `seq` or before it.
+    fn is_hit(&self, partition: &TopicIdPartition, seq: CommitSeq) -> bool {
+        self.hit.get(partition).is_some_and(|from| *from <= seq)
     }
 
     /// Acknowledged commits that are damaged or missing. Empty on a healthy disk, whatever crashed.
@@ -451,11 +464,13 @@ fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place 
     let is_hit = |entry: &&format::EntryView| !entry.is_intact || entry.header.is_none();
     let hit = entries.iter().filter(is_hit).map(|entry| entry.partition).collect();
     let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
+    let deletions = headers.clone().filter(|entry| entry.kind == EntryKind::PartitionDeleted);
+    let deleted = deletions.map(|entry| entry.partition).collect();
     let named = headers
         .filter(|entry| entry.kind == EntryKind::BatchInSegment)
         .map(|entry| (entry.partition, entry.last_offset.next()))
         .collect();
-    Place { file, pos, header, is_whole, is_listed, hit, named }
+    Place { file, pos, header, is_whole, is_listed, hit, named, deleted }
 }
 
 /// Reads a file in large pieces.

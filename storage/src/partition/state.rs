@@ -124,7 +124,7 @@ pub(crate) struct LogFields {
     pub unsynced: Unsynced,
     /// The commit that last touched this log.
     pub last_commit: u64,
-    /// Up to this commit the journal has nothing to add to the segments; 0 if the log was never truncated.
+    /// Up to this commit the journal has nothing to add to the segments; 0 if the log was never truncated or recreated.
     pub journal_from: u64,
     /// Batches were appended behind a gap: what the segments hold behind the checkpoint may not be all that continues the log.
     pub has_gaps: bool,

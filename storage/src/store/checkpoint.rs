@@ -62,7 +62,7 @@ pub(crate) struct PartitionCheckpoint {
     pub undo: Vec<Undo>,
     /// Those that were aborted, as far as no closed segment tells of them.
     pub aborted: Vec<Aborted>,
-    /// Up to this commit the journal has nothing to add; 0 if that does not matter. What was cut off must not come back from there.
+    /// Up to this commit the journal has nothing to add; 0 if that does not matter. What was truncated or deleted must not come back from there.
     pub journal_from: u64,
     /// What the segments hold behind this is to be removed: the log was truncated here, and a crash may have come between.
     pub is_truncated: bool,

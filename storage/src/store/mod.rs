@@ -12,7 +12,7 @@
 //! | `flusher`, `together` | rounds of flushing; many logs synced with the file system as a whole |
 //! | `large_batches` | large batches, written straight to segments |
 //! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
-//! | `recovery` | from checkpoints, segments and journal to logs that can be served |
+//! | `recovery`, `journal_summary` | from checkpoints, segments and journal to logs that can be served |
 //! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
 //! | `compaction` | which log is compacted next |
 //! | `unstable` | logs with transactions that have not ended |
@@ -30,6 +30,7 @@ mod compaction;
 pub(crate) mod config;
 pub(crate) mod disk_gates;
 pub(crate) mod flusher;
+mod journal_summary;
 pub(crate) mod large_batches;
 mod layout;
 mod moved;

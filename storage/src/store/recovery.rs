@@ -1,7 +1,7 @@
 //! Opening a store: checkpoints, segments, journals, in this order, until all that was acknowledged can be served.
 //!
 //! 1. The checkpoints say up to where each partition is safe in segments. What lies behind that in the files is checked by CRC and taken over as
-//!    far as it continues the log.
+//!    far as it continues the log. A partition that the journal records as deleted is opened without its former files and entries.
 //! 2. The journal's entries are applied in the order of their commits; what a log has already is skipped, a gap takes the partition offline.
 //! 3. What fits into memory stays there, in the journal and dirty, as if it had been appended just now, and the flusher brings it into segments when it
 //!    would do that anyway: with thousands of partitions that takes longer than all the rest. If it is too much, or if the journal is damaged or has
@@ -15,7 +15,7 @@ use crate::{
     error::StorageError,
     journal::{CommitSeq, EntryKind, Scan, ScannedEntry},
     partition::{
-        directory::{METADATA_FILE, remove_directory},
+        directory::{METADATA_FILE, metadata_in, remove_directory},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
         recover::LogFault,
@@ -25,9 +25,10 @@ use crate::{
     },
     store::{
         cache::{CommitCache, LogIndex},
-        checkpoint::{Checkpoints, PartitionCheckpoint},
+        checkpoint::Checkpoints,
         config::{RecoveryReport, TopicStatus},
         flusher::flush_log_set,
+        journal_summary::JournalSummary,
         shared::Shared,
         together,
     },
@@ -44,36 +45,11 @@ const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
 
-/// The last large batch of each partition that the journals name.
-#[derive(Debug, Default)]
-pub(crate) struct NamedBatches {
-    /// Its commit, and the offset behind it.
-    last: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
-    is_damaged: bool,
-}
-
-impl NamedBatches {
-    pub fn of<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
-        let mut named = Self::default();
-        for scan in scans {
-            named.last.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
-            named.is_damaged |= scan.damage().iter().any(|damage| !damage.is_complete);
-        }
-        named
-    }
-
-    /// Up to where a log is known to be in its segments; the journal holds the rest. Nobody knows if commits are lost.
-    fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
-        let named = self.last.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
-        (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
-    }
-}
-
 /// Opens all logs of the table with what checkpoints and segments hold.
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &Checkpoints,
-    named: &NamedBatches,
+    journal: &JournalSummary,
     report: &mut RecoveryReport,
 ) -> Result<(), StorageError> {
     let names = match shared.disk.list(&shared.topics_dir()).await {
@@ -83,7 +59,7 @@ pub(crate) async fn recover_logs<D: Disk>(
     };
     let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
     for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
-        recover_some(shared, logs, &names, checkpoints, named, report).await?;
+        recover_some(shared, logs, &names, checkpoints, journal, report).await?;
     }
     Ok(())
 }
@@ -93,7 +69,7 @@ async fn recover_some<D: Disk>(
     logs: &[Rc<LogInner<D>>],
     names: &AHashSet<String>,
     checkpoints: &Checkpoints,
-    named: &NamedBatches,
+    journal: &JournalSummary,
     report: &mut RecoveryReport,
 ) -> Result<(), StorageError> {
     let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
@@ -105,8 +81,18 @@ async fn recover_some<D: Disk>(
     let mut opening = stream::iter(looked_into)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);
-            let proven_end = checkpoint.and_then(|checkpoint| named.proven_end(&log.id, checkpoint));
-            let outcome = log.recover(checkpoint, directory, proven_end, is_clean).await;
+            let deletion = journal.deletion(&log.id, checkpoint);
+            let is_discarded = deletion.is_some_and(|deletion| !deletion.keeps_files);
+            let checkpoint = checkpoint.filter(|_| !is_discarded);
+            let recovered = async {
+                let directory = if is_discarded { discard(&log, directory).await? } else { directory };
+                let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
+                log.recover(checkpoint, directory, proven_end, is_clean).await
+            };
+            let outcome = recovered.await;
+            if let Some(deletion) = deletion {
+                log.state.borrow_mut().recreated_after(deletion.commit.0);
+            }
             shared.files.remove_log(log.index);
             (log, checkpoint, outcome)
         })
@@ -128,6 +114,20 @@ async fn recover_some<D: Disk>(
         }
     }
     together::sync_recovered(shared, &unsynced).await
+}
+
+/// Removes the directory of a deleted log. Returns it instead if it does not belong to that log.
+async fn discard<D: Disk>(
+    log: &LogInner<D>,
+    found: Option<Surveyed>,
+) -> Result<Option<Surveyed>, StorageError> {
+    let directory = log.directory();
+    let metadata = found.as_ref().and_then(|found| found.content.as_deref());
+    if metadata.map(|bytes| metadata_in(&directory, bytes)).transpose()? != Some(log.id.topic_id) {
+        return Ok(found);
+    }
+    remove_directory(&log.shared.disk, &directory, log.id.topic_id).await?;
+    Ok(None)
 }
 
 /// Applies journals to the logs of a store that is being opened.
@@ -171,7 +171,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.commit = commit.seq.0;
             self.sequence = if self.report.is_migrating { self.sequence + 1 } else { commit.seq.0 };
             for entry in commit.entries {
-                self.apply_entry(entry).await?;
+                self.apply_entry(entry)?;
             }
             // A copy: a slice would keep a larger piece of the file in memory.
             let data = Bytes::copy_from_slice(&commit.bytes);
@@ -264,7 +264,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         Ok(())
     }
 
-    async fn apply_entry(&mut self, entry: ScannedEntry) -> Result<(), StorageError> {
+    fn apply_entry(&mut self, entry: ScannedEntry) -> Result<(), StorageError> {
         let header = entry.header;
         assert!(header.base_offset <= header.last_offset, "the journal takes no other entry: {header:?}");
         let Some(log) = self.shared.log_by_id(&header.partition) else {
@@ -292,7 +292,8 @@ impl<'a, D: Disk> Replay<'a, D> {
             EntryKind::HighWatermark => {
                 log.state.borrow_mut().high_watermark_found(header.base_offset);
             }
-            EntryKind::PartitionDeleted => self.reset(&log).await?,
+            // Applied before the log was opened, and skipped above.
+            EntryKind::PartitionDeleted => {}
             EntryKind::Truncate => {
                 let why = format!(
                     "the journal contains a truncation to offset {}, which this version does not support",
@@ -380,18 +381,6 @@ impl<'a, D: Disk> Replay<'a, D> {
                 return Err(StorageError::UnknownPartition { id: *id });
             }
         }
-        Ok(())
-    }
-
-    /// The partition was deleted here and is wanted again: it begins anew.
-    async fn reset(&mut self, log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
-        self.shared.files.remove_log(log.index);
-        remove_directory(&self.shared.disk, &log.directory(), log.id.topic_id).await?;
-        log.state.borrow_mut().begun_anew();
-        log.findings.take();
-        // What its former life lacks is of no interest.
-        self.faults.remove(&log.index);
-        self.salvage.remove(&log.index);
         Ok(())
     }
 }

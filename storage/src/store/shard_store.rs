@@ -17,9 +17,11 @@ use crate::{
         checkpoint::Checkpoints,
         checkpoint_log::CheckpointLog,
         config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
-        flusher, large_batches,
+        flusher,
+        journal_summary::JournalSummary,
+        large_batches,
         layout::Layout,
-        recovery::{NamedBatches, Replay, recover_logs, release},
+        recovery::{Replay, recover_logs, release},
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -108,8 +110,8 @@ impl<D: Disk> ShardStore<D> {
             }
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;
-        let named = NamedBatches::of(old_scans.iter().chain([&scan]));
-        recover_logs(&shared, &checkpoints, &named, &mut report).await?;
+        let summary = JournalSummary::of(old_scans.iter().chain([&scan]));
+        recover_logs(&shared, &checkpoints, &summary, &mut report).await?;
         let mut replay = Replay::new(&shared, &mut report);
         for old_scan in &mut old_scans {
             replay.apply(old_scan).await?;

@@ -20,6 +20,7 @@ mod large;
 mod linked_backup;
 mod moved;
 mod producer_limit;
+mod recreated;
 mod recycled;
 mod replica;
 mod shards;

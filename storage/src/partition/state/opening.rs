@@ -1,6 +1,6 @@
 //! What changes a log's state while its store is being opened: first the checkpoint, then the segments, then the journal.
 
-use super::{LogFields, LogState};
+use super::LogState;
 use crate::{
     partition::{
         index::{IndexedBatch, SegmentIndex},
@@ -92,11 +92,9 @@ impl LogState {
         log.check();
     }
 
-    /// The journal says that the partition was deleted, and it is wanted again: it begins anew.
-    pub fn begun_anew(&mut self) {
-        let LogFields { is_dirty, last_commit, high_watermark_mode, .. } = self.log;
-        let config = self.log.config.clone();
-        self.log = LogFields { is_dirty, last_commit, high_watermark_mode, config, ..LogFields::default() };
+    /// An earlier log of this partition was deleted in `commit`: journal entries up to there are not replayed.
+    pub fn recreated_after(&mut self, commit: u64) {
+        self.log.journal_from = commit;
     }
 
     /// All that the journal holds of the log was brought into segments, and the journal begins anew.

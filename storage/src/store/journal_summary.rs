@@ -1,0 +1,58 @@
+//! What recovery needs to know about the journal before it opens a partition's segments.
+
+use crate::{
+    disk::Disk,
+    journal::{CommitSeq, Scan},
+    store::checkpoint::PartitionCheckpoint,
+    types::{Offset, TopicIdPartition},
+};
+use std::collections::BTreeMap;
+
+/// The last large batch and the last deletion of each partition, among the commits that will be replayed.
+#[derive(Debug, Default)]
+pub(crate) struct JournalSummary {
+    /// The commit that names the batch, and the batch's end offset.
+    large_batches: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
+    deletions: BTreeMap<TopicIdPartition, CommitSeq>,
+    is_damaged: bool,
+}
+
+/// The deletion of a partition that is assigned to this broker again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Deletion {
+    /// Entries up to this commit belong to the deleted log.
+    pub commit: CommitSeq,
+    /// A later commit names a large batch. The deletion was therefore completed, the directory and the checkpoint belong to the new
+    /// log, and the journal alone cannot restore it. Otherwise they may belong to either log, and the journal holds all of the new one.
+    pub keeps_files: bool,
+}
+
+impl JournalSummary {
+    pub fn of<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
+        let mut summary = Self::default();
+        for scan in scans {
+            summary.large_batches.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
+            summary.deletions.extend(scan.deletions().map(|(commit, id)| (id, commit)));
+            summary.is_damaged |= scan.damage().iter().any(|damage| !damage.is_complete);
+        }
+        summary
+    }
+
+    /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if commits are lost.
+    pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
+        let named = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
+        (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
+    }
+
+    /// The partition's last deletion, unless `checkpoint` already excludes that commit from replay.
+    pub fn deletion(
+        &self,
+        id: &TopicIdPartition,
+        checkpoint: Option<&PartitionCheckpoint>,
+    ) -> Option<Deletion> {
+        let journal_from = checkpoint.map_or(0, |checkpoint| checkpoint.journal_from);
+        let commit = *self.deletions.get(id).filter(|commit| commit.0 > journal_from)?;
+        let keeps_files = self.large_batches.get(id).is_some_and(|(named, _)| *named > commit);
+        Some(Deletion { commit, keeps_files })
+    }
+}
