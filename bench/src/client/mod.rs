@@ -18,5 +18,5 @@ mod transport;
 pub use brokers::{Brokers, CLIENT_ID, REQUEST_TIMEOUT, Reached, connect_to_broker};
 pub use kafka_client::Topic;
 pub use socket::{FrameReader, Socket};
-pub use topic::{ensure_topic, is_leaderless, leaders, list_offsets};
+pub use topic::{ensure_topic, leaders, list_offsets};
 pub use transport::{Client, Connection, FramedSocket, TransactionalProducer};

@@ -18,14 +18,12 @@ pub async fn ensure_topic(
     partitions: u32,
 ) -> Result<(Topic, Reached), ClientError> {
     let client = brokers.client_with_retry_timeout(CREATION_TIMEOUT);
-    let is_missing = |error: &ClientError| matches!(error, ClientError::NoSuchTopic { .. });
     match client.topic(name, false).await {
-        Err(error) if is_missing(&error) => create_topic(&client, name, partitions).await?,
-        Err(error) if !is_leaderless(&error) => return Err(error),
+        Err(ClientError::NoSuchTopic { .. }) => create_topic(&client, name, partitions).await?,
+        Err(error) if !error.is_leaderless() => return Err(error),
         _ => {}
     }
-    let attempt = async || topic_with_leaders(&client, name).await;
-    let topic = client.retry(attempt, |error| is_missing(error) || is_leaderless(error)).await?;
+    let topic = client.await_leaders(name).await?;
     Ok((topic, brokers.settings(&client).await?))
 }
 
@@ -36,23 +34,6 @@ async fn create_topic(client: &Client, name: &str, partitions: u32) -> Result<()
         Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Fails unless the topic has partitions, and each has a live leader.
-async fn topic_with_leaders(client: &Client, name: &str) -> Result<Topic, ClientError> {
-    let topic = client.topic(name, false).await?;
-    let live = client.cached_brokers();
-    let offline = topic.partitions.iter().find(|partition| !live.contains_key(&partition.leader));
-    match offline.map(|partition| partition.index).or(topic.partitions.is_empty().then_some(0)) {
-        Some(index) => Err(ClientError::UnknownBroker { id: client.leader(&topic, index).await? }),
-        None => Ok(topic),
-    }
-}
-
-/// Whether a partition has no leader, or its leader does not know of it yet. Both are normal just after a topic was created.
-pub fn is_leaderless(error: &ClientError) -> bool {
-    matches!(error, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
-        || matches!(error.code(), Some(ErrorCode::LEADER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER))
 }
 
 /// The leaders' broker ids by partition index; -1 for an offline partition.

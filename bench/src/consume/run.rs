@@ -21,8 +21,8 @@ use super::tally::{Checks, Fetched, PartitionTally, next_offset};
 use super::verification::Verification;
 use super::{FetchArgs, Start};
 use crate::client::{
-    Brokers, CLIENT_ID, Client, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker,
-    is_leaderless, leaders, list_offsets,
+    Brokers, CLIENT_ID, Client, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker, leaders,
+    list_offsets,
 };
 use crate::clock::Clock;
 use crate::crew::Seconds;
@@ -157,7 +157,8 @@ impl ConsumerSetup {
         }
         let spec =
             if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest };
-        let (topic, latest) = client.retry(async || self.offsets(&client, spec).await, is_leaderless).await?;
+        let (topic, latest) =
+            client.retry(async || self.offsets(&client, spec).await, ClientError::is_leaderless).await?;
         let (mut positions, ends) = match self.start {
             Start::Tail => (latest, None),
             Start::Beginning => {

@@ -9,7 +9,7 @@
 //! | `connection`, `sasl` | one connection: version negotiation, authentication, requests |
 //! | `client`, `pool` | routing, retries, connection reuse |
 //! | `fan_out` | concurrent requests to several brokers, with partial results |
-//! | `metadata`, `coordinator` | topics, leaders and coordinators |
+//! | `metadata`, `new_topic`, `coordinator` | topics, leaders and coordinators |
 //! | `offsets`, `position`, `produce`, `fetch` | partition data |
 //! | `leaders`, `fetch_round` | cached leaders, and fetches routed with them |
 //! | `consumer` | reading records from assigned partitions, with retries |
@@ -30,6 +30,7 @@ mod fetch_round;
 mod group;
 mod leaders;
 mod metadata;
+mod new_topic;
 mod offsets;
 mod pool;
 mod position;

@@ -132,6 +132,7 @@ blocking! {
     fn brokers() -> ClientResult<BTreeMap<i32, String>>;
     fn topics() -> ClientResult<Vec<Topic>>;
     fn topic(name: &str, auto_create: bool) -> ClientResult<Topic>;
+    fn auto_created_topic(name: &str, auto_create: bool) -> ClientResult<Topic>;
     fn topics_named(names: &[&str]) -> ClientResult<BTreeMap<String, Topic>>;
     fn no_such_topic(name: &str) -> ClientError;
     fn leader(topic: &Topic, partition: i32) -> ClientResult<i32>;

@@ -18,7 +18,6 @@ mod writer;
 use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::path::PathBuf;
-use std::thread::sleep;
 
 use protocol::client::parse_acks;
 use protocol::client::text::printable;
@@ -34,13 +33,10 @@ use super::progress::Progress;
 use super::table::count_text;
 use super::topic::parse_entry;
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, ClientError, RETRY_BACKOFF, Topic};
+use crate::client::{Client, ClientError, Topic};
 
 /// How much is read from a file or pipe at once.
 const INPUT_BYTES: usize = 256 << 10;
-
-/// How often a topic is looked for that the broker may be making: for a second.
-const CREATION_TRIES: u32 = 10;
 
 const EXAMPLES: &str = "\
 Input is treated as text: carriage returns at line ends and a leading byte-order mark are removed, unless --binary is given. \
@@ -176,14 +172,7 @@ fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), Clien
         Err(error) if error.code() == Some(ErrorCode::LEADER_NOT_AVAILABLE) => None,
         outcome => return Ok((outcome?, false)),
     };
-    let mut tries = 0;
-    let topic = loop {
-        tries += 1;
-        match client.topic(&args.topic, nearest.is_some()) {
-            Err(error) if tries < CREATION_TRIES && is_being_made(&error) => sleep(RETRY_BACKOFF),
-            outcome => break outcome?,
-        }
-    };
+    let topic = client.auto_created_topic(&args.topic, nearest.is_some())?;
     if let Some(nearest) = &nearest {
         eprintln!("brokerctl: {}", creation_text(&topic, nearest.as_deref()));
     }
@@ -194,11 +183,6 @@ fn creation_text(topic: &Topic, nearest: Option<&str>) -> String {
     let partitions = count_text(topic.partitions.len(), "partition");
     let hint = nearest.map(|nearest| format!("; did you mean '{}'?", printable(nearest))).unwrap_or_default();
     format!("topic '{}' did not exist and was created with {partitions}{hint}", printable(&topic.name))
-}
-
-fn is_being_made(error: &ClientError) -> bool {
-    let is_missing = matches!(error, ClientError::NoSuchTopic { .. });
-    is_missing || error.code() == Some(ErrorCode::LEADER_NOT_AVAILABLE)
 }
 
 fn read(
