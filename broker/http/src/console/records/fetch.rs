@@ -16,7 +16,7 @@ use crate::console::kafka::Client;
 /// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
 const FETCH_LIMITS: FetchLimits =
     FetchLimits { partition_max_bytes: 256 << 10, max_bytes: 1 << 20, max_wait_ms: 0 };
-/// A batch that becomes larger than this is not opened.
+/// The limit for a decompressed batch. It is lower than brokerctl's, because the console uses the broker's memory.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// How many records are kept of those that are found.
@@ -143,7 +143,8 @@ fn search(
     keep: Keep,
     piece: &mut Piece,
 ) -> Result<bool, BatchError> {
-    // Marks of transactions are no records that anybody has sent.
+    batch.check_crc()?;
+    // Transaction markers are not user records.
     if batch.is_control() {
         return Ok(true);
     }
@@ -170,4 +171,33 @@ fn search(
         }
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    fn read(batch: &[u8]) -> Piece {
+        let records = Some(Records::Borrowed(batch));
+        let data = PartitionData { high_watermark: 1, records, ..Default::default() };
+        let wanted = Wanted { partition: 0, from: 0, until: 1 };
+        piece(&data, wanted, &Filter::default(), Form::Short, Keep::First(10))
+    }
+
+    #[test]
+    fn a_batch_with_a_wrong_checksum_is_reported_and_skipped() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(0, None, Some(b"value"), &[]);
+        let mut batch = builder.build().unwrap().to_vec();
+        let intact = read(&batch);
+        assert_eq!((intact.found.len(), intact.error), (1, None));
+
+        let value = batch.windows(5).position(|bytes| bytes == b"value").unwrap();
+        batch[value] = b'V';
+        let corrupt = read(&batch);
+        assert_eq!((corrupt.found.len(), corrupt.next), (0, 1));
+        assert!(corrupt.error.unwrap().contains("record batch at offset 0"));
+    }
 }
