@@ -15,7 +15,7 @@ LOGS = Path("target/ci")
 # How many jobs of each kind run at once. Suites mostly wait; one build keeps all cores busy.
 SLOTS = {"suite": 3, "build": 1}
 # The tiers of jobs that each word on the command line selects. `default` also takes one rotating job.
-TIERS = {"quick": ["quick"], "default": ["quick", "default"], "all": ["quick", "default", "rotating"]}
+TIERS = {"quick": ["quick"], "default": ["quick", "default"], "all": ["quick", "default", "rotating", "long"]}
 POLL_SECONDS = 0.2
 CLEANUP_SECONDS = 30
 SKIPPED = re.compile(r"^skipped:|^\d+ passed, \d+ failed, [1-9]\d* skipped", re.MULTILINE)

@@ -5,6 +5,7 @@ need_clickhouse() {
   local root=$WORK/clickhouse packages package
   CLICKHOUSE=("$(PATH=$PATH:/usr/sbin command -v clickhouse-server)") && return 0
   if [ ! -d "$root" ]; then
+    [ -z "${CI:-}" ] || apt-cache show clickhouse-server >/dev/null 2>&1 || online apt-get update -qq
     packages=$(apt-get --simulate --no-install-recommends install clickhouse-server 2>/dev/null | awk '/^Inst / { print $2 }') ||
       missing "clickhouse-server (a package of Debian; apt-get update)"
     (

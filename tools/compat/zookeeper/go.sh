@@ -7,7 +7,7 @@ GO_WITHOUT=TestIntegration_DNSHostProviderReconnect
 # go_zookeeper [TESTS]: those that a regular expression names, or all.
 go_zookeeper() {
   need go
-  local status=0 log=$WORK/go-zookeeper.log
+  local status=0 log=$scratch/go-zookeeper.log
   (cd "$here/go" && online go test -c -o "$WORK/go-zookeeper" github.com/go-zookeeper/zk)
   (umask 077; head -c 32 /dev/urandom | base64 >"$scratch/secret")
   ZOOKEEPER_BIN_PATH=$here/bin BROKER_BIN=$(broker_binary) CLUSTER_SECRET=$scratch/secret TMPDIR=$scratch \
@@ -15,6 +15,6 @@ go_zookeeper() {
   [ $status = 0 ] || tail -n 200 "$log"
   # Only whole tests, not their parts.
   awk '/^--- PASS/ { passed++ } /^--- FAIL/ { failed++; print "FAILED go-zookeeper: " $3, $4 }
-    END { if (passed) print "ok go-zookeeper: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed" }' "$log"
+    END { if (passed) print "ok go-zookeeper: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed"; exit !passed }' "$log" || status=1
   return $status
 }

@@ -11,7 +11,7 @@ KAZOO_SLOW="timeout or race_condition or session_loss or session_watcher or barr
 
 kazoo() {
   need_python
-  local packages=$WORK/kazoo status=0 without=$KAZOO_WITHOUT files=("${KAZOO_FILES[@]/#/kazoo.tests.test_}")
+  local packages=$WORK/kazoo log=$scratch/kazoo.log status=0 without=$KAZOO_WITHOUT files=("${KAZOO_FILES[@]/#/kazoo.tests.test_}")
   (
     flock 9
     stamped kazoo "$here/requirements.txt" && exit 0
@@ -23,11 +23,11 @@ kazoo() {
   [ "${1:-}" != quick ] || without+=" or $KAZOO_SLOW"
   BROKER_BIN=$(broker_binary) BROKER_TMP=${BROKER_TMP:-$WORK} ZOOKEEPER_VERSION=3.9.4 ZOOKEEPER_CLUSTER_SIZE=$NODES PYTHONPATH=$packages:$here \
     timeout 900 "$PYTHON" -m pytest -p broker_cluster -p no:cacheprovider --rootdir "$packages" --timeout 120 --tb short --show-capture no --durations 10 -v -k "not ($without)" \
-    --pyargs "${files[@]}" >"$WORK/kazoo.log" 2>&1 || status=$?
+    --pyargs "${files[@]}" >"$log" 2>&1 || status=$?
   # Only what failed is shown, and a line for the rest.
-  [ $status = 0 ] || sed -n '/^=.* FAILURES/,/^=.* slowest/p' "$WORK/kazoo.log" | tail -n 200
+  [ $status = 0 ] || sed -n '/^=.* FAILURES/,/^=.* slowest/p' "$log" | tail -n 200
   awk '/ PASSED / { passed++ } /^(FAILED|ERROR) / { failed++; print "FAILED kazoo: " $2 }
-    END { if (passed) print "ok kazoo: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed" }' "$WORK/kazoo.log"
-  if ! grep -q 'brokers that panicked: \[\]' "$WORK/kazoo.log"; then echo "a broker has panicked, or the tests did not end:"; tail -n 30 "$WORK/kazoo.log"; status=1; fi
+    END { if (passed) print "ok kazoo: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed"; exit !passed }' "$log" || status=1
+  if ! grep -q 'brokers that panicked: \[\]' "$log"; then echo "a broker has panicked, or the tests did not end:"; tail -n 30 "$log"; status=1; fi
   return $status
 }

@@ -22,6 +22,6 @@ own() {
     --disable-banner --disable-ansi-colors --details testfeed "${selected[@]}" >"$log" 2>&1 || status=$?
   grep -A 25 ':: FAILED' "$log" || true
   awk '/ :: SUCCESSFUL/ { passed++ } / :: FAILED/ { failed++ }
-    END { if (passed) print "ok ZooKeeper: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed" }' "$log"
+    END { if (passed) print "ok ZooKeeper: " passed " of its own tests"; print passed + 0 " passed, " failed + 0 " failed"; exit !passed }' "$log" || status=1
   return $status
 }
