@@ -26,7 +26,7 @@ pub struct TargetArgs {
     /// CPU cores that generate the load, such as 1, 0-3 or 0,2 [default: the last core]
     #[arg(long, value_name = "CORES")]
     pub cores: Option<String>,
-    /// Busy-poll instead of sleeping: removes the client's wake-up time (about 50 µs) from latencies, but uses 100% of each core
+    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each core
     #[arg(long)]
     pub spin: bool,
     /// Report the CPU time of these local processes as broker CPU time

@@ -235,8 +235,8 @@ settings! {
     /// Time that in-flight requests have to complete after SIGTERM, before their connections are closed.
     shutdown_timeout_ms: u64 = 10_000;
     /// Time in microseconds that an idle core busy-polls before it sleeps. 0 disables polling. Polling lowers
-    /// latency but keeps the core busy: 100 reduces a cross-core call from 58 to 13 microseconds. On a core that
-    /// also completes disk writes, it makes fsynced writes ten times slower.
+    /// latency but keeps the core busy. On a core that also completes disk writes, it makes fsynced writes an order
+    /// of magnitude slower.
     spin_before_park_us: u64 = 0;
 
     /// Principals that bypass all ACLs, such as "User:admin;User:operator". (Kafka: `super.users`)

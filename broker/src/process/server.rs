@@ -119,7 +119,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     jwks::keep_fetching(&broker, &token_keys)
         .map_err(|error| Error::system("cannot start threads", error))?;
     let _guard =
-        Guard::start(pulses).map_err(|error| Error::system("cannot start the liveness guard", error))?;
+        Guard::start(pulses).map_err(|error| Error::system("cannot start the shard watchdog", error))?;
     // The ports are held until the process ends.
     let (kafka, _kafka_ports): (Vec<_>, Vec<_>) = kafka.into_iter().map(Listeners::into_parts).unzip();
     let (mut admin, _admin_port) = admin_socket.into_parts();

@@ -133,13 +133,13 @@ impl Shard {
         samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, self.pulse.turns());
         samples.counter(
             "broker_guard_wakes_total",
-            "Wakeups by the liveness guard.",
+            "Wakeups by the shard watchdog.",
             &labels,
             self.pulse.guard_wakes(),
         );
         samples.counter(
             "broker_guard_rescues_total",
-            "Wakeups by the liveness guard after which stalled work resumed.",
+            "Wakeups by the shard watchdog after which stalled work resumed.",
             &labels,
             self.pulse.guard_rescues(),
         );

@@ -79,7 +79,7 @@ pub fn check_reassignment(
         )));
     }
     if brokers.as_slice() != &*state.replicas {
-        let text = "Partition reassignment is not supported by this broker version.";
+        let text = "Partitions cannot be reassigned on a standalone node.";
         return Err(CoordError::InvalidReplicaAssignment(text.to_owned()));
     }
     Ok(())

@@ -211,7 +211,7 @@ impl fmt::Display for Line<'_> {
                  lastStableOffset: {last_stable_offset}"
             ),
             Self::Damage { path, position, reason } => {
-                write!(f, "DAMAGED {path} at position {position}: {reason}")
+                write!(f, "CORRUPT {path} at position {position}: {reason}")
             }
             Self::Padding { position, bytes } => {
                 write!(f, "{bytes} zero bytes from position {position}: unwritten padding")
@@ -234,7 +234,7 @@ impl fmt::Display for Line<'_> {
 }
 
 fn state(sound: bool) -> &'static str {
-    if sound { "sound" } else { "DAMAGED" }
+    if sound { "valid" } else { "CORRUPT" }
 }
 
 impl fmt::Display for BatchLine {

@@ -73,7 +73,7 @@ fn a_data_directory_is_dumped_segment_by_segment_in_order() {
     assert!(text.contains("offset: 2 position: "), "{text}");
     assert!(text.contains("4096 zero bytes"), "{text}");
     assert!(text.contains("2 batches, 4 records"), "{text}");
-    assert!(!text.contains("DAMAGED"), "{text}");
+    assert!(!text.contains("CORRUPT"), "{text}");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn aborted_transactions_are_shown_in_the_words_of_kafkas_tool() {
     let (text, result) = dumped(&args(data.path()));
     result.unwrap();
     let line = "version: 0 producerId: 9 firstOffset: 0 lastOffset: 2 lastStableOffset: 3\n";
-    assert!(text.contains(line) && text.contains(".txnindex: 1 entries, sound"), "{text}");
+    assert!(text.contains(line) && text.contains(".txnindex: 1 entries, valid"), "{text}");
     let (text, _) = dumped(&LogDumpArgs { json: true, ..args(data.path()) });
     assert!(text.contains(r#"{"type":"aborted_transaction","version":0,"producer_id":9,"#), "{text}");
 }
@@ -232,7 +232,7 @@ fn a_damaged_index_of_aborted_transactions_is_named_with_the_place() {
         aborted_partition(data.path(), &[good, bad]);
         let (text, result) = dumped(&LogDumpArgs { quiet: true, ..args(&path) });
         assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{reason}");
-        let line = format!("DAMAGED {} at position 34: {reason}\n", path.display());
+        let line = format!("CORRUPT {} at position 34: {reason}\n", path.display());
         assert!(text.contains(&line), "{line} is missing in {text}");
     }
     aborted_partition(data.path(), &[good, good]);
