@@ -108,7 +108,7 @@ agent_of() {
     kafka-python) echo "$PYTHON $COMPAT/groups/agent_kafka_python.py" ;;
     aiokafka) echo "$PYTHON $COMPAT/groups/agent_aiokafka.py" ;;
     franz-go) echo "$WORK/franz-go agent" ;;
-    rdkafka) echo "$WORK/rdkafka-target/release/compat-rdkafka agent" ;;
+    rdkafka) echo "$WORK/rdkafka-target${SECURITY:+-tls}/release/compat-rdkafka agent" ;;
     kafkajs) echo "node $COMPAT/kafkajs/agent.js" ;;
   esac
 }
