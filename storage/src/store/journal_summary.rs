@@ -44,6 +44,10 @@ impl JournalSummary {
         (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
     }
 
+    pub fn has_deletions(&self) -> bool {
+        !self.deletions.is_empty()
+    }
+
     /// The partition's last deletion, unless `checkpoint` already excludes that commit from replay.
     pub fn deletion(
         &self,

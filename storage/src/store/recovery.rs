@@ -61,6 +61,10 @@ pub(crate) async fn recover_logs<D: Disk>(
     for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
         recover_some(shared, logs, &names, checkpoints, journal, report).await?;
     }
+    if journal.has_deletions() {
+        // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint relies on its absence.
+        shared.disk.sync_dir(&shared.topics_dir()).await?;
+    }
     Ok(())
 }
 
@@ -199,8 +203,8 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 
     /// Takes the logs with faults offline, and brings the rest into segments if it cannot wait. Answers up to which commit all is there; all of it if
-    /// none.
-    pub async fn finish(mut self) -> Result<Option<CommitSeq>, StorageError> {
+    /// none. `last` is the last commit of the shard's own journal.
+    pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let waits = self.may_wait();
         if !waits {
             self.flush().await?;
@@ -228,7 +232,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             if !waits {
                 state.brought_into_segments();
             }
-            state.opened(self.report.is_migrating);
+            state.opened(last.0);
         }
         if waits {
             self.shared.dirty_since_ms.set(Some(self.shared.now_ms.get()));

@@ -4,7 +4,7 @@ use crate::{
     clock::{MonotonicMs, ProvenWallClockMs},
     disk::Disk,
     error::{JournalError, StorageError},
-    journal::{CommitSeq, EntryHeader, EntryKind, Journal, Scan},
+    journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
     partition::{
         config::LogConfig,
         directory::{read_metadata, remove_directory},
@@ -117,7 +117,7 @@ impl<D: Disk> ShardStore<D> {
             replay.apply(old_scan).await?;
         }
         replay.apply(&mut scan).await?;
-        let flushed = replay.finish().await?.map_or(last, |flushed| flushed.max(scan.released()));
+        let flushed = replay.finish(last).await?.map_or(last, |flushed| flushed.max(scan.released()));
         shared.expire_producers();
 
         checkpoint_log.rewrite(&shared, false).await?;
@@ -236,7 +236,8 @@ impl<D: Disk> ShardStore<D> {
         let shared = &self.shared;
         let mut told = Err(JournalError::Full);
         let is_told = || {
-            told = shared.journal.add_entry(&entry, shared.config.durability, &[], |_| {});
+            // Always synced: the directory is removed durably, so the log's earlier entries must never be replayed.
+            told = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {});
             !matches!(told, Err(JournalError::Full))
         };
         shared.room.wait_until(is_told).await;

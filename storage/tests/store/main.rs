@@ -2,6 +2,7 @@
 
 mod basics;
 mod cold;
+mod commit_numbers;
 mod compaction;
 mod compaction_crash;
 mod compaction_readers;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use storage::{
     LogConfig, Offset, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::Survival},
+    journal::Durability,
 };
 
 /// The journal is large enough to retain the deletion until the end of a test.
@@ -97,4 +98,16 @@ fn replaying_a_deletion_keeps_the_records_that_were_appended_after_it() {
             expected.extend(fill(&mut run, 2000, count, value_bytes));
         }
     }
+}
+
+#[test]
+fn a_deletion_survives_a_power_failure_whatever_the_durability_setting() {
+    let disk = SimDisk::new(3);
+    let config = StoreConfig { durability: Durability::Write, ..config() };
+    let synced = spec(0, &Rc::new(LogConfig { flush_messages: 1, ..small_log_config() }));
+    let mut run = Run::open(&disk, config, vec![synced]).unwrap();
+    fill(&mut run, 0, 3, 100);
+    run.pool.run_until(run.store.delete_partition(&partition().id())).unwrap();
+    drop(run);
+    assert_eq!(content(&mut open(&disk.crash(Survival::Nothing, 1)), "after the deletion"), []);
 }

@@ -103,8 +103,9 @@ impl LogState {
         (self.log.last_commit, self.log.is_dirty) = (0, false);
     }
 
-    /// The store is open, and all that was found is durable. `is_journal_new` says that all is in segments, and the journal counts anew.
-    pub fn opened(&mut self, is_journal_new: bool) {
+    /// The store is open, and all that was found is durable. The journal continues after `last_commit`, and reuses higher numbers if a
+    /// power failure dropped unsynced commits or the number of shards has changed.
+    pub fn opened(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;
         log.set_high_watermark(match log.high_watermark_mode {
@@ -112,8 +113,9 @@ impl LogState {
             HighWatermarkMode::Replicated => log.high_watermark.clamp(log.log_start, log.log_end),
         });
         log.committed_end = log.high_watermark;
-        if is_journal_new {
-            log.journal_from = 0;
+        log.journal_from = log.journal_from.min(last_commit);
+        if let Some(checkpoint) = &mut log.last_checkpoint {
+            checkpoint.journal_from = checkpoint.journal_from.min(last_commit);
         }
         log.check();
     }
