@@ -309,3 +309,32 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     assert_eq!((listed("leader"), listed("follower")), (None, None));
     assert_eq!(brokerctl(through, "partition list", ""), "No reassignments are in progress.\n");
 }
+
+#[test]
+fn a_deleted_key_does_not_return_with_a_replica_that_was_reassigned_while_its_broker_was_down() {
+    let mut cluster = RunningCluster::start(3, &[&SETTINGS[..], &["log_cleaner_backoff_ms=50"]].concat());
+    let run =
+        |cluster: &RunningCluster, command: &str, input: &str| brokerctl(cluster.node(1), command, input);
+    let configs = ["cleanup.policy=compact", "delete.retention.ms=0", "max.compaction.lag.ms=1"];
+    run(&cluster, &format!("topic create users --partitions 1 --config {}", configs.join(" --config ")), "");
+    run(&cluster, "partition move users --to 1,3", "");
+    run(&cluster, "produce users -K :", "bob:deleted\nann:kept\n");
+    assert_eq!(cluster.terminate(3), Some(0));
+
+    run(&cluster, "partition move users --to 1,2", "");
+    run(&cluster, "produce users -K : --null NULL", "bob:NULL\n");
+    let has_key = |cluster: &RunningCluster, key: &str| {
+        run(cluster, "consume users --json", "").contains(&format!("\"{key}\""))
+    };
+    wait_until(|| {
+        // Each compaction pass needs new records. The second one removes the tombstone.
+        run(&cluster, "produce users -K :", "other:value\n");
+        !has_key(&cluster, "bob")
+    });
+
+    run(&cluster, "partition move users --to 3 --no-wait", "");
+    cluster.restart(3);
+    wait_until(|| !is_moving(cluster.node(1), "users"));
+    assert_eq!(replicas(cluster.node(1), "users").0, [[3]]);
+    assert_eq!((has_key(&cluster, "bob"), has_key(&cluster, "ann")), (false, true));
+}

@@ -15,7 +15,7 @@ use super::error::ControllerError;
 use super::host::MetadataHost;
 use crate::coordinators::groups;
 use crate::coordinators::kinds::Change;
-use crate::metadata::{replicas, table};
+use crate::metadata::{readded, replicas, table};
 
 /// Takes what is committed.
 pub async fn take_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(), ControllerError> {
@@ -80,6 +80,7 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
     let deleted = deleted.into_iter().map(|topic_id| MetadataRecord::RemoveTopic { topic_id });
     take_records(host, &deleted.collect::<Vec<_>>()).await?;
     let created = missing_in(&host.image(), &image);
+    readded::reset_for_snapshot(host, &image).await.map_err(failed)?;
     table::create_missing(host, &image).await.map_err(failed)?;
     host.shard_image().replace(Rc::new(image));
     host.groups().knowledge.image_replaced();

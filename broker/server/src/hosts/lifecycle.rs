@@ -34,7 +34,7 @@ impl Shard {
         Ok(())
     }
 
-    /// All shards have started: lets a change of their number count. Shard 0 does so before the others.
+    /// All shards have started: lets a change of their number count, and resets stale replicas. Shard 0 does so before the others.
     pub async fn finish_start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
         let finished = self.store().finish_migration().await;
         finished.map_err(|error| {
@@ -42,6 +42,9 @@ impl Shard {
                 "cannot redistribute the data across {} shards: {error}",
                 self.count()
             ))
+        })?;
+        broker_engine::metadata::readded::reset_at_start(self).await.map_err(|error| {
+            broker_engine::node::Error::Unsuitable(format!("cannot reset a reassigned replica: {error}"))
         })
     }
 

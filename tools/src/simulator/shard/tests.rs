@@ -268,6 +268,43 @@ fn a_partition_that_comes_back_begins_with_an_empty_log() {
 }
 
 #[test]
+fn a_compacted_log_is_reset_if_a_snapshot_may_hide_the_removal_of_its_replica() {
+    let adding = PartitionImage {
+        leader_epoch: LeaderEpoch(2),
+        partition_epoch: 2,
+        in_sync_replicas: [OTHER].into(),
+        adding_replicas: [ME].into(),
+        ..held_by(&[OTHER, ME])
+    };
+    let cases = [
+        (OFFSETS_TOPIC, adding.clone(), 0),
+        ("not-compacted", adding.clone(), 1),
+        (OFFSETS_TOPIC, PartitionImage { adding_replicas: [].into(), ..adding.clone() }, 1),
+        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, ME].into(), ..adding.clone() }, 1),
+        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [ME].into(), ..adding.clone() }, 1),
+    ];
+    for (name, state, log_end) in cases {
+        let mut broker = Broker::new();
+        let configs = match name {
+            OFFSETS_TOPIC => vec![("cleanup.policy".into(), "compact".into())],
+            _ => Vec::new(),
+        };
+        let topic_id = Uuid::from_u128(1);
+        let partitions = vec![held_by(&[ME])];
+        broker.commit([MetadataRecord::Topic { topic_id, name: name.into(), configs, partitions }]);
+        broker.settle();
+        broker.fill(partition(1));
+        let context = format!("{name}: {state:?}");
+        let change = MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state };
+        broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), change]);
+        broker.settle();
+        let offsets = broker.logs.log(partition(1)).unwrap().offsets();
+        assert_eq!(offsets.log_end_offset, Offset(log_end), "{context}");
+        assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "{context}");
+    }
+}
+
+#[test]
 fn coordinators_begin_and_end_with_their_partitions() {
     let mut broker = Broker::new();
     broker.commit([topic(1, OFFSETS_TOPIC)]);
