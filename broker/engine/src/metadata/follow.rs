@@ -37,6 +37,7 @@ pub async fn take_records<H: MetadataHost>(
             groups::topics_deleted(host, std::mem::take(&mut deleted));
         }
         let gone = removed_topic(host, record);
+        readded::delete_before_record(host, record).await.map_err(failed)?;
         table::before(host, record).await.map_err(failed)?;
         host.shard_image().replay(record).map_err(failed)?;
         host.groups().knowledge.record_replayed(record);
@@ -80,14 +81,18 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
     let deleted = deleted.into_iter().map(|topic_id| MetadataRecord::RemoveTopic { topic_id });
     take_records(host, &deleted.collect::<Vec<_>>()).await?;
     let created = missing_in(&host.image(), &image);
-    readded::reset_for_snapshot(host, &image).await.map_err(failed)?;
     table::create_missing(host, &image).await.map_err(failed)?;
+    let has_deleted_logs = readded::delete_before_snapshot(host, &image).await.map_err(failed)?;
     host.shard_image().replace(Rc::new(image));
     host.groups().knowledge.image_replaced();
     replicas::image_replaced(host);
     let image = host.image();
     for topic in created.iter().filter_map(|id| image.topic_by_id(*id)) {
         host.tell_coordinators(Change::TopicCreated(topic));
+    }
+    if has_deleted_logs {
+        table::create_missing(host, &image).await.map_err(failed)?;
+        replicas::image_replaced(host);
     }
     drop(image);
     table::remove_others(host).await.map_err(failed)?;

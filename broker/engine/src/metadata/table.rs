@@ -251,19 +251,8 @@ pub async fn remove_others<H: MetadataHost>(host: &Rc<H>) -> Result<(), StorageE
     Ok(())
 }
 
-/// Replaces a partition's log with an empty one.
-pub(super) async fn recreate<H: MetadataHost>(
-    host: &Rc<H>,
-    topic: &TopicImage,
-    partition: PartitionId,
-) -> Result<(), StorageError> {
-    delete(host, &TopicIdPartition::new(topic.id, partition)).await?;
-    let index = partition.0 as usize;
-    create(host, NewLogs::of(topic).specs(host, index, &topic.partitions[index..=index])).await
-}
-
 /// Removes a log if it is there.
-async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
+pub(super) async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
     if host.store().partition(id).is_some() {
         host.witness_deleted(id);
         host.store().delete_partition(id).await?;

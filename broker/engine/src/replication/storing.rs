@@ -213,6 +213,9 @@ async fn cut<H: Host>(
                     return Err(closing.into());
                 }
                 host.sleep(RETRY_PAUSE).await;
+                if !is_current(host, hosted) {
+                    return Err(ReadError::Deleted);
+                }
             }
             other => return other,
         }
@@ -259,5 +262,12 @@ fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
         }
         error => host.fail(format!("{}: cannot store records from the leader: {error}", hosted.id)),
     }
-    host.replicas().remove(&hosted.id);
+    if is_current(host, hosted) {
+        host.replicas().remove(&hosted.id);
+    }
+}
+
+/// False once the replica was removed, even if the shard hosts its partition again.
+fn is_current<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> bool {
+    host.replicas().get(&hosted.id).is_some_and(|current| std::ptr::eq(&*current, hosted))
 }

@@ -43,6 +43,10 @@ impl Shard {
                 self.count()
             ))
         })?;
+        // A controller-only node does not register, so its image may be out of date.
+        if !self.config().process_roles.broker() {
+            return Ok(());
+        }
         broker_engine::metadata::readded::reset_at_start(self).await.map_err(|error| {
             broker_engine::node::Error::Unsuitable(format!("cannot reset a reassigned replica: {error}"))
         })

@@ -305,6 +305,36 @@ fn a_compacted_log_is_reset_if_a_snapshot_may_hide_the_removal_of_its_replica() 
 }
 
 #[test]
+fn the_log_of_an_adding_replica_is_kept_until_the_partition_has_a_leader() {
+    let mut broker = Broker::new();
+    let topic_id = Uuid::from_u128(1);
+    let configs = vec![("cleanup.policy".into(), "compact".into())];
+    let partitions = vec![held_by(&[ME])];
+    broker.commit([MetadataRecord::Topic { topic_id, name: OFFSETS_TOPIC.into(), configs, partitions }]);
+    broker.settle();
+    broker.fill(partition(1));
+    let adding = |epoch, leader: BrokerId| {
+        let state = PartitionImage {
+            leader,
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: epoch,
+            in_sync_replicas: Some(leader).filter(|leader| leader.is_some()).into_iter().collect(),
+            adding_replicas: [ME].into(),
+            ..held_by(&[OTHER, ME])
+        };
+        MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state }
+    };
+    let log_end = |broker: &Broker| broker.logs.log(partition(1)).unwrap().offsets().log_end_offset;
+    broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), adding(2, BrokerId::NONE)]);
+    broker.settle();
+    assert_eq!(log_end(&broker), Offset(1));
+    broker.commit([adding(3, OTHER)]);
+    broker.settle();
+    assert_eq!(log_end(&broker), Offset::ZERO);
+    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some());
+}
+
+#[test]
 fn coordinators_begin_and_end_with_their_partitions() {
     let mut broker = Broker::new();
     broker.commit([topic(1, OFFSETS_TOPIC)]);
