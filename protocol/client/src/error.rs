@@ -142,6 +142,15 @@ impl ClientError {
         }
     }
 
+    /// Whether a partition has no leader, or its leader does not know of it yet. Both are normal just after a topic was created.
+    pub fn is_leaderless(&self) -> bool {
+        matches!(self, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
+            || matches!(
+                self.code(),
+                Some(ErrorCode::LEADER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            )
+    }
+
     /// Whether a coordinator is loading, has moved or is unavailable.
     pub fn is_coordinator_error(&self) -> bool {
         self.code().is_some_and(is_coordinator_code)

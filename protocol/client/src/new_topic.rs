@@ -1,7 +1,5 @@
 //! Waiting for a topic that is being created.
 
-use protocol::error::ErrorCode;
-
 use crate::{Client, ClientError, RETRY_BACKOFF, Topic, Transport};
 
 /// A broker that does not auto-create topics responds like one that has not finished yet, so this waits for only a second.
@@ -32,17 +30,6 @@ impl<T: Transport> Client<T> {
             Some(index) => Err(ClientError::UnknownBroker { id: self.leader(&topic, index).await? }),
             None => Ok(topic),
         }
-    }
-}
-
-impl ClientError {
-    /// Whether a partition has no leader, or its leader does not know of it yet. Both are normal just after a topic was created.
-    pub fn is_leaderless(&self) -> bool {
-        matches!(self, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
-            || matches!(
-                self.code(),
-                Some(ErrorCode::LEADER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER)
-            )
     }
 }
 
