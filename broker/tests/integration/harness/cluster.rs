@@ -10,6 +10,9 @@ use super::{RunningBroker, wait_until};
 /// Where a node's log goes, beside its data.
 const LOG: &str = "log";
 
+/// How many lines of each node's log a failed test prints.
+const LOG_LINES_SHOWN: usize = 40;
+
 /// A secret that all nodes of a test's cluster have.
 pub const SECRET: &str = "the secret of a cluster in a test";
 
@@ -199,6 +202,23 @@ impl RunningCluster {
     pub fn wait_everywhere(&self, mut holds: impl FnMut(&RunningBroker) -> bool) {
         for id in self.running() {
             wait_until(|| holds(self.node(id)));
+        }
+    }
+}
+
+impl Drop for RunningCluster {
+    /// The logs are deleted with the directory, so a failed test prints their last lines.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for id in 1..=self.nodes.len() {
+            let log = self.log(id);
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!(
+                "log of node {id}:\n{}",
+                lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+            );
         }
     }
 }
