@@ -400,7 +400,7 @@ settings! {
     zookeeper_listen: ZookeeperListen = ZookeeperListen::Auto;
     /// Length of a ZooKeeper tick. Session timeouts range from 2 to 20 ticks.
     zookeeper_tick_ms: u32 = 2_000;
-    /// Replication factor of the internal topic that stores znodes, limited to the number of brokers.
+    /// Replication factor of the internal topic that stores znodes, limited to the number of registered brokers.
     zookeeper_replication_factor: i16 = 3;
     /// Memory limit for znodes. At the limit, new znodes are rejected. Empty: one eighth of `memory`.
     zookeeper_memory: Option<ByteSize> = None;
@@ -436,7 +436,7 @@ settings! {
     /// Number of partitions with which `__consumer_offsets` is created. Do not change it afterward.
     /// (Kafka: `offsets.topic.num.partitions`)
     offsets_topic_num_partitions as "offsets.topic.num.partitions": i32 = 50;
-    /// Replication factor with which `__consumer_offsets` is created. -1: the number of brokers, up to 3.
+    /// Replication factor with which `__consumer_offsets` is created. -1: the number of registered brokers, up to 3.
     /// (Kafka: `offsets.topic.replication.factor`)
     offsets_topic_replication_factor as "offsets.topic.replication.factor": i16 = 1;
     /// Segment size with which `__consumer_offsets` is created. (Kafka: `offsets.topic.segment.bytes`)
@@ -455,7 +455,7 @@ settings! {
     /// Number of partitions with which `__transaction_state` is created. Do not change it afterward.
     /// (Kafka: `transaction.state.log.num.partitions`)
     transaction_state_log_num_partitions as "transaction.state.log.num.partitions": i32 = 50;
-    /// Replication factor with which `__transaction_state` is created, limited to the number of brokers.
+    /// Replication factor with which `__transaction_state` is created, limited to the number of registered brokers.
     /// (Kafka: `transaction.state.log.replication.factor`)
     transaction_state_log_replication_factor as "transaction.state.log.replication.factor": i16 = 3;
     /// `min.insync.replicas` of `__transaction_state`: the number of replicas that must store a transaction state

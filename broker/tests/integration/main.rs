@@ -17,6 +17,7 @@ mod group_limits;
 mod groups;
 mod heartbeats;
 mod identities;
+mod internal_topics;
 mod large_batches;
 mod leader_epochs;
 mod listener_settings;

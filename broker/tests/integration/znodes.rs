@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+use crate::harness::brokerctl::replica_counts;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 use brokerctl::zookeeper::{Zookeeper, ZookeeperError};
@@ -172,13 +173,13 @@ fn topics_are_nodes_and_nodes_make_topics() {
 fn a_session_outlives_the_leader_of_the_tree() {
     let mut cluster =
         RunningCluster::start(3, &["zookeeper_listen=127.0.0.1:0", "broker_session_timeout_ms=2000"]);
-    cluster.wait_everywhere(|broker| broker.metric("broker_znode_trees_missing") == 0.0);
     let mut clients: Vec<Zookeeper> = (1..=3).map(|id| connect(cluster.node(id))).collect();
     create(&mut clients[0], "/lock", "mine", 1).expect("created");
     for client in &mut clients {
         assert_eq!(get(client, "/lock", false), Ok("mine".to_owned()), "all of them see one tree");
     }
     assert_eq!(create(&mut clients[2], "/lock", "", 1), Err(ErrorCode::NODE_EXISTS));
+    assert_eq!(replica_counts(cluster.node(1), "__znodes"), [3], "created right after the cluster started");
     let modes: Vec<bool> =
         (1..=3).map(|id| word(cluster.node(id), "srvr").contains("Mode: leader")).collect();
     let leader = modes.iter().position(|leads| *leads).expect("one leads") + 1;

@@ -131,6 +131,12 @@ pub async fn create_topics_anywhere<H: ControllerHost + DataHost>(
     Ok(created)
 }
 
+/// Waits until all shards of this node have applied the metadata that the active controller has applied.
+pub async fn sync_metadata<H: ControllerHost + DataHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
+    // Every response carries the controller's applied index, and controllers of all releases accept an empty request.
+    create_topics_anywhere(shard, Vec::new()).await.map(drop)
+}
+
 fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
     let configs = topic.configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: Cow::Borrowed(name),

@@ -36,6 +36,13 @@ pub fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
     (ids(voters), ids(observers))
 }
 
+/// The number of replicas of each partition of a topic.
+pub fn replica_counts(broker: &RunningBroker, topic: &str) -> Vec<usize> {
+    let described = json(broker, &format!("topic describe {topic}"));
+    let partitions = described["partitions"].as_array().expect("a list of partitions");
+    partitions.iter().map(|partition| partition["replicas"].as_array().expect("a list").len()).collect()
+}
+
 /// `1\n2\n…`
 pub fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
     range.map(|number| format!("{number}\n")).collect()

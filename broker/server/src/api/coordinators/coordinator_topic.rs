@@ -16,7 +16,7 @@ const LOGGER: &str = "broker::api::coordinator_topic";
 pub async fn ensure_offsets_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     match shard.groups.coordinators.topic() {
         Some(_) => Ok(()),
-        None => create(shard, offsets_topic(shard.config(), active_brokers(shard))).await,
+        None => create(shard, offsets_topic).await,
     }
 }
 
@@ -25,7 +25,7 @@ pub async fn ensure_transactions_topic(shard: &Rc<Shard>) -> Result<(), ErrorCod
     if shard.transactions.coordinators.topic().is_some() {
         return Ok(());
     }
-    create(shard, transactions_topic(shard.config(), active_brokers(shard))).await
+    create(shard, transactions_topic).await
 }
 
 /// Creates `__znodes` if it does not exist.
@@ -33,12 +33,7 @@ pub async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     if shard.znodes.coordinators.topic().is_some() {
         return Ok(());
     }
-    create(shard, znodes_topic(shard.config(), active_brokers(shard))).await
-}
-
-fn active_brokers(shard: &Shard) -> usize {
-    let image = shard.image();
-    image.brokers().filter(|broker| image.is_active(broker.id)).count()
+    create(shard, znodes_topic).await
 }
 
 /// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
@@ -101,7 +96,13 @@ fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
     }
 }
 
-async fn create(shard: &Rc<Shard>, topic: NewTopic) -> Result<(), ErrorCode> {
+/// Creates the topic that `topic_for` returns for the cluster's number of brokers.
+///
+/// The replication factor is permanent, so it must not depend on the timing of the first request: brokers that are
+/// down count, and so do registrations that this node has not applied yet.
+async fn create(shard: &Rc<Shard>, topic_for: fn(&Config, usize) -> NewTopic) -> Result<(), ErrorCode> {
+    controller::commands::sync_metadata(shard).await.map_err(|error| error.code())?;
+    let topic = topic_for(shard.config(), shard.image().brokers().count());
     let created = controller::commands::create_topics_anywhere(shard, vec![topic]).await;
     match created.map_err(|error| error.code())?.into_iter().next() {
         Some((topic, Ok(partitions))) => {
