@@ -338,3 +338,31 @@ fn a_deleted_key_does_not_return_with_a_replica_that_was_reassigned_while_its_br
     assert_eq!(replicas(cluster.node(1), "users").0, [[3]]);
     assert_eq!((has_key(&cluster, "bob"), has_key(&cluster, "ann")), (false, true));
 }
+
+#[test]
+fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let run =
+        |cluster: &RunningCluster, command: &str, input: &str| brokerctl(cluster.node(1), command, input);
+    run(&cluster, "topic create users --partitions 1 --config cleanup.policy=compact", "");
+    run(&cluster, "partition move users --to 1", "");
+    // The reassignment cannot complete without this broker.
+    assert_eq!(cluster.join(4, &[]).terminate(), Some(0));
+    run(&cluster, "partition move users --to 1,3,4 --no-wait", "");
+    let is_in_sync = |cluster: &RunningCluster, asked: usize| {
+        let partition = &json(cluster.node(asked), "topic describe users")["partitions"][0];
+        partition["in_sync_replicas"].as_array().expect("a list").contains(&Value::from(3))
+    };
+    wait_until(|| is_in_sync(&cluster, 1));
+    run(&cluster, "produce users -K :", "ann:kept\n");
+    let copied = |cluster: &RunningCluster| {
+        cluster.node(3).metric("kafka_server_brokertopicmetrics_replicationbytesin_total")
+    };
+    assert!(copied(&cluster) > 0.0);
+
+    cluster.kill(3);
+    cluster.restart(3);
+    wait_until(|| is_in_sync(&cluster, 3));
+    assert!(is_moving(cluster.node(1), "users"));
+    assert_eq!(copied(&cluster), 0.0);
+}

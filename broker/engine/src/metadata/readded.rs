@@ -1,9 +1,9 @@
 //! Compacted logs of replicas that may have been removed and added again without this broker seeing the removal.
 //!
 //! Tombstones are retained only for a partition's current replicas. A log from before the removal can therefore hold keys whose
-//! tombstones no other replica has any more, and catching up would never delete them. Metadata does not tell such a log from the
-//! partial copy of a new replica, so both are copied again. While the partition has no leader, the log is kept: it may be the last
-//! copy, which an unclean election can still use.
+//! tombstones no other replica has any more, and catching up would never delete them. A removal raises the leader epoch, so a log with a
+//! batch of the current epoch is newer than any removal. Other logs cannot be told from a new replica's copy, and both are copied
+//! again. While the partition has no leader, the log is kept: it may be the last copy, which an unclean election can still use.
 //!
 //! A log is deleted only before the replica acknowledges anything in the current broker epoch or leader epoch. Otherwise the leader
 //! might be adding it to the ISR.
@@ -84,7 +84,12 @@ async fn delete_if_suspect<H: MetadataHost>(
     }
     let is_suspect = host.store().partition(&id).is_some_and(|log| {
         let is_compacted = log.config().cleanup_compact || host.log_config(&topic.configs).cleanup_compact;
-        is_compacted && log.offline_reason().is_none() && log.offsets().log_end_offset > Offset::ZERO
+        let has_current_epoch =
+            log.leader_epochs().last().is_some_and(|last| last.epoch >= state.leader_epoch);
+        is_compacted
+            && !has_current_epoch
+            && log.offline_reason().is_none()
+            && log.offsets().log_end_offset > Offset::ZERO
     });
     if is_suspect {
         broker_log::info!(
