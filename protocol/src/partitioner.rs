@@ -9,6 +9,18 @@ pub fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 
+/// The partition of a record without a key: the `turn`th of those that have a leader, or of all if none has one.
+///
+/// # Panics
+/// If `partitions` is 0.
+pub fn partition_without_key(turn: usize, partitions: u32, has_leader: impl Fn(u32) -> bool) -> u32 {
+    let available: Vec<u32> = (0..partitions).filter(|partition| has_leader(*partition)).collect();
+    match available.len() {
+        0 => (turn % partitions as usize) as u32,
+        count => available[turn % count],
+    }
+}
+
 /// Kafka's murmur2 (`Utils.murmur2`): the 32-bit variant with its fixed seed.
 pub fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
@@ -47,6 +59,14 @@ fn java_hash(text: &str) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_without_a_key_avoid_offline_partitions() {
+        let chosen =
+            |has_leader: fn(u32) -> bool| [0, 1, 2].map(|turn| partition_without_key(turn, 3, has_leader));
+        assert_eq!(chosen(|partition| partition != 1), [0, 2, 0]);
+        assert_eq!(chosen(|_| false), [0, 1, 2]);
+    }
 
     #[test]
     fn murmur2_gives_what_kafka_documents() {

@@ -336,6 +336,10 @@ fn one_node_shows_the_whole_cluster_and_names_who_does_not_answer() {
     wait_until(|| get(cluster.node(1), "/v1/cluster")["offline"] == 1);
     let topics = get(cluster.node(1), "/v1/topics?problems");
     assert_eq!((&topics["total"], &topics["items"][0]["offline"]), (&json!(1), &json!(1)));
+    for _ in 0..20 {
+        let (status, answer) = post(cluster.node(1), "/v1/topics/t/records", &json!({ "value": "no key" }));
+        assert_eq!(status, 201, "{answer}");
+    }
 }
 
 #[test]

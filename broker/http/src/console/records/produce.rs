@@ -2,7 +2,7 @@
 
 use broker_runtime::clock::wall_clock_ms;
 use kafka_client::ProduceBatch;
-use protocol::partitioner::partition_for_key;
+use protocol::partitioner::{partition_for_key, partition_without_key};
 use protocol::records::{BatchBuilder, BatchOptions, RecordHeader};
 use protocol::sasl::scram::from_base64;
 use serde::Deserialize;
@@ -75,10 +75,11 @@ pub async fn produce(
         .collect();
 
     let count = topic.partitions.len();
-    // A record without a key goes to a random partition.
-    let by_key =
-        || partition_for_key(key.as_deref().unwrap_or(Uuid::new_v4().as_bytes()), count as u32) as i32;
-    let partition = record.partition.unwrap_or_else(by_key);
+    let has_leader = |partition: u32| kafka::leader(&topic, partition as i32).is_some();
+    let partition = record.partition.unwrap_or_else(|| match key.as_deref() {
+        Some(key) => partition_for_key(key, count as u32) as i32,
+        None => partition_without_key(Uuid::new_v4().as_u128() as usize, count as u32, has_leader) as i32,
+    });
     if !kafka::partition_indexes(&topic).contains(&partition) {
         let text = format!("topic '{name}' has no partition {partition} (partition count: {count})");
         return Err(Response::error(400, text));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::partitioner::partition_for_key;
+use protocol::partitioner::{partition_for_key, partition_without_key};
 use protocol::records::{BatchBuilder, BatchOptions, NO_SEQUENCE, RecordHeader, sequence_after};
 
 use super::ProduceArgs;
@@ -124,7 +124,9 @@ impl<'a> Writer<'a> {
             }
             (None, Some(key)) => Ok(known(partition_for_key(key, count as u32) as usize)),
             (None, None) => {
-                Ok(*self.keyless.get_or_insert_with(|| keyless_partition(&self.topic, self.turn)))
+                let has_leader = |at: u32| self.topic.partitions[at as usize].leader >= 0;
+                let next = || known(partition_without_key(self.turn, count as u32, has_leader) as usize);
+                Ok(*self.keyless.get_or_insert_with(next))
             }
         }
     }
@@ -168,16 +170,6 @@ impl<'a> Writer<'a> {
             }
         }
         failure.map_or(Ok(()), Err)
-    }
-}
-
-/// Where records without key go in their `turn`: to one of the partitions that somebody leads, as long as there are any.
-fn keyless_partition(topic: &Topic, turn: usize) -> i32 {
-    let led: Vec<i32> =
-        topic.partitions.iter().filter(|known| known.leader >= 0).map(|known| known.index).collect();
-    match led.len() {
-        0 => topic.partitions[turn % topic.partitions.len()].index,
-        count => led[turn % count],
     }
 }
 
