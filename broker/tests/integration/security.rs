@@ -20,6 +20,7 @@ use protocol::wire::Few;
 use protocol::{ApiKey, ErrorCode};
 
 use crate::client::Client;
+use crate::harness::brokerctl::json;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::http;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
@@ -73,11 +74,14 @@ fn log_in(broker: &RunningBroker, mechanism: &'static str, password: &str) -> Op
     connect(broker, Credentials { mechanism, user, password, is_token: false })
 }
 
-fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
+fn sasl_address(broker: &RunningBroker) -> SocketAddr {
     let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
     let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
-    let address: SocketAddr =
-        ready["listeners"][1]["address"].as_str().expect("text").parse().expect("an address");
+    ready["listeners"][1]["address"].as_str().expect("text").parse().expect("an address")
+}
+
+fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
+    let address = sasl_address(broker);
     let security = ClientSecurity { tls: None, credentials: Some(credentials) };
     let connector = Connector::new(security).expect("nothing to read");
     Operator::new(vec![address.to_string()], DEADLINE).connecting_by(connector)
@@ -575,6 +579,24 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
     assert!(connect(&secret).brokers().is_err(), "it has ended");
     let gone = ErrorCode::DELEGATION_TOKEN_NOT_FOUND.code();
     assert_eq!(ask!(operator, &renew, |answer| answer.error_code), gone);
+}
+
+#[test]
+fn describing_a_topic_needs_no_rights_on_the_cluster() {
+    let (broker, mut operator) = start();
+    create_topic(&broker, &mut operator);
+    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::All, "t"))]).expect("added");
+    let partition = &json(&broker, "topic describe t")["partitions"][0];
+    assert!(partition["log_end_offset"].is_number() && partition["bytes"].is_null(), "{partition}");
+}
+
+#[test]
+fn a_client_without_credentials_is_told_that_the_listener_may_require_sasl() {
+    let broker =
+        RunningBroker::start(&["--set", "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"]);
+    let mut anonymous = Operator::new(vec![sasl_address(&broker).to_string()], DEADLINE);
+    let error = anonymous.topics().expect_err("it is not authenticated").to_string();
+    assert!(error.contains("may require SASL authentication"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! One connection to a broker: version negotiation, then one request at a time.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use crate::{ClientError, Config, Route, Stream, Transport, check};
 /// A broker that does not support this version of ApiVersions responds in version 0 (KIP-511).
 const API_VERSIONS_VERSION: i16 = 3;
 const CORRELATION_ID_BYTES: usize = 4;
+/// The correlation id of the request after ApiVersions. A SASL listener closes the connection unless it is SaslHandshake.
+const FIRST_REQUEST_ID: i32 = 2;
 
 /// The request versions that a broker supports, by API key.
 #[derive(Debug, Clone, Default)]
@@ -46,6 +49,7 @@ pub struct Connection<S> {
     response: Bytes,
     /// False during a request, so that it stays false if the request fails or is canceled.
     is_usable: bool,
+    has_credentials: bool,
 }
 
 impl<S: Stream> Connection<S> {
@@ -76,6 +80,7 @@ impl<S: Stream> Connection<S> {
             correlation_id: 0,
             response: Bytes::new(),
             is_usable: true,
+            has_credentials: config.credentials.is_some(),
         }
     }
 
@@ -199,9 +204,22 @@ impl<S: Stream> Connection<S> {
         self.stream.send(frame).await
     }
 
+    fn explain_close(&self, mut error: ClientError) -> ClientError {
+        if let ClientError::Connection { source, .. } = &mut error
+            && source.kind() == io::ErrorKind::UnexpectedEof
+        {
+            let reason = match self.correlation_id == FIRST_REQUEST_ID && !self.has_credentials {
+                true => "closed by peer; the listener may require SASL authentication",
+                false => "closed by peer",
+            };
+            *source = io::Error::new(io::ErrorKind::UnexpectedEof, reason);
+        }
+        error
+    }
+
     async fn read(&mut self, timeout: Duration) -> Result<(), ClientError> {
         self.release_response();
-        self.response = self.stream.receive(timeout).await?;
+        self.response = self.stream.receive(timeout).await.map_err(|error| self.explain_close(error))?;
         let expected = self.correlation_id;
         match self.response.first_chunk().map(|bytes| i32::from_be_bytes(*bytes)) {
             None => Err(self.protocol_error("response has no header")),

@@ -45,7 +45,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The client and the broker have no version of a request in common.
-    #[error("{address} does not support a compatible version of {api}")]
+    #[error("{address} does not support a compatible version of {api}{}", unsupported_hint(.api))]
     Unsupported {
         /// The broker's address.
         address: String,
@@ -164,6 +164,11 @@ pub(crate) fn is_coordinator_code(code: ErrorCode) -> bool {
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
             | ErrorCode::NOT_COORDINATOR
     )
+}
+
+/// Every broker serves Metadata; a controller-only node does not.
+fn unsupported_hint(api: &str) -> &'static str {
+    if api == "Metadata" { "; if it is a controller-only node, connect to a broker instead" } else { "" }
 }
 
 fn did_you_mean(nearest: Option<&str>) -> String {

@@ -14,7 +14,7 @@ pub enum LinkError {
     #[error("this node is not part of a cluster")]
     NoCluster,
     /// The connection could not be made, or broke.
-    #[error("connection failed: {0}")]
+    #[error(transparent)]
     Io(#[from] io::Error),
     /// The other side did not say what it has to in time.
     #[error("timed out waiting for the peer")]

@@ -66,7 +66,6 @@ impl BlockingStream {
     fn connection_error(&self, source: io::Error) -> ClientError {
         let source = match source.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "request timed out"),
-            io::ErrorKind::UnexpectedEof => io::Error::new(io::ErrorKind::UnexpectedEof, "closed by peer"),
             _ => source,
         };
         ClientError::Connection { address: self.address.clone(), source }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use protocol::client::text::printable;
-use protocol::uuid_text;
+use protocol::{ErrorCode, uuid_text};
 use serde_json::json;
 
 use crate::client::{
@@ -78,13 +78,16 @@ pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write
     .map_err(CtlError::stdout)
 }
 
-/// The log sizes reported by those `leaders` that support DescribeLogDirs.
+/// The log sizes reported by those `leaders` that support DescribeLogDirs, if the user may describe the cluster.
 fn sizes(
     client: &mut Client,
     leaders: &PartitionsByBroker,
 ) -> Result<BTreeMap<TopicPartition, u64>, ClientError> {
     let mut sizes = client.partition_sizes(leaders);
-    sizes.broker_errors.retain(|_, error| !matches!(error, ClientError::Unsupported { .. }));
+    sizes.broker_errors.retain(|_, error| {
+        !matches!(error, ClientError::Unsupported { .. })
+            && error.code() != Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    });
     sizes.complete()
 }
 
