@@ -21,7 +21,11 @@ pub async fn ensure_topic(
     match client.topic(name, false).await {
         Err(ClientError::NoSuchTopic { .. }) => create_topic(&client, name, partitions).await?,
         Err(error) if !error.is_leaderless() => return Err(error),
-        _ => {}
+        Ok(topic) if topic.partitions.iter().all(|partition| partition.leader >= 0) => {}
+        _ => eprintln!(
+            "bench: waiting up to {} s for every partition of '{name}' to have a leader",
+            CREATION_TIMEOUT.as_secs()
+        ),
     }
     let topic = client.await_leaders(name).await?;
     Ok((topic, brokers.settings(&client).await?))

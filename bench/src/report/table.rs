@@ -108,9 +108,9 @@ fn rows(report: &Report, out: &mut String) {
         row("verification", verification.text());
     }
     if let Some(cpu) = &report.cpu {
-        row("client CPU", cpu_text(&cpu.generator, unit));
+        row("client CPU", cpu_text(&cpu.generator, report.records, unit));
         if let Some(broker) = &cpu.broker {
-            row("broker CPU", cpu_text(broker, unit));
+            row("broker CPU", cpu_text(broker, report.records, unit));
         }
     }
     for share in &report.shares {
@@ -137,7 +137,10 @@ fn rows(report: &Report, out: &mut String) {
     }
 }
 
-fn cpu_text(cost: &CpuCost, unit: &str) -> String {
+fn cpu_text(cost: &CpuCost, records: u64, unit: &str) -> String {
+    if records == 0 {
+        return format!("{} of a core", units::percent(cost.cores));
+    }
     let mut text = format!(
         "{} of a core, {} per {}",
         units::percent(cost.cores),
