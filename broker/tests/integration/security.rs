@@ -20,7 +20,7 @@ use protocol::wire::Few;
 use protocol::{ApiKey, ErrorCode};
 
 use crate::client::Client;
-use crate::harness::brokerctl::json;
+use crate::harness::brokerctl::{brokerctl, json};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::http;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
@@ -585,7 +585,9 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
 fn describing_a_topic_needs_no_rights_on_the_cluster() {
     let (broker, mut operator) = start();
     create_topic(&broker, &mut operator);
-    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::All, "t"))]).expect("added");
+    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::Read, "t"))]).expect("added");
+    assert!(brokerctl(&broker, "topic describe t", "").contains("1 partition"));
+    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::DescribeConfigs, "t"))]).expect("added");
     let partition = &json(&broker, "topic describe t")["partitions"][0];
     assert!(partition["log_end_offset"].is_number() && partition["bytes"].is_null(), "{partition}");
 }

@@ -68,7 +68,7 @@ pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write
         start: client.offsets([&topic], &partitions, OffsetSpec::Earliest)?,
         end: client.offsets([&topic], &partitions, OffsetSpec::Latest)?,
         sizes: sizes(client, &PartitionsByBroker::leaders([&topic], &partitions))?,
-        configs: own_configs(client, name)?,
+        configs: own_configs(client, name, json)?,
         topic,
     };
     match json {
@@ -91,11 +91,16 @@ fn sizes(
     sizes.complete()
 }
 
-/// What the topic itself has configured; nothing if the broker does not serve the request.
-fn own_configs(client: &mut Client, name: &str) -> Result<BTreeMap<String, String>, CtlError> {
+/// What the topic itself has configured; nothing if the broker does not serve the request. If the user may not describe configs,
+/// text output warns, and JSON output fails, because a script would take an empty object for the truth.
+fn own_configs(client: &mut Client, name: &str, json: bool) -> Result<BTreeMap<String, String>, CtlError> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() };
     let entries = match client.describe_configs(&resource, false) {
         Err(ClientError::Unsupported { .. }) => Vec::new(),
+        Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) && !json => {
+            eprintln!("brokerctl: configs are not shown: {error}");
+            Vec::new()
+        }
         entries => entries?,
     };
     let own = entries.into_iter().filter(|entry| entry.is_own);
