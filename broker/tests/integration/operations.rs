@@ -345,6 +345,9 @@ fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
     let run =
         |cluster: &RunningCluster, command: &str, input: &str| brokerctl(cluster.node(1), command, input);
     run(&cluster, "topic create users --partitions 1 --config cleanup.policy=compact", "");
+    run(&cluster, "partition move users --to 1,2", "");
+    run(&cluster, "produce users -K :", "ann:kept\n");
+    // Raises the leader epoch above that of the last record.
     run(&cluster, "partition move users --to 1", "");
     // The reassignment cannot complete without this broker.
     assert_eq!(cluster.join(4, &[]).terminate(), Some(0));
@@ -354,7 +357,6 @@ fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
         partition["in_sync_replicas"].as_array().expect("a list").contains(&Value::from(3))
     };
     wait_until(|| is_in_sync(&cluster, 1));
-    run(&cluster, "produce users -K :", "ann:kept\n");
     let copied = |cluster: &RunningCluster| {
         cluster.node(3).metric("kafka_server_brokertopicmetrics_replicationbytesin_total")
     };

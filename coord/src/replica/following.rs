@@ -5,6 +5,7 @@ use storage::Offset;
 use super::follower::{AppendOutcome, Fit, Fitting, Follower, LeaderPositions, fit};
 use super::message::{Append, BatchSpan, ReplyBody};
 use super::partition::{Effect, Replica, State};
+use super::readded;
 use crate::planted::PlantedBug;
 use crate::types::BrokerId;
 
@@ -29,7 +30,12 @@ impl Replica {
         let State::Follower(Follower { match_end: proved, .. }) = self.state else {
             return AppendOutcome::Refused;
         };
-        let fitting = match fit(&self.log, proved, append, batches) {
+        let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append);
+        let fit = match fit(&self.log, proved, append, batches) {
+            Fit::Fits(_) | Fit::Position(..) if is_replaced => readded::replace(&self.log, append, batches),
+            fit => fit,
+        };
+        let fitting = match fit {
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {
@@ -39,9 +45,10 @@ impl Replica {
         };
         let Fitting { restart_at, truncate_to, skip, .. } = fitting;
         let cut = truncate_to.or(restart_at.filter(|at| *at < self.log.end()));
-        if let Some(problem) = cut.and_then(|to| self.cannot_give_up(to)) {
+        if let Some(problem) = cut.filter(|_| !is_replaced).and_then(|to| self.cannot_give_up(to)) {
             return AppendOutcome::Corrupt(problem);
         }
+        self.may_lack_tombstones = false;
         self.store(restart_at, truncate_to, &batches[skip..]);
         let log_start_offset = self.learn(append, &fitting, effects);
         if batches.is_empty() || skip == batches.len() || self.planted_ack() {

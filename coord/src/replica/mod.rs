@@ -6,6 +6,7 @@
 //! | `leading`, `leader` | what a leader does; what it knows of its followers |
 //! | `in_sync` | who is in sync: proposals to the controller, and who counts until they are answered |
 //! | `following`, `follower` | what a follower does; does a batch continue the log, what must go |
+//! | `readded` | compacted logs that may date from an earlier assignment |
 //! | `positions` | the log as replication sees it: epochs, ends, what is durable |
 //! | [`state`] | what the controller says about the partition |
 //! | `selector` | which replica a consumer had better read from |
@@ -34,6 +35,7 @@ pub mod message;
 mod model;
 mod partition;
 mod positions;
+mod readded;
 mod selector;
 pub mod state;
 #[cfg(test)]

@@ -97,6 +97,8 @@ pub struct Replica {
     pub(super) partition_epoch: i32,
     pub(super) min_insync_replicas: usize,
     pub(super) state: State,
+    /// See the module `readded`.
+    pub(super) may_lack_tombstones: bool,
 }
 
 impl Replica {
@@ -108,6 +110,7 @@ impl Replica {
         log.plant(config.planted);
         Replica {
             config,
+            may_lack_tombstones: false,
             high_watermark: log.start(),
             high_watermark_epoch: LeaderEpoch::UNKNOWN,
             leader_epoch: match config.planted.has(PlantedBug::RestartForgetsEpoch) {
@@ -210,6 +213,7 @@ impl Replica {
             return;
         }
         let begins_epoch = state.leader_epoch > self.leader_epoch;
+        self.review_tombstones(state, begins_epoch);
         self.leader_epoch = state.leader_epoch;
         self.partition_epoch = state.partition_epoch;
         self.min_insync_replicas = state.min_insync_replicas;

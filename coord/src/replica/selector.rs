@@ -89,6 +89,8 @@ mod tests {
             in_sync_replicas: [1, 2].map(BrokerId).to_vec(),
             min_insync_replicas: 1,
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
+            is_adding_compacted: false,
+            follows_gap: false,
         };
         replica.state_changed(&state, MonotonicMs::default(), &mut Vec::new());
         assert_eq!(preferred(&replica, 5, "b"), None);

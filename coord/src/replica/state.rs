@@ -32,6 +32,10 @@ pub struct PartitionState {
     pub min_insync_replicas: usize,
     /// The latest epoch whose leader may have lacked committed records.
     pub last_unclean_epoch: LeaderEpoch,
+    /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor an eligible leader.
+    pub is_adding_compacted: bool,
+    /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
+    pub follows_gap: bool,
 }
 
 impl PartitionState {
@@ -53,6 +57,8 @@ impl PartitionState {
             in_sync_replicas: partition.in_sync_replicas.to_vec(),
             min_insync_replicas: min_insync_replicas.min(partition.replicas.len()),
             last_unclean_epoch: partition.last_unclean_epoch,
+            is_adding_compacted: false,
+            follows_gap: false,
         }
     }
 

@@ -15,7 +15,7 @@ use super::error::ControllerError;
 use super::host::MetadataHost;
 use crate::coordinators::groups;
 use crate::coordinators::kinds::Change;
-use crate::metadata::{readded, replicas, table};
+use crate::metadata::{replicas, table};
 
 /// Takes what is committed.
 pub async fn take_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(), ControllerError> {
@@ -37,7 +37,6 @@ pub async fn take_records<H: MetadataHost>(
             groups::topics_deleted(host, std::mem::take(&mut deleted));
         }
         let gone = removed_topic(host, record);
-        readded::delete_before_record(host, record).await.map_err(failed)?;
         table::before(host, record).await.map_err(failed)?;
         host.shard_image().replay(record).map_err(failed)?;
         host.groups().knowledge.record_replayed(record);
@@ -82,17 +81,12 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
     take_records(host, &deleted.collect::<Vec<_>>()).await?;
     let created = missing_in(&host.image(), &image);
     table::create_missing(host, &image).await.map_err(failed)?;
-    let has_deleted_logs = readded::delete_before_snapshot(host, &image).await.map_err(failed)?;
     host.shard_image().replace(Rc::new(image));
     host.groups().knowledge.image_replaced();
     replicas::image_replaced(host);
     let image = host.image();
     for topic in created.iter().filter_map(|id| image.topic_by_id(*id)) {
         host.tell_coordinators(Change::TopicCreated(topic));
-    }
-    if has_deleted_logs {
-        table::create_missing(host, &image).await.map_err(failed)?;
-        replicas::image_replaced(host);
     }
     drop(image);
     table::remove_others(host).await.map_err(failed)?;

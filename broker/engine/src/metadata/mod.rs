@@ -3,14 +3,12 @@
 //! - `host`: what that needs from the shard; `shard_image`: its metadata image;
 //! - `backlog`: committed entries that have not been applied yet;
 //! - `follow`: applies them in order, to the partition logs (`table`), the image, the `replicas` and the coordinators;
-//! - `readded`: resets compacted logs that may date from an earlier assignment;
 //! - `error`: why a metadata change failed.
 
 pub mod backlog;
 mod error;
 pub mod follow;
 mod host;
-pub mod readded;
 pub mod replicas;
 pub mod shard_image;
 pub mod table;

@@ -14,6 +14,15 @@ use crate::metadata::table::high_watermark_mode;
 use crate::replication::host::LinkedHost;
 use crate::replication::{links, replicas};
 
+/// How the shard came by the state that it tells its replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// A record: it has seen all earlier states.
+    Record,
+    /// A whole image, at startup or from a snapshot.
+    Image,
+}
+
 /// From now on the shard takes part in replication, if its image has this process's registration: its logs are open. Whether it does.
 pub fn open<H: MetadataHost + LinkedHost>(host: &Rc<H>) -> bool {
     let host_of_commits = Rc::downgrade(host);
@@ -27,7 +36,7 @@ pub fn open<H: MetadataHost + LinkedHost>(host: &Rc<H>) -> bool {
     let Some(registration) = image.broker(host.broker_id()) else { return false };
     host.replicas().begin(host.replica_config(registration.broker_epoch));
     for topic in image.topics() {
-        tell_topic(host, &image, topic);
+        tell_topic(host, &image, topic, Source::Image);
     }
     host.spawn(links::keep_time(Rc::clone(host)).boxed_local());
     true
@@ -41,18 +50,18 @@ pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
         | MetadataRecord::Partitions { topic_id, .. }
         | MetadataRecord::TopicConfig { topic_id, .. } => {
             if let Some(topic) = image.topic_by_id(*topic_id) {
-                tell_topic(host, &image, topic);
+                tell_topic(host, &image, topic, Source::Record);
             }
         }
         MetadataRecord::PartitionChange { topic_id, partition, .. } => {
             if let Some(topic) = image.topic_by_id(*topic_id) {
-                tell_partition(host, &image, topic, *partition);
+                tell_partition(host, &image, topic, *partition, Source::Record);
             }
         }
         MetadataRecord::RemoveTopic { topic_id } => forget_topic(host, *topic_id),
         MetadataRecord::RegisterBroker(_)
         | MetadataRecord::UnregisterBroker { .. }
-        | MetadataRecord::BrokerFencing { .. } => brokers_changed(host, &image),
+        | MetadataRecord::BrokerFencing { .. } => brokers_changed(host, &image, Source::Record),
         _ => {}
     }
 }
@@ -60,13 +69,13 @@ pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
 /// The shard has another image, which has all topics of the last one.
 pub fn image_replaced<H: MetadataHost>(host: &Rc<H>) {
     let image = host.image();
-    brokers_changed(host, &image);
+    brokers_changed(host, &image, Source::Image);
     for topic in image.topics() {
-        tell_topic(host, &image, topic);
+        tell_topic(host, &image, topic, Source::Image);
     }
 }
 
-fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) {
+fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, source: Source) {
     let replicas = host.replicas();
     let registered = image.broker(host.broker_id()).map(|broker| broker.broker_epoch);
     if let (Some(mine), Some(registered)) = (replicas.broker_epoch(), registered)
@@ -84,14 +93,14 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) {
     }
     for hosted in replicas.all() {
         if let Some(topic) = image.topic_by_id(hosted.id.topic_id) {
-            tell_partition(host, image, topic, hosted.id.partition);
+            tell_partition(host, image, topic, hosted.id.partition, source);
         }
     }
 }
 
-fn tell_topic<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, topic: &TopicImage) {
+fn tell_topic<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, topic: &TopicImage, source: Source) {
     for (partition, _) in topic.indexed_partitions() {
-        tell_partition(host, image, topic, partition);
+        tell_partition(host, image, topic, partition, source);
     }
 }
 
@@ -100,6 +109,7 @@ fn tell_partition<H: MetadataHost>(
     image: &MetadataImage,
     topic: &TopicImage,
     partition: PartitionId,
+    source: Source,
 ) {
     let (id, replicas) = (TopicIdPartition::new(topic.id, partition), host.replicas());
     if host.owner_of(&id) != host.shard_id() {
@@ -126,6 +136,12 @@ fn tell_partition<H: MetadataHost>(
     let state = PartitionState::new(found, min_insync_replicas, |id| {
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
     });
+    let me = host.broker_id();
+    let is_adding_compacted = found.adding_replicas.contains(&me)
+        && !found.in_sync_replicas.contains(&me)
+        && !found.eligible_leader_replicas.contains(&me)
+        && host.log_config(&topic.configs).cleanup_compact;
+    let state = PartitionState { is_adding_compacted, follows_gap: source == Source::Image, ..state };
     replicas::state_changed(host, &id, state);
 }
 

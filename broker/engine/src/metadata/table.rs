@@ -252,7 +252,7 @@ pub async fn remove_others<H: MetadataHost>(host: &Rc<H>) -> Result<(), StorageE
 }
 
 /// Removes a log if it is there.
-pub(super) async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
+async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
     if host.store().partition(id).is_some() {
         host.witness_deleted(id);
         host.store().delete_partition(id).await?;

@@ -116,6 +116,11 @@ impl<D: Disk> Hosted<D> {
         self.replica.borrow().leader_positions()
     }
 
+    /// See [`Replica::may_lack_tombstones`].
+    pub fn may_lack_tombstones(&self) -> bool {
+        self.replica.borrow().may_lack_tombstones()
+    }
+
     /// The newest leader epoch that it knows.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.replica.borrow().leader_epoch()

@@ -123,6 +123,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return;
         }
     }
+    let was_suspect = hosted.may_lack_tombstones();
     let outcome = hosted.replica.borrow_mut().append_received(route.leader, append, &spans, &mut effects);
     let from = route.leader;
     host.witness(hosted, Seen::Received { from, append, batches: &spans, outcome: &outcome });
@@ -133,6 +134,9 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return host.replicas().remove(&hosted.id);
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
+            if was_suspect && restart_at.or(truncate_to).is_some() {
+                broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
+            }
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
                 return give_up(host, hosted, error);
             }

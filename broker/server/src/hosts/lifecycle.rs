@@ -34,7 +34,7 @@ impl Shard {
         Ok(())
     }
 
-    /// All shards have started: lets a change of their number count, and resets stale replicas. Shard 0 does so before the others.
+    /// All shards have started: lets a change of their number count. Shard 0 does so before the others.
     pub async fn finish_start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
         let finished = self.store().finish_migration().await;
         finished.map_err(|error| {
@@ -42,13 +42,6 @@ impl Shard {
                 "cannot redistribute the data across {} shards: {error}",
                 self.count()
             ))
-        })?;
-        // A controller-only node does not register, so its image may be out of date.
-        if !self.config().process_roles.broker() {
-            return Ok(());
-        }
-        broker_engine::metadata::readded::reset_at_start(self).await.map_err(|error| {
-            broker_engine::node::Error::Unsuitable(format!("cannot reset a reassigned replica: {error}"))
         })
     }
 

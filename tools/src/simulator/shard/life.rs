@@ -160,7 +160,6 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     assert!(shard.store.set(store).is_ok(), "a store is opened once in a life");
     shard.events.push(Event::Opened(found));
     shard.tell_coordinators(Change::LogsOpened);
-    broker_engine::metadata::readded::reset_at_start(shard).await?;
     shard.tell_coordinators(Change::AppendsPossible);
     assert!(broker_engine::metadata::replicas::open(shard), "logs are opened when the broker is registered");
     Ok(())

@@ -268,7 +268,7 @@ fn a_partition_that_comes_back_begins_with_an_empty_log() {
 }
 
 #[test]
-fn a_compacted_log_is_reset_if_a_snapshot_may_hide_the_removal_of_its_replica() {
+fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica() {
     let adding = PartitionImage {
         leader_epoch: LeaderEpoch(2),
         partition_epoch: 2,
@@ -277,13 +277,13 @@ fn a_compacted_log_is_reset_if_a_snapshot_may_hide_the_removal_of_its_replica() 
         ..held_by(&[OTHER, ME])
     };
     let cases = [
-        (OFFSETS_TOPIC, adding.clone(), 0),
-        ("not-compacted", adding.clone(), 1),
-        (OFFSETS_TOPIC, PartitionImage { adding_replicas: [].into(), ..adding.clone() }, 1),
-        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, ME].into(), ..adding.clone() }, 1),
-        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [ME].into(), ..adding.clone() }, 1),
+        (OFFSETS_TOPIC, adding.clone(), true),
+        ("not-compacted", adding.clone(), false),
+        (OFFSETS_TOPIC, PartitionImage { adding_replicas: [].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, ME].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [ME].into(), ..adding.clone() }, false),
     ];
-    for (name, state, log_end) in cases {
+    for (name, state, is_suspect) in cases {
         let mut broker = Broker::new();
         let configs = match name {
             OFFSETS_TOPIC => vec![("cleanup.policy".into(), "compact".into())],
@@ -299,39 +299,10 @@ fn a_compacted_log_is_reset_if_a_snapshot_may_hide_the_removal_of_its_replica() 
         broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), change]);
         broker.settle();
         let offsets = broker.logs.log(partition(1)).unwrap().offsets();
-        assert_eq!(offsets.log_end_offset, Offset(log_end), "{context}");
-        assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "{context}");
+        assert_eq!(offsets.log_end_offset, Offset(1), "{context}");
+        let replica = broker.logs.shard().replicas().get(&partition(1)).unwrap();
+        assert_eq!(replica.may_lack_tombstones(), is_suspect, "{context}");
     }
-}
-
-#[test]
-fn the_log_of_an_adding_replica_is_kept_until_the_partition_has_a_leader() {
-    let mut broker = Broker::new();
-    let topic_id = Uuid::from_u128(1);
-    let configs = vec![("cleanup.policy".into(), "compact".into())];
-    let partitions = vec![held_by(&[ME])];
-    broker.commit([MetadataRecord::Topic { topic_id, name: OFFSETS_TOPIC.into(), configs, partitions }]);
-    broker.settle();
-    broker.fill(partition(1));
-    let adding = |epoch, leader: BrokerId| {
-        let state = PartitionImage {
-            leader,
-            leader_epoch: LeaderEpoch(epoch),
-            partition_epoch: epoch,
-            in_sync_replicas: Some(leader).filter(|leader| leader.is_some()).into_iter().collect(),
-            adding_replicas: [ME].into(),
-            ..held_by(&[OTHER, ME])
-        };
-        MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state }
-    };
-    let log_end = |broker: &Broker| broker.logs.log(partition(1)).unwrap().offsets().log_end_offset;
-    broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), adding(2, BrokerId::NONE)]);
-    broker.settle();
-    assert_eq!(log_end(&broker), Offset(1));
-    broker.commit([adding(3, OTHER)]);
-    broker.settle();
-    assert_eq!(log_end(&broker), Offset::ZERO);
-    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some());
 }
 
 #[test]

@@ -1,0 +1,165 @@
+//! A replica of a compacted topic that may have been removed and added again without its broker seeing the removal.
+//!
+//! Tombstones are retained only for a partition's current replicas. A log from before the removal can therefore hold keys whose
+//! tombstones no other replica has any more, and catching up would never delete them. A removal raises the leader epoch, so only a
+//! log that ends in an earlier epoch is suspect. Metadata does not tell it from a new replica's copy.
+//!
+//! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader sends its replacement,
+//! and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
+//! and broker epoch, so the leader cannot be adding it to the ISR.
+
+use storage::Offset;
+
+use super::follower::{Fit, Fitting};
+use super::message::{Append, BatchSpan};
+use super::partition::Replica;
+use super::positions::LogPositions;
+use super::state::PartitionState;
+use crate::types::LeaderEpoch;
+
+impl Replica {
+    /// Whether the log will be copied again, unless the leader's next message shows that it is complete.
+    pub fn may_lack_tombstones(&self) -> bool {
+        self.may_lack_tombstones
+    }
+
+    /// Takes a newer state into account.
+    pub(super) fn review_tombstones(&mut self, state: &PartitionState, begins_epoch: bool) {
+        let may_have_been_removed = state.follows_gap && begins_epoch && self.log.start() < self.log.end();
+        self.may_lack_tombstones =
+            state.is_adding_compacted && (self.may_lack_tombstones || may_have_been_removed);
+    }
+}
+
+/// Whether `append` proves that `log` reaches the end of the leader's log, so that it has missed no record.
+pub(super) fn is_complete(log: &LogPositions, append: &Append) -> bool {
+    append.previous_end == append.log_end_offset
+        && append.previous_epoch != LeaderEpoch::UNKNOWN
+        && log.epoch_before(append.previous_end) == append.previous_epoch
+}
+
+/// Responds as an empty log would, and drops `log` once the leader sends from the start of its own.
+pub(super) fn replace(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Fit {
+    let from = append.previous_end;
+    if from != append.log_start_offset {
+        return Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO);
+    }
+    let match_end = batches.last().map_or(from, |last| last.end_offset);
+    if from >= log.start() {
+        return Fit::Fits(Fitting { restart_at: Some(from), truncate_to: None, skip: 0, match_end });
+    }
+    // The log start offset never decreases.
+    let skip = batches.iter().take_while(|batch| batch.end_offset <= log.start()).count();
+    Fit::Fits(Fitting { restart_at: None, truncate_to: Some(log.start()), skip, match_end })
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::MonotonicMs;
+
+    use super::*;
+    use crate::replica::testing::{LEADER, config};
+    use crate::replica::{AppendOutcome, Effect, ReplicaBroker, ReplyBody};
+    use crate::types::BrokerId;
+
+    const ME: BrokerId = BrokerId(2);
+
+    fn span(base: i64, end: i64) -> BatchSpan {
+        BatchSpan { leader_epoch: LeaderEpoch(0), base_offset: Offset(base), end_offset: Offset(end) }
+    }
+
+    /// What a broker hears at startup about a replica that is being added.
+    fn adding(epoch: i32) -> PartitionState {
+        PartitionState {
+            leader: LEADER,
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: epoch + 1,
+            replicas: [LEADER, ME].map(|id| ReplicaBroker { id, broker_epoch: 1, is_active: true }).into(),
+            in_sync_replicas: vec![LEADER],
+            min_insync_replicas: 1,
+            last_unclean_epoch: LeaderEpoch::UNKNOWN,
+            is_adding_compacted: true,
+            follows_gap: true,
+        }
+    }
+
+    /// A replica whose log has the offsets from `start` to 10, in epoch 0.
+    fn follower(start: i64, states: &[PartitionState]) -> Replica {
+        let mut log = LogPositions::recovered(Offset(start), Offset(start), Vec::new());
+        log.append(span(start, 10));
+        let mut replica = Replica::new(config(ME), log);
+        for state in states {
+            replica.state_changed(state, MonotonicMs::default(), &mut Vec::new());
+        }
+        replica
+    }
+
+    /// A message in epoch 1 of a leader whose log has the offsets from 0 to `end`, in epoch 0.
+    fn receive(
+        replica: &mut Replica,
+        from: i64,
+        end: i64,
+        batches: &[BatchSpan],
+    ) -> (AppendOutcome, Vec<Effect>) {
+        let append = Append {
+            leader_epoch: LeaderEpoch(1),
+            round: 0,
+            previous_end: Offset(from),
+            previous_epoch: if from == 0 { LeaderEpoch::UNKNOWN } else { LeaderEpoch(0) },
+            high_watermark: Offset(end),
+            log_start_offset: Offset::ZERO,
+            log_end_offset: Offset(end),
+        };
+        let mut effects = Vec::new();
+        (replica.append_received(LEADER, &append, batches, &mut effects), effects)
+    }
+
+    fn store(restart_at: Option<i64>, truncate_to: Option<i64>, skip: usize) -> AppendOutcome {
+        let (restart_at, truncate_to) = (restart_at.map(Offset), truncate_to.map(Offset));
+        AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset: None }
+    }
+
+    #[test]
+    fn only_a_log_that_may_predate_a_removal_is_suspect() {
+        let without_gap = |epoch| PartitionState { follows_gap: false, ..adding(epoch) };
+        let elected = PartitionState { is_adding_compacted: false, ..without_gap(2) };
+        for (states, is_suspect) in [
+            (vec![adding(1)], true),
+            (vec![adding(1), without_gap(2)], true),
+            (vec![adding(0)], false),
+            (vec![adding(0), without_gap(1)], false),
+            (vec![adding(1), elected], false),
+        ] {
+            assert_eq!(follower(0, &states).may_lack_tombstones(), is_suspect, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn a_complete_log_is_kept() {
+        let mut replica = follower(0, &[adding(1)]);
+        assert_eq!(receive(&mut replica, 10, 10, &[]).0, store(None, None, 0));
+        assert_eq!(receive(&mut replica, 10, 20, &[span(10, 20)]).0, store(None, None, 0));
+    }
+
+    #[test]
+    fn an_incomplete_log_is_kept_until_its_replacement_arrives() {
+        let mut replica = follower(0, &[adding(1)]);
+        for from in [20, 10] {
+            let (outcome, effects) = receive(&mut replica, from, 20, &[]);
+            assert_eq!((outcome, replica.log().end()), (AppendOutcome::Refused, Offset(10)));
+            let [Effect::Reply(addressed)] = effects[..] else { panic!("{effects:?}") };
+            let empty =
+                ReplyBody::Position { round: Some(0), epoch: LeaderEpoch::UNKNOWN, end: Offset::ZERO };
+            assert_eq!(addressed.reply.body, empty);
+        }
+        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5)]).0, store(Some(0), None, 0));
+        assert_eq!(receive(&mut replica, 5, 20, &[span(5, 20)]).0, store(None, None, 0));
+    }
+
+    #[test]
+    fn a_log_that_starts_after_the_leaders_keeps_its_start() {
+        let mut replica = follower(5, &[adding(1)]);
+        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5), span(5, 8)]).0, store(None, Some(5), 1));
+        assert_eq!((replica.log().start(), replica.log().end()), (Offset(5), Offset(8)));
+    }
+}
