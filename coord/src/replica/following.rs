@@ -32,7 +32,7 @@ impl Replica {
         };
         let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append);
         let fit = match fit(&self.log, proved, append, batches) {
-            Fit::Fits(_) | Fit::Position(..) if is_replaced => readded::replace(&self.log, append, batches),
+            Fit::Fits(_) | Fit::Position(..) if is_replaced => readded::replace(append, batches),
             fit => fit,
         };
         let fitting = match fit {

@@ -4,7 +4,7 @@
 //! tombstones no other replica has any more, and catching up would never delete them. A removal raises the leader epoch, so only a
 //! log that ends in an earlier epoch is suspect. Metadata does not tell it from a new replica's copy.
 //!
-//! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader sends its replacement,
+//! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader starts to replace it,
 //! and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
 //! and broker epoch, so the leader cannot be adding it to the ISR.
 
@@ -38,19 +38,14 @@ pub(super) fn is_complete(log: &LogPositions, append: &Append) -> bool {
         && log.epoch_before(append.previous_end) == append.previous_epoch
 }
 
-/// Responds as an empty log would, and drops `log` once the leader sends from the start of its own.
-pub(super) fn replace(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Fit {
+/// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
+pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
     let from = append.previous_end;
     if from != append.log_start_offset {
         return Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO);
     }
     let match_end = batches.last().map_or(from, |last| last.end_offset);
-    if from >= log.start() {
-        return Fit::Fits(Fitting { restart_at: Some(from), truncate_to: None, skip: 0, match_end });
-    }
-    // The log start offset never decreases.
-    let skip = batches.iter().take_while(|batch| batch.end_offset <= log.start()).count();
-    Fit::Fits(Fitting { restart_at: None, truncate_to: Some(log.start()), skip, match_end })
+    Fit::Fits(Fitting { restart_at: Some(from), truncate_to: None, skip: 0, match_end })
 }
 
 #[cfg(test)]
@@ -114,9 +109,9 @@ mod tests {
         (replica.append_received(LEADER, &append, batches, &mut effects), effects)
     }
 
-    fn store(restart_at: Option<i64>, truncate_to: Option<i64>, skip: usize) -> AppendOutcome {
-        let (restart_at, truncate_to) = (restart_at.map(Offset), truncate_to.map(Offset));
-        AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset: None }
+    fn store(restart_at: Option<i64>) -> AppendOutcome {
+        let restart_at = restart_at.map(Offset);
+        AppendOutcome::Store { restart_at, truncate_to: None, skip: 0, log_start_offset: None }
     }
 
     #[test]
@@ -137,8 +132,8 @@ mod tests {
     #[test]
     fn a_complete_log_is_kept() {
         let mut replica = follower(0, &[adding(1)]);
-        assert_eq!(receive(&mut replica, 10, 10, &[]).0, store(None, None, 0));
-        assert_eq!(receive(&mut replica, 10, 20, &[span(10, 20)]).0, store(None, None, 0));
+        assert_eq!(receive(&mut replica, 10, 10, &[]).0, store(None));
+        assert_eq!(receive(&mut replica, 10, 20, &[span(10, 20)]).0, store(None));
     }
 
     #[test]
@@ -152,14 +147,14 @@ mod tests {
                 ReplyBody::Position { round: Some(0), epoch: LeaderEpoch::UNKNOWN, end: Offset::ZERO };
             assert_eq!(addressed.reply.body, empty);
         }
-        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5)]).0, store(Some(0), None, 0));
-        assert_eq!(receive(&mut replica, 5, 20, &[span(5, 20)]).0, store(None, None, 0));
+        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5)]).0, store(Some(0)));
+        assert_eq!(receive(&mut replica, 5, 20, &[span(5, 20)]).0, store(None));
     }
 
     #[test]
-    fn a_log_that_starts_after_the_leaders_keeps_its_start() {
+    fn a_log_that_starts_after_the_leaders_is_replaced_from_the_leaders_start() {
         let mut replica = follower(5, &[adding(1)]);
-        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5), span(5, 8)]).0, store(None, Some(5), 1));
-        assert_eq!((replica.log().start(), replica.log().end()), (Offset(5), Offset(8)));
+        assert_eq!(receive(&mut replica, 0, 20, &[span(0, 5), span(5, 8)]).0, store(Some(0)));
+        assert_eq!((replica.log().start(), replica.log().end()), (Offset(0), Offset(8)));
     }
 }

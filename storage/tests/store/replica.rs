@@ -413,7 +413,12 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
                 state.durable = state.batches.iter().take_while(|batch| end_of(batch) <= durable_end).count();
             }
             4 if random.below(4) == 0 => {
-                let at = model.now().end().0 + random.below(30) as i64;
+                // A log that is copied again restarts at the leader's log start, which may even be below its own.
+                let at = match random.below(3) {
+                    0 => model.now().end().0 + random.below(30) as i64,
+                    1 => model.now().start,
+                    _ => random.below(model.now().end().0 as u64 + 1) as i64,
+                };
                 model.states.push(State { start: at, ..State::default() });
                 match run.pool.run_until(run.store.restart_at(&spec.id(), Offset(at))) {
                     Ok(()) => drop(model.states.remove(0)),

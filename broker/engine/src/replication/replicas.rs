@@ -425,9 +425,13 @@ pub fn records_deleted<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
 
 /// Tells the replica where its log begins.
 pub(super) fn follow_log_start<D: Disk>(hosted: &Hosted<D>) {
-    if hosted.is_busy.get() {
-        return;
+    if !hosted.is_busy.get() {
+        update_log_start(hosted);
     }
+}
+
+/// Like [`follow_log_start`], for callers that know that no change of the log is in progress.
+pub(super) fn update_log_start<D: Disk>(hosted: &Hosted<D>) {
     let mut replica = hosted.replica.borrow_mut();
     let start = hosted.log.first_batch_offset();
     if start > replica.log().start() {

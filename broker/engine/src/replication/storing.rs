@@ -12,7 +12,7 @@ use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
 use super::message::PartitionAppends;
-use super::replicas::{carry_out, input, send_replies};
+use super::replicas::{carry_out, input, send_replies, update_log_start};
 use super::witness::Seen;
 
 const LOGGER: &str = "broker::replication::storing";
@@ -123,6 +123,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return;
         }
     }
+    // Retention may have moved the log start, and a truncation below it would fail.
+    update_log_start(hosted);
     let was_suspect = hosted.may_lack_tombstones();
     let outcome = hosted.replica.borrow_mut().append_received(route.leader, append, &spans, &mut effects);
     let from = route.leader;
@@ -134,7 +136,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return host.replicas().remove(&hosted.id);
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
-            if was_suspect && restart_at.or(truncate_to).is_some() {
+            if was_suspect && restart_at.is_some() {
                 broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
             }
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
