@@ -107,10 +107,7 @@ def launch_kafka(jars: Path, node: Node) -> list[str]:
 def running(name: str, folder: Path, launch: Launcher) -> Iterator[Cluster]:
     """The cluster, once its nodes respond. Their data and logs are in `folder`."""
     folder.mkdir()
-    free: set[int] = set()
-    while len(free) < 3 * len(NODES):
-        free.add(ports.free())
-    plaintext, sasl, internal = ({node: free.pop() for node in NODES} for _ in range(3))
+    plaintext, sasl, internal = ({node: ports.free() for node in NODES} for _ in range(3))
     with ExitStack() as stack:
         processes = {}
         for node in NODES:

@@ -8,7 +8,6 @@ import json
 import os
 import secrets
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -17,16 +16,11 @@ import types
 from collections.abc import Iterator
 from pathlib import Path
 
+import ports
+
 READY_SECONDS = 60
 STOP_SECONDS = 20
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
-
-
-def free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        port: int = sock.getsockname()[1]
-        return port
 
 
 class Server:
@@ -34,7 +28,7 @@ class Server:
 
     def __init__(self, folder: Path, node: int, voters: str) -> None:
         self.folder, self.node, self.voters = folder, node, voters
-        self.client_port, self.kafka_port = free_port(), free_port()
+        self.client_port, self.kafka_port = ports.free(), ports.free()
         self.process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -104,7 +98,7 @@ class BrokerCluster:
     def __init__(self, size: int = 3, **_others: object) -> None:
         self.folder = tempfile.TemporaryDirectory(dir=os.environ.get("BROKER_TMP"))
         folder = Path(self.folder.name)
-        voters = ",".join(f"{node}@127.0.0.1:{free_port()}" for node in range(1, size + 1)) if size > 1 else ""
+        voters = ",".join(f"{node}@127.0.0.1:{ports.free()}" for node in range(1, size + 1)) if size > 1 else ""
         secret = folder / "secret"
         secret.touch(mode=0o600)
         secret.write_text(secrets.token_hex(32))

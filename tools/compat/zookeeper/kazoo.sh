@@ -21,7 +21,7 @@ kazoo() {
   ) 9>"$WORK/kazoo.lock"
   [ "$NODES" != 1 ] || without+=" or $KAZOO_WITH_ONE"
   [ "${1:-}" != quick ] || without+=" or $KAZOO_SLOW"
-  BROKER_BIN=$(broker_binary) BROKER_TMP=${BROKER_TMP:-$WORK} ZOOKEEPER_VERSION=3.9.4 ZOOKEEPER_CLUSTER_SIZE=$NODES PYTHONPATH=$packages:$here \
+  BROKER_BIN=$(broker_binary) BROKER_TMP=${BROKER_TMP:-$WORK} ZOOKEEPER_VERSION=3.9.4 ZOOKEEPER_CLUSTER_SIZE=$NODES PYTHONPATH=$packages:$here:$COMPAT/lib/python \
     timeout 900 "$PYTHON" -m pytest -p broker_cluster -p no:cacheprovider --rootdir "$packages" --timeout 120 --tb short --show-capture no --durations 10 -v -k "not ($without)" \
     --pyargs "${files[@]}" >"$log" 2>&1 || status=$?
   # Only what failed is shown, and a line for the rest.
