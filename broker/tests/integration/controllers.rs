@@ -174,6 +174,10 @@ fn clients_of_a_controller_may_administer_the_cluster_and_are_not_taken_for_prod
     assert_eq!(describe(controller, 2), (ErrorCode::NONE, vec![own], 1));
     assert_eq!(describe(controller, 1).0, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
     assert_eq!(describe(&brokers[&2], 2).0, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
+    for command in ["cluster", "topic list", "acl list", "group list"] {
+        let (_, message) = try_brokerctl(controller, command, "").expect_err(command);
+        assert!(message.contains("this is a controller-only node"), "{command}: {message}");
+    }
 
     let topic = CreatableTopic {
         name: "made-through-the-controller".into(),

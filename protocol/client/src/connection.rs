@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::frame;
-use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest};
 use protocol::wire::{Decoder, Message, Request};
 
 use crate::{ClientError, Config, Route, Stream, Transport, check};
@@ -123,6 +123,7 @@ impl<S: Stream> Connection<S> {
         self.versions.choose(M::KEY, ours).ok_or_else(|| ClientError::Unsupported {
             address: self.address.clone(),
             api: M::NAME.trim_end_matches("Request"),
+            is_controller_only: self.versions.choose(MetadataRequest::KEY, 0..=i16::MAX).is_none(),
         })
     }
 

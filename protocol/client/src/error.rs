@@ -45,12 +45,14 @@ pub enum ClientError {
         reason: String,
     },
     /// The client and the broker have no version of a request in common.
-    #[error("{address} does not support a compatible version of {api}{}", unsupported_hint(.api))]
+    #[error("{address} does not support a compatible version of {api}{}", controller_hint(*.is_controller_only))]
     Unsupported {
         /// The broker's address.
         address: String,
         /// Kafka's name for the API.
         api: &'static str,
+        /// Whether the node offers no version of Metadata, which every broker serves.
+        is_controller_only: bool,
     },
     /// The cluster metadata does not list this broker.
     #[error("broker {id} is not in the cluster metadata (it may be down)")]
@@ -110,7 +112,11 @@ pub enum ClientError {
         clients: Vec<String>,
     },
     /// The broker responded with an error code.
-    #[error("{what}: {}", code_text(*.code, .message.as_deref()))]
+    #[error(
+        "{what}: {}{}",
+        code_text(*.code, .message.as_deref()),
+        controller_hint(*.code == ErrorCode::MISMATCHED_ENDPOINT_TYPE)
+    )]
     Refused {
         /// The operation.
         what: String,
@@ -166,9 +172,8 @@ pub(crate) fn is_coordinator_code(code: ErrorCode) -> bool {
     )
 }
 
-/// Every broker serves Metadata; a controller-only node does not.
-fn unsupported_hint(api: &str) -> &'static str {
-    if api == "Metadata" { "; if it is a controller-only node, connect to a broker instead" } else { "" }
+fn controller_hint(is_controller_only: bool) -> &'static str {
+    if is_controller_only { "; this is a controller-only node, connect to a broker instead" } else { "" }
 }
 
 fn did_you_mean(nearest: Option<&str>) -> String {
