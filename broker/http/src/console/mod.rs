@@ -36,7 +36,7 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
     if request.method != Method::GET {
         let (peer, status) = (request.peer, response.status);
         // What users have named themselves is quoted.
-        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query, status, "console change request");
+        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query.encoded(), status, "console change request");
     }
     response
 }
