@@ -115,7 +115,18 @@ fn a_topic_is_created_filled_read_changed_and_deleted() {
     assert_eq!(get(&broker, "/v1/topics?search=ORD")["items"][0]["name"], "orders");
     assert_eq!(get(&broker, "/v1/topics?search=other")["total"], 0);
     assert_eq!(delete(&broker, "/v1/topics/orders"), 200);
-    assert_eq!(http(&broker, "GET", "/v1/topics/orders", &[], "").status, 404);
+    for (method, path, body) in [
+        ("GET", "", ""),
+        ("DELETE", "", ""),
+        ("GET", "/configs", ""),
+        ("POST", "/configs", r#"{"retention.ms": 1}"#),
+        ("POST", "/partitions", r#"{"count": 9}"#),
+    ] {
+        let response = http(&broker, method, &format!("/v1/topics/orders{path}"), &[JSON], body);
+        let missing =
+            json!({ "error": "topic 'orders' does not exist", "code": "UNKNOWN_TOPIC_OR_PARTITION" });
+        assert_eq!((response.status, response.json()), (404, missing), "{method} {path}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kafka_client::{ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind};
 use serde_json::{Value, json};
 
+use crate::console::kafka::topic_error;
 use crate::console::operator::Operator;
 use crate::http::{Request, Response};
 
@@ -33,7 +34,8 @@ pub async fn alter_topic(
         None => ConfigChange { name, operation: ConfigOperation::Unset, value: String::new() },
     });
     let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
-    operator.client().alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await?;
+    let altered = operator.client().alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await;
+    altered.map_err(|error| topic_error(topic, error))?;
     describe(operator, &resource).await
 }
 
@@ -43,7 +45,8 @@ pub fn config_value(value: &Value) -> String {
 }
 
 async fn describe(operator: Operator<'_>, resource: &ConfigResource) -> Result<Response, Response> {
-    let entries = operator.client().describe_configs(resource, true).await?;
+    let described = operator.client().describe_configs(resource, true).await;
+    let entries = described.map_err(|error| topic_error(&resource.name, error))?;
     Ok(Response::json(&entries.iter().map(entry_json).collect::<Vec<_>>()))
 }
 

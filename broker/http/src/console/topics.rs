@@ -121,7 +121,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
 /// `DELETE /v1/topics/TOPIC`
 pub async fn delete(operator: Operator<'_>, name: &str) -> Result<Response, Response> {
     for (_, result) in operator.client().delete_topics(&[name]).await? {
-        result?;
+        result.map_err(|error| kafka::topic_error(name, error))?;
     }
     Ok(Response::json(&json!({ "name": name })))
 }
@@ -139,6 +139,10 @@ pub async fn add_partitions(
     name: &str,
 ) -> Result<Response, Response> {
     let AddPartitions { count } = request.json().await?;
-    operator.client().create_partitions(name, count, false).await?;
+    operator
+        .client()
+        .create_partitions(name, count, false)
+        .await
+        .map_err(|error| kafka::topic_error(name, error))?;
     Ok(Response::json(&json!({ "name": name, "partitions": count })))
 }

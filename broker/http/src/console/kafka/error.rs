@@ -21,6 +21,16 @@ fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
     Response { status, ..Response::json(&json!({ "error": message, "code": code.name() })) }
 }
 
+/// Names `topic` if `error` says that it does not exist. Kafka's own message does not.
+pub fn topic_error(topic: &str, error: ClientError) -> ClientError {
+    match error.code() {
+        Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+            ClientError::NoSuchTopic { name: topic.to_owned(), nearest: None }
+        }
+        _ => error,
+    }
+}
+
 impl From<ClientError> for Response {
     fn from(error: ClientError) -> Response {
         let text = error.to_string();

@@ -8,5 +8,6 @@ mod error;
 mod routing;
 mod transport;
 
+pub use error::topic_error;
 pub use routing::{all_leaders, leader, leaders, leaders_in, partition_indexes, replicas, require_leader};
 pub use transport::Client;
