@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader, pipe};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use fake_broker::FakeBroker;
+
 fn bench(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bench"));
     command.args(line.split_whitespace()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -107,6 +109,20 @@ fn an_error_that_cannot_be_told_is_no_panic() {
     assert!(!Path::new("/nowhere").exists());
     let code = status(bench("compare /nowhere/a /nowhere/b").stderr(full_disk())).code();
     assert_eq!(code, Some(1));
+}
+
+#[test]
+fn a_run_says_that_it_waits_for_an_offline_partition() {
+    let broker = FakeBroker::start().with_topic("t", 2);
+    broker.lead("t", 1, false);
+    let line = format!("produce --bootstrap {} --topic t --rate 1k --warmup 0 --duration 1s", broker.address);
+    let mut run = bench(&line).stderr(Stdio::piped()).spawn().expect("bench starts");
+    let mut lines = BufReader::new(run.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    let first = lines.next().expect("a line");
+    broker.lead("t", 1, true);
+    let rest: Vec<String> = lines.collect();
+    assert!(run.wait().expect("it ends").success(), "{first} {rest:?}");
+    assert!(first.contains("for every partition of 't' to have a leader"), "{first}");
 }
 
 fn interrupt(process: &Child) {

@@ -52,12 +52,13 @@ fn rows(report: &Report, out: &mut String) {
     if let Some(Transactions { committed, aborted, per_second, writing, ending }) = &report.transactions {
         let rate = units::count(*per_second);
         row("transactions", format!("{rate} /s, {committed} committed, {aborted} aborted"));
-        for (name, step) in [("produce phase", writing), ("commit or abort phase", ending)] {
+        let steps = [("produce phase", writing), ("commit or abort phase", ending)];
+        for (name, step) in steps.into_iter().filter(|(_, step)| step.count > 0) {
             let [p50, p99] = [step.p50_ns, step.p99_ns].map(units::nanos);
             row(name, format!("p50 {p50}   p99 {p99}"));
         }
     }
-    if let Some(latency) = &report.latency {
+    if let Some(latency) = report.latency.as_ref().filter(|latency| latency.count > 0) {
         row(
             "latency",
             format!(
@@ -156,6 +157,7 @@ fn cpu_text(cost: &CpuCost, records: u64, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stats::Collector;
 
     #[test]
     fn the_table_names_rate_latency_backlog_and_errors() {
@@ -164,5 +166,20 @@ mod tests {
         {
             assert!(text.contains(part), "{part} is missing in:\n{text}");
         }
+    }
+
+    #[test]
+    fn a_run_without_records_shows_no_latency_and_no_cost_per_record() {
+        let report = Report::new("produce", 0, &Collector::new(1, 1), 4.0, true);
+        let text = render(&report);
+        assert!(text.contains("0 in 4.0 s") && !text.contains("p50"), "{text}");
+        let cost = CpuCost {
+            user_seconds: 1.0,
+            system_seconds: 1.0,
+            cores: 0.5,
+            ns_per_record: 0.0,
+            seconds_per_gb: 0.0,
+        };
+        assert_eq!(cpu_text(&cost, 0, "records"), format!("{} of a core", units::percent(0.5)));
     }
 }
