@@ -39,6 +39,7 @@ use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
 
 mod large;
 mod low_space;
+mod retention;
 mod stale_leader;
 
 const NOW_MS: i64 = 1_700_000_000_000;
