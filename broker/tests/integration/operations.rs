@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, try_brokerctl};
+use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, replicas, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{METRICS_OF_A_CLUSTER, RunningBroker, has_metric, wait_until};
 use serde_json::Value;
@@ -33,18 +33,6 @@ fn replicas_of(cluster: &Value, broker: i32) -> u64 {
     let brokers = cluster["brokers"].as_array().expect("a list");
     let found = brokers.iter().find(|known| known["id"] == broker).expect("it is registered");
     found["replicas"].as_u64().expect("a number")
-}
-
-/// The replicas of each partition, and whether all of them are in sync.
-fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
-    let described = json(broker, &format!("topic describe {topic}"));
-    let ids = |list: &Value| -> Vec<i64> {
-        list.as_array().expect("a list").iter().filter_map(Value::as_i64).collect()
-    };
-    let partitions = described["partitions"].as_array().expect("a list");
-    let all_in_sync =
-        partitions.iter().all(|found| ids(&found["replicas"]).len() == ids(&found["in_sync_replicas"]).len());
-    (partitions.iter().map(|found| ids(&found["replicas"])).collect(), all_in_sync)
 }
 
 #[test]

@@ -36,11 +36,21 @@ pub fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
     (ids(voters), ids(observers))
 }
 
+/// The replicas of each partition, and whether all of them are in sync.
+pub fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
+    let described = json(broker, &format!("topic describe {topic}"));
+    let ids = |list: &Value| -> Vec<i64> {
+        list.as_array().expect("a list").iter().filter_map(Value::as_i64).collect()
+    };
+    let partitions = described["partitions"].as_array().expect("a list");
+    let all_in_sync =
+        partitions.iter().all(|found| ids(&found["replicas"]).len() == ids(&found["in_sync_replicas"]).len());
+    (partitions.iter().map(|found| ids(&found["replicas"])).collect(), all_in_sync)
+}
+
 /// The number of replicas of each partition of a topic.
 pub fn replica_counts(broker: &RunningBroker, topic: &str) -> Vec<usize> {
-    let described = json(broker, &format!("topic describe {topic}"));
-    let partitions = described["partitions"].as_array().expect("a list of partitions");
-    partitions.iter().map(|partition| partition["replicas"].as_array().expect("a list").len()).collect()
+    replicas(broker, topic).0.iter().map(Vec::len).collect()
 }
 
 /// `1\n2\n…`
