@@ -45,7 +45,7 @@ pub enum AppendOutcome {
     /// In this order: drop everything and go on at `restart_at`; truncate to `truncate_to`; append the batches after the first `skip`; forget what lies
     /// below `log_start_offset`.
     Store {
-        /// The leader has nothing older than this any more, and this log nothing that belongs there.
+        /// This log has nothing that continues the leader's at this offset.
         restart_at: Option<Offset>,
         /// The log ends here before the batches are appended; what is cut off was never committed.
         truncate_to: Option<Offset>,
@@ -76,11 +76,19 @@ pub(super) struct Fitting {
     pub(super) match_end: Offset,
 }
 
+impl Fitting {
+    /// Drops the log, which then consists of the message's batches.
+    pub(super) fn restart(append: &Append, batches: &[BatchSpan]) -> Self {
+        let match_end = batches.last().map_or(append.previous_end, |last| last.end_offset);
+        Fitting { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
+    }
+}
+
 /// Compares a message of the current leader with the log, of which everything below `proved` is known to be the leader's. A stretch of the log agrees with
 /// the leader's if the record before it has the same epoch at the same offset: an epoch has one leader, and that one gives an offset once.
 pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, batches: &[BatchSpan]) -> Fit {
-    if let Some(problem) = malformed(log, append, batches) {
-        return Fit::Malformed(problem);
+    if batches.iter().any(|batch| batch.base_offset < log.start() && log.start() < batch.end_offset) {
+        return Fit::Malformed("batch spans the log start offset");
     }
     let from = append.previous_end;
     let match_end = batches.last().map_or(from, |last| last.end_offset);
@@ -94,7 +102,7 @@ pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, b
         return position(log, append);
     }
     // Here the leader's log begins, and what lies before it the leader has deleted.
-    let restart = Fit::Fits(Fitting { restart_at: Some(from), truncate_to: None, skip: 0, match_end });
+    let restart = Fit::Fits(Fitting::restart(append, batches));
     if from > log.end() || is_known {
         return restart;
     }
@@ -107,7 +115,8 @@ pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, b
     }
 }
 
-fn malformed(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
+/// What is wrong with a message, whatever the follower's log holds.
+pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
     let mut end = append.previous_end;
     let mut epoch = append.previous_epoch;
     for batch in batches {
@@ -117,9 +126,6 @@ fn malformed(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Opti
         if batch.leader_epoch < epoch || batch.leader_epoch > append.leader_epoch {
             return Some("leader sent batches with decreasing epochs");
         }
-        if batch.base_offset < log.start() && log.start() < batch.end_offset {
-            return Some("batch spans the log start offset");
-        }
         end = batch.end_offset;
         epoch = batch.leader_epoch;
     }
@@ -127,7 +133,7 @@ fn malformed(log: &LogPositions, append: &Append, batches: &[BatchSpan]) -> Opti
     (!is_within).then_some("leader sent records outside its own log")
 }
 
-fn position(log: &LogPositions, append: &Append) -> Fit {
+pub(super) fn position(log: &LogPositions, append: &Append) -> Fit {
     let (epoch, end) = log.end_of(append.previous_epoch);
     Fit::Position(epoch, end)
 }

@@ -2,10 +2,10 @@
 
 use storage::Offset;
 
-use super::follower::{AppendOutcome, Fit, Fitting, Follower, LeaderPositions, fit};
+use super::follower::{AppendOutcome, Fit, Fitting, Follower, LeaderPositions, fit, malformed};
 use super::message::{Append, BatchSpan, ReplyBody};
 use super::partition::{Effect, Replica, State};
-use super::readded;
+use super::{diverged, readded};
 use crate::planted::PlantedBug;
 use crate::types::BrokerId;
 
@@ -30,12 +30,15 @@ impl Replica {
         let State::Follower(Follower { match_end: proved, .. }) = self.state else {
             return AppendOutcome::Refused;
         };
-        let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append);
-        let fit = match fit(&self.log, proved, append, batches) {
-            Fit::Fits(_) | Fit::Position(..) if is_replaced => readded::replace(append, batches),
-            fit => fit,
+        if let Some(problem) = malformed(append, batches) {
+            return AppendOutcome::Corrupt(problem);
+        }
+        let replacement = match self.may_lack_tombstones && !readded::is_complete(&self.log, append) {
+            true => Some(readded::replace(append, batches)),
+            false => diverged::fit(&self.log, self.last_unclean_epoch, proved, append, batches),
         };
-        let fitting = match fit {
+        let is_replaced = replacement.is_some();
+        let fitting = match replacement.unwrap_or_else(|| fit(&self.log, proved, append, batches)) {
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {

@@ -25,6 +25,7 @@
 //! log at which the leader began, below which lies all that earlier leaders committed. A follower takes batches of the newest leader that it knows only, so
 //! an old leader, which cannot do without the new one, commits nothing any more.
 
+mod diverged;
 mod follower;
 mod following;
 mod in_sync;

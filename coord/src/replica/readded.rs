@@ -40,12 +40,10 @@ pub(super) fn is_complete(log: &LogPositions, append: &Append) -> bool {
 
 /// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
 pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
-    let from = append.previous_end;
-    if from != append.log_start_offset {
-        return Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO);
+    match append.previous_end == append.log_start_offset {
+        true => Fit::Fits(Fitting::restart(append, batches)),
+        false => Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO),
     }
-    let match_end = batches.last().map_or(from, |last| last.end_offset);
-    Fit::Fits(Fitting { restart_at: Some(from), truncate_to: None, skip: 0, match_end })
 }
 
 #[cfg(test)]

@@ -1,54 +1,120 @@
-//! Retention on a follower, which moves its log start without the leader.
+//! A follower whose log start has passed the point at which an unclean election makes the logs diverge.
 
 use coord::metadata::decide::{ElectionType, elect_replica_leader};
 use storage::ProvenWallClockMs;
 
 use super::*;
 
-/// Deletes a node's closed segments. The replica is not told, as when it is busy or the pass has further partitions to do.
-fn delete_closed_segments(cluster: &mut Cluster, node: usize) -> Offset {
-    let (topic_id, id) = (cluster.topic_id, cluster.id(0));
-    let life = cluster.nodes[node].life.as_mut().unwrap();
-    let store = &life.host.store;
-    store.update_config(topic_id, &Rc::new(LogConfig { retention_bytes: 1, ..(*log_config()).clone() }));
-    life.pool.run_until(store.flush()).unwrap();
-    life.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS))).unwrap();
-    store.partition(&id).unwrap().first_batch_offset()
+const FOLLOWER: usize = 1;
+const ELECTED: usize = 2;
+/// The offset below which both logs agree.
+const COMMON_END: i32 = 5;
+const FOLLOWER_END: i32 = 65;
+
+/// How the follower's log start moves.
+#[derive(Debug, Clone, Copy)]
+enum Deletion {
+    ClosedSegments,
+    AllSegments,
+    /// DeleteRecords, to an offset within the first segment.
+    Records,
 }
 
-fn append_batches(cluster: &mut Cluster, leader: usize, producer_id: i64, count: i32) {
-    for sequence in 0..count {
-        cluster.append(leader, 0, &batch(producer_id, sequence, 1000)).map(drop).unwrap();
-        for follower in 0..NODES as usize {
-            cluster.carry(leader, follower, false);
+#[derive(Debug, Clone, Copy)]
+struct Case {
+    deletion: Deletion,
+    /// Without a restart, the replica is not told of the deletion, as when it is busy or retention has further partitions to do.
+    restarts: bool,
+    /// Batches that the new leader appends before the follower hears from it.
+    batches_before: i32,
+    records_per_batch: usize,
+}
+
+fn delete(cluster: &mut Cluster, deletion: Deletion) {
+    let (topic_id, id) = (cluster.topic_id, cluster.id(0));
+    let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
+    let (store, mut config) = (&life.host.store, (*log_config()).clone());
+    let log = store.partition(&id).unwrap();
+    match deletion {
+        Deletion::ClosedSegments => config.retention_bytes = 20_000,
+        Deletion::AllSegments => config.retention_ms = 1,
+        Deletion::Records => drop(life.pool.run_until(log.delete_records(Offset(10))).unwrap()),
+    }
+    store.update_config(topic_id, &Rc::new(config));
+    life.pool.run_until(store.flush()).unwrap();
+    life.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS + 1000))).unwrap();
+    assert!(log.offsets().log_start_offset > Offset(COMMON_END.into()), "{deletion:?}");
+}
+
+fn append_batches(cluster: &mut Cluster, leader: usize, count: i32, records: usize) {
+    for _ in 0..count {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for _ in 0..records {
+            builder.append(NOW_MS, None, Some(&vec![leader as u8; 1000 / records]), &[]);
         }
-        cluster.grant(false);
+        cluster.append(leader, 0, &builder.build().unwrap()).map(drop).unwrap();
+        cluster.pass_time(1);
     }
 }
 
-#[test]
-fn a_follower_survives_a_divergence_below_a_log_start_that_retention_has_just_moved() {
-    let mut cluster = Cluster::new(1, "1");
-    append_batches(&mut cluster, 0, 1, 5);
-    cluster.settle();
-    cluster.crash(2, Survival::Everything, 1);
-    append_batches(&mut cluster, 0, 2, 60);
+/// The first batch that begins at or after `COMMON_END`, and all that follow.
+fn new_batches(cluster: &mut Cluster, node: usize) -> Vec<Vec<u8>> {
+    let content = cluster.content(node, 0);
+    let batches = iter_batches(&content).map(Result::unwrap);
+    batches
+        .filter(|batch| batch.base_offset() >= COMMON_END.into())
+        .map(|batch| batch.bytes().to_vec())
+        .collect()
+}
 
-    // Node 1 keeps running while it is fenced, and node 2 is elected with the first five records.
+fn run(case: Case) {
+    let mut cluster = Cluster::new(1, "1");
+    append_batches(&mut cluster, 0, COMMON_END, 1);
+    cluster.settle();
+    cluster.crash(ELECTED, Survival::Everything, 1);
+    for _ in COMMON_END..FOLLOWER_END {
+        append_batches(&mut cluster, 0, 1, 1);
+        cluster.carry(0, FOLLOWER, false);
+        cluster.grant(false);
+    }
+    cluster.carry(0, FOLLOWER, false);
+    delete(&mut cluster, case.deletion);
+
     cluster.crash(0, Survival::Everything, 1);
     let epoch = cluster.image.broker(BrokerId(1)).unwrap().broker_epoch;
-    cluster.replay(fence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records);
-    cluster.start(2);
+    match case.restarts {
+        true => cluster.crash(FOLLOWER, Survival::Everything, 1),
+        false => cluster.replay(fence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records),
+    }
+    cluster.start(ELECTED);
     cluster
         .replay(elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap().records);
-    cluster.replay(unfence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records);
     cluster.publish();
-    assert_eq!(cluster.leader(0), Some(2));
-
-    let start = delete_closed_segments(&mut cluster, 1);
-    assert!(start > Offset(5), "{start}");
-    append_batches(&mut cluster, 2, 3, 70);
+    append_batches(&mut cluster, ELECTED, case.batches_before, case.records_per_batch);
+    if !case.restarts {
+        cluster.replay(unfence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records);
+        cluster.publish();
+    }
     cluster.settle();
-    let (follower, leader) = (cluster.content(1, 0), cluster.content(2, 0));
-    assert!(!follower.is_empty() && leader.ends_with(&follower));
+    append_batches(&mut cluster, ELECTED, 2, case.records_per_batch);
+    cluster.settle();
+
+    let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
+    assert_eq!(in_sync.len(), NODES as usize, "{case:?}");
+    let (follower, leader) = (new_batches(&mut cluster, FOLLOWER), new_batches(&mut cluster, ELECTED));
+    assert_eq!(leader.len(), case.batches_before as usize + 2, "{case:?}");
+    assert!(follower == leader, "{case:?}: the follower has {} of {} batches", follower.len(), leader.len());
+}
+
+#[test]
+fn a_follower_that_has_deleted_past_the_divergence_gets_every_record_of_the_new_leader() {
+    for deletion in [Deletion::ClosedSegments, Deletion::Records, Deletion::AllSegments] {
+        for restarts in [false, true] {
+            for batches_before in [0, 3, FOLLOWER_END - COMMON_END, 80] {
+                for records_per_batch in [1, 7] {
+                    run(Case { deletion, restarts, batches_before, records_per_batch });
+                }
+            }
+        }
+    }
 }
