@@ -225,6 +225,9 @@ fn a_group_with_any_name_is_shown_reset_and_deleted() {
     assert_eq!((&plan["offsets"][0]["new"], &plan["offsets"][0]["new_lag"]), (&json!(1), &json!(9)));
     assert_eq!(get(&broker, &format!("/v1/group?id={id}"))["lag"], 6, "a plan changes nothing");
     assert_eq!(post(&broker, &format!("/v1/group/offsets?id={id}"), &offsets(1)).0, 200);
+    let missing = json!({ "offsets": [{ "topic": "none", "partition": 0, "offset": 0 }] });
+    let (status, body) = post(&broker, &format!("/v1/group/offsets?id={id}"), &missing);
+    assert_eq!((status, &body["error"]), (404, &json!("topic 'none' does not exist")));
     assert_eq!(get(&broker, &format!("/v1/group?id={id}"))["lag"], 9);
     assert_eq!(delete(&broker, &format!("/v1/group?id={id}")), 200);
     assert_eq!(get(&broker, "/v1/groups")["total"], 0);

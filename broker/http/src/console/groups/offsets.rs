@@ -1,6 +1,9 @@
 //! Offset resets: a preview, then a commit of exactly the offsets that the operator has seen.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use kafka_client::{ResetTarget, TopicPartition};
+use protocol::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -90,6 +93,15 @@ pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Res
     let count = offsets.len();
     let offsets =
         offsets.into_iter().map(|entry| (TopicPartition::new(entry.topic, entry.partition), entry.offset));
-    operator.client().reset_offsets(id, &offsets.collect()).await?;
+    let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
+    if let Err(error) = operator.client().reset_offsets(id, &offsets).await {
+        if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
+            // Fails with the name of a missing topic.
+            for topic in offsets.keys().map(|partition| &partition.topic).collect::<BTreeSet<_>>() {
+                operator.topic(topic).await?;
+            }
+        }
+        return Err(error.into());
+    }
     Ok(Response::json(&json!({ "id": id, "partitions": count })))
 }
