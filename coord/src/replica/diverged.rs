@@ -1,38 +1,119 @@
-//! A follower whose log diverges from the leader's below its own log start.
+//! A follower whose log may diverge from the leader's below its own log start.
 //!
 //! Records that a follower has deleted were committed, so it normally skips whatever a leader sends below its log start. After an
-//! unclean election the leader may have other records at those offsets. Truncation cannot reach them, so the log is dropped and
-//! restarts where the two logs last agreed.
+//! unclean election the leader may have other records at those offsets, which no truncation can reach. A record that both logs have
+//! proves that they agree before it. A log without such a record is copied again.
 
 use storage::Offset;
 
-use super::follower::{Fit, Fitting, position};
-use super::message::{Append, BatchSpan};
-use super::positions::LogPositions;
+use super::message::Append;
+use super::partition::Replica;
+use super::state::PartitionState;
 use crate::types::LeaderEpoch;
 
-/// How `append` fits if it proves such a divergence. Below `proved`, the log is known to be this leader's.
-pub(super) fn fit(
-    log: &LogPositions,
-    last_unclean_epoch: LeaderEpoch,
-    proved: Option<Offset>,
-    append: &Append,
-    batches: &[BatchSpan],
-) -> Option<Fit> {
-    let (from, start, deleted_epoch) = (append.previous_end, log.start(), log.max_deleted_epoch());
-    if from > start || last_unclean_epoch <= deleted_epoch || proved.is_some_and(|end| end > from) {
-        return None;
+impl Replica {
+    /// Takes a newer state into account. An unclean election leaves only the new leader eligible, so the log of any replica that is
+    /// eligible now has been compared since.
+    pub(super) fn review_unclean_election(&mut self, state: &PartitionState) {
+        let mut eligible = state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas);
+        self.unverified_since = match eligible.any(|id| *id == self.config.me) {
+            true => LeaderEpoch::UNKNOWN,
+            false => state.last_unclean_epoch,
+        };
     }
-    // Nothing below the log start of either replica matters.
-    if append.log_start_offset >= start {
-        return None;
+
+    /// Whether the search for the last common record has reached the log start without proof that the logs agree below it.
+    pub(super) fn may_diverge_below_start(&self, proved: Option<Offset>, append: &Append) -> bool {
+        proved.is_none()
+            && self.unverified_since > self.log.last_epoch()
+            && self.log.start() > Offset::ZERO
+            && append.previous_end <= self.log.start()
     }
-    let is_foreign = |epoch: LeaderEpoch| deleted_epoch != LeaderEpoch::UNKNOWN && epoch > deleted_epoch;
-    if is_foreign(append.previous_epoch) && from != append.log_start_offset {
-        return Some(position(log, append));
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::MonotonicMs;
+    use storage::partition::leader_epoch::EpochEntry;
+
+    use super::*;
+    use crate::replica::testing::{LEADER, config};
+    use crate::replica::{AppendOutcome, BatchSpan, LogPositions, ReplicaBroker};
+    use crate::types::BrokerId;
+
+    const ME: BrokerId = BrokerId(2);
+    const START: i64 = 25;
+    const ELECTION: LeaderEpoch = LeaderEpoch(3);
+
+    fn after_unclean_election() -> PartitionState {
+        PartitionState {
+            leader: LEADER,
+            leader_epoch: ELECTION,
+            partition_epoch: 9,
+            replicas: [LEADER, ME].map(|id| ReplicaBroker { id, broker_epoch: 1, is_active: true }).into(),
+            in_sync_replicas: vec![LEADER],
+            eligible_leader_replicas: Vec::new(),
+            min_insync_replicas: 1,
+            last_unclean_epoch: ELECTION,
+            is_adding_compacted: false,
+            follows_gap: false,
+        }
     }
-    let mut below_start = batches.iter().take_while(|batch| batch.base_offset < start);
-    let diverges = append.log_end_offset < start
-        || below_start.any(|batch| is_foreign(batch.leader_epoch) || batch.end_offset > start);
-    diverges.then(|| Fit::Fits(Fitting::restart(append, batches)))
+
+    /// The log start of a follower with the offsets from `START` to `end`, after a leader has sent `from..from + 1` in epoch 0.
+    fn start_after(
+        state: &PartitionState,
+        epoch: Option<i32>,
+        end: i64,
+        leader_start: i64,
+        from: i64,
+    ) -> i64 {
+        let entry = epoch.map(|epoch| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(START) });
+        let mut replica =
+            Replica::new(config(ME), LogPositions::recovered(Offset(START), Offset(end), entry));
+        replica.state_changed(state, MonotonicMs::default(), &mut Vec::new());
+        let append = Append {
+            leader_epoch: ELECTION,
+            round: 0,
+            previous_end: Offset(from),
+            previous_epoch: if from == leader_start { LeaderEpoch::UNKNOWN } else { LeaderEpoch(0) },
+            high_watermark: Offset(60),
+            log_start_offset: Offset(leader_start),
+            log_end_offset: Offset(60),
+        };
+        let batch = BatchSpan {
+            leader_epoch: LeaderEpoch(0),
+            base_offset: Offset(from),
+            end_offset: Offset(from + 1),
+        };
+        let outcome = replica.append_received(LEADER, &append, &[batch], &mut Vec::new());
+        assert!(matches!(outcome, AppendOutcome::Store { .. }), "{outcome:?}");
+        replica.log().start().0
+    }
+
+    #[test]
+    fn a_log_without_a_common_record_restarts_at_the_leaders_log_start() {
+        for (epoch, end) in [(None, START), (Some(0), START), (Some(2), START), (Some(2), 35)] {
+            for leader_start in [0, 5, START] {
+                let start = start_after(&after_unclean_election(), epoch, end, leader_start, leader_start);
+                assert_eq!(start, leader_start, "{epoch:?} {end}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_log_with_a_common_record_is_kept() {
+        assert_eq!(start_after(&after_unclean_election(), Some(0), 35, 0, 35), START);
+    }
+
+    #[test]
+    fn an_empty_log_keeps_its_end_if_the_replica_is_eligible_or_no_election_was_unclean() {
+        for state in [
+            PartitionState { in_sync_replicas: vec![LEADER, ME], ..after_unclean_election() },
+            PartitionState { eligible_leader_replicas: vec![ME], ..after_unclean_election() },
+            PartitionState { last_unclean_epoch: LeaderEpoch::UNKNOWN, ..after_unclean_election() },
+        ] {
+            assert_eq!(start_after(&state, None, START, 0, 0), START, "{state:?}");
+        }
+    }
 }

@@ -78,7 +78,7 @@ pub(super) struct Fitting {
 
 impl Fitting {
     /// Drops the log, which then consists of the message's batches.
-    pub(super) fn restart(append: &Append, batches: &[BatchSpan]) -> Self {
+    fn restart(append: &Append, batches: &[BatchSpan]) -> Self {
         let match_end = batches.last().map_or(append.previous_end, |last| last.end_offset);
         Fitting { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
     }
@@ -115,6 +115,14 @@ pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, b
     }
 }
 
+/// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
+pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
+    match append.previous_end == append.log_start_offset {
+        true => Fit::Fits(Fitting::restart(append, batches)),
+        false => Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO),
+    }
+}
+
 /// What is wrong with a message, whatever the follower's log holds.
 pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
     let mut end = append.previous_end;
@@ -133,7 +141,7 @@ pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'stat
     (!is_within).then_some("leader sent records outside its own log")
 }
 
-pub(super) fn position(log: &LogPositions, append: &Append) -> Fit {
+fn position(log: &LogPositions, append: &Append) -> Fit {
     let (epoch, end) = log.end_of(append.previous_epoch);
     Fit::Position(epoch, end)
 }

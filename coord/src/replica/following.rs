@@ -2,10 +2,10 @@
 
 use storage::Offset;
 
-use super::follower::{AppendOutcome, Fit, Fitting, Follower, LeaderPositions, fit, malformed};
+use super::follower::{AppendOutcome, Fit, Fitting, Follower, LeaderPositions, fit, malformed, replace};
 use super::message::{Append, BatchSpan, ReplyBody};
 use super::partition::{Effect, Replica, State};
-use super::{diverged, readded};
+use super::readded;
 use crate::planted::PlantedBug;
 use crate::types::BrokerId;
 
@@ -33,12 +33,11 @@ impl Replica {
         if let Some(problem) = malformed(append, batches) {
             return AppendOutcome::Corrupt(problem);
         }
-        let replacement = match self.may_lack_tombstones && !readded::is_complete(&self.log, append) {
-            true => Some(readded::replace(append, batches)),
-            false => diverged::fit(&self.log, self.last_unclean_epoch, proved, append, batches),
-        };
-        let is_replaced = replacement.is_some();
-        let fitting = match replacement.unwrap_or_else(|| fit(&self.log, proved, append, batches)) {
+        let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append)
+            || self.may_diverge_below_start(proved, append);
+        let fit =
+            if is_replaced { replace(append, batches) } else { fit(&self.log, proved, append, batches) };
+        let fitting = match fit {
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {

@@ -95,8 +95,8 @@ pub struct Replica {
     pub(super) high_watermark_epoch: LeaderEpoch,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) partition_epoch: i32,
-    /// See [`PartitionState::last_unclean_epoch`].
-    pub(super) last_unclean_epoch: LeaderEpoch,
+    /// The last unclean election, unless the log is known to have been compared with a leader's since. See the module `diverged`.
+    pub(super) unverified_since: LeaderEpoch,
     pub(super) min_insync_replicas: usize,
     pub(super) state: State,
     /// See the module `readded`.
@@ -121,7 +121,7 @@ impl Replica {
             },
             log,
             partition_epoch: -1,
-            last_unclean_epoch: LeaderEpoch::UNKNOWN,
+            unverified_since: LeaderEpoch::UNKNOWN,
             min_insync_replicas: 1,
             state: State::Leaderless,
         }
@@ -219,7 +219,7 @@ impl Replica {
         self.review_tombstones(state, begins_epoch);
         self.leader_epoch = state.leader_epoch;
         self.partition_epoch = state.partition_epoch;
-        self.last_unclean_epoch = state.last_unclean_epoch;
+        self.review_unclean_election(state);
         self.min_insync_replicas = state.min_insync_replicas;
         if begins_epoch || matches!(self.state, State::Leaderless) {
             self.take_role(state, now_ms, effects);

@@ -85,16 +85,6 @@ impl LogPositions {
         if offset <= self.start { self.epoch_before_start } else { self.epoch_at(Offset(offset.0 - 1)) }
     }
 
-    /// No record below the start had a later epoch than this. [`LeaderEpoch::UNKNOWN`] if the log knows no epoch.
-    pub(super) fn max_deleted_epoch(&self) -> LeaderEpoch {
-        match self.epoch_before_start {
-            LeaderEpoch::UNKNOWN => {
-                self.epochs.entries().first().map_or(LeaderEpoch::UNKNOWN, |first| first.epoch)
-            }
-            known => known,
-        }
-    }
-
     /// The largest epoch that is not larger than `epoch`, and where it ends; the start of the log if there is none.
     pub fn end_of(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let entries = self.epochs.entries();

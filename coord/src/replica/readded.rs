@@ -8,10 +8,7 @@
 //! and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
 //! and broker epoch, so the leader cannot be adding it to the ISR.
 
-use storage::Offset;
-
-use super::follower::{Fit, Fitting};
-use super::message::{Append, BatchSpan};
+use super::message::Append;
 use super::partition::Replica;
 use super::positions::LogPositions;
 use super::state::PartitionState;
@@ -38,21 +35,13 @@ pub(super) fn is_complete(log: &LogPositions, append: &Append) -> bool {
         && log.epoch_before(append.previous_end) == append.previous_epoch
 }
 
-/// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
-pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
-    match append.previous_end == append.log_start_offset {
-        true => Fit::Fits(Fitting::restart(append, batches)),
-        false => Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use storage::MonotonicMs;
+    use storage::{MonotonicMs, Offset};
 
     use super::*;
     use crate::replica::testing::{LEADER, config};
-    use crate::replica::{AppendOutcome, Effect, ReplicaBroker, ReplyBody};
+    use crate::replica::{AppendOutcome, BatchSpan, Effect, ReplicaBroker, ReplyBody};
     use crate::types::BrokerId;
 
     const ME: BrokerId = BrokerId(2);
@@ -70,6 +59,7 @@ mod tests {
             replicas: [LEADER, ME].map(|id| ReplicaBroker { id, broker_epoch: 1, is_active: true }).into(),
             in_sync_replicas: vec![LEADER],
             min_insync_replicas: 1,
+            eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: true,
             follows_gap: true,

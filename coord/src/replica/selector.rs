@@ -88,6 +88,7 @@ mod tests {
             replicas: [1, 2].map(broker).to_vec(),
             in_sync_replicas: [1, 2].map(BrokerId).to_vec(),
             min_insync_replicas: 1,
+            eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: false,
             follows_gap: false,

@@ -27,6 +27,8 @@ pub struct PartitionState {
     pub replicas: Vec<ReplicaBroker>,
     /// The members of `replicas` that are in sync.
     pub in_sync_replicas: Vec<BrokerId>,
+    /// The other members that have every committed record (KIP-966).
+    pub eligible_leader_replicas: Vec<BrokerId>,
     /// `min.insync.replicas` of the topic, at most the number of replicas. It comes with the state so that leader and controller cannot
     /// disagree about it for the same partition epoch.
     pub min_insync_replicas: usize,
@@ -55,6 +57,7 @@ impl PartitionState {
             partition_epoch: partition.partition_epoch,
             replicas: partition.replicas.iter().map(replica).collect(),
             in_sync_replicas: partition.in_sync_replicas.to_vec(),
+            eligible_leader_replicas: partition.eligible_leader_replicas.to_vec(),
             min_insync_replicas: min_insync_replicas.min(partition.replicas.len()),
             last_unclean_epoch: partition.last_unclean_epoch,
             is_adding_compacted: false,

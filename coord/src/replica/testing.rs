@@ -35,6 +35,7 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
         replicas: [1].into_iter().chain(followers.iter().map(|(id, _)| *id)).map(broker).collect(),
         in_sync_replicas: in_sync.iter().map(|id| BrokerId(*id)).collect(),
         min_insync_replicas: 1,
+        eligible_leader_replicas: Vec::new(),
         last_unclean_epoch: LeaderEpoch::UNKNOWN,
         is_adding_compacted: false,
         follows_gap: false,

@@ -43,6 +43,7 @@ fn delete(cluster: &mut Cluster, deletion: Deletion) {
     store.update_config(topic_id, &Rc::new(config));
     life.pool.run_until(store.flush()).unwrap();
     life.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS + 1000))).unwrap();
+    life.pool.run_until(store.flush()).unwrap();
     assert!(log.offsets().log_start_offset > Offset(COMMON_END.into()), "{deletion:?}");
 }
 
