@@ -356,3 +356,24 @@ fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
     assert!(is_moving(cluster.node(1), "users"));
     assert_eq!(copied(&cluster), 0.0);
 }
+
+#[test]
+fn a_running_out_of_sync_replica_is_elected_once_unclean_elections_are_enabled() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let run = |cluster: &RunningCluster, command: &str| brokerctl(cluster.node(1), command, "");
+    let leader = |cluster: &RunningCluster| {
+        json(cluster.node(1), "topic describe t")["partitions"][0]["leader"].clone()
+    };
+    run(&cluster, "topic create t --partitions 1");
+    let last_in_sync = cluster.join(4, &[]);
+    run(&cluster, "partition move t --to 4,3");
+    assert_eq!(cluster.terminate(3), Some(0));
+    assert_eq!(last_in_sync.terminate(), Some(0));
+    cluster.restart(3);
+    let count = |name: &str| cluster.node(1).metric(&format!("kafka_controller_{name}_count"));
+    wait_until(|| count("offline_partitions") == 1.0 && count("active_broker") == 3.0);
+
+    run(&cluster, "config set topic t unclean.leader.election.enable=true");
+    wait_until(|| count("offline_partitions") == 0.0);
+    wait_until(|| leader(&cluster) == 3);
+}

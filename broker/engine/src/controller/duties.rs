@@ -11,6 +11,7 @@ use coord::metadata::decide::{
 use coord::metadata::{Decision, MetadataImage};
 use coord::security::UserLine;
 use coord::types::BrokerId;
+use storage::MonotonicMs;
 
 use super::config::millis;
 use super::host::ControllerHost;
@@ -22,6 +23,9 @@ const LOGGER: &str = "broker::controller::duties";
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A controller whose rest between two looks has lasted for this part of a session stood still (its process was stopped, its machine overloaded).
 const STANDSTILL_SHARE: i64 = 3;
+
+/// How often offline partitions are checked for a possible election, if the metadata has changed.
+const ELECTION_INTERVAL_MS: i64 = 1_000;
 
 /// The duties of a term, which end with it.
 pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
@@ -81,6 +85,7 @@ fn is_in_office<H: ControllerHost>(shard: &Rc<H>, term: u64) -> bool {
 
 async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let session_ms = millis(shard.controller_config().session_timeout);
+    let mut elections = Elections::default();
     while is_in_office(&shard, term) {
         let rests_from_ms = shard.now_ms();
         shard.sleep(LOOK_INTERVAL).await;
@@ -103,6 +108,26 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
         }
         for (broker, broker_epoch) in silent {
             fence(controller, broker, broker_epoch, "no heartbeat within broker_session_timeout_ms").await;
+        }
+        elections.run_if_due(controller, shard.now_ms());
+    }
+}
+
+/// Unclean elections that became possible because a partition lost its last in-sync replica, or because a config changed.
+#[derive(Default)]
+struct Elections {
+    due_ms: MonotonicMs,
+    /// The end of the metadata log at the last check.
+    checked_offset: Option<i64>,
+}
+
+impl Elections {
+    fn run_if_due<H: ControllerHost>(&mut self, controller: &Controller<H>, now_ms: MonotonicMs) {
+        let offset = controller.look(|image, _| image.next_offset());
+        if now_ms >= self.due_ms && offset != self.checked_offset {
+            *self = Elections { due_ms: now_ms + ELECTION_INTERVAL_MS, checked_offset: offset };
+            // If it is not committed, the next active controller elects them.
+            drop(controller.commit_view(|view| Ok(elect_missing_leaders(view))));
         }
     }
 }

@@ -189,7 +189,7 @@ pub fn unfence_broker(
     Ok(decision)
 }
 
-/// Elects leaders by the topics' configs for all partitions that have none: once after each change of controller, and when a topic comes to allow unclean elections.
+/// Elects leaders by the topics' configs for all partitions that have none.
 pub fn elect_missing_leaders(view: ClusterView<'_>) -> Decision<()> {
     let records =
         view.changes(None, |state, rules, config| state.elected(rules, config.allows_unclean_election));
