@@ -1,11 +1,12 @@
-//! A follower whose log may diverge from the leader's below its own log start.
+//! A follower's first contact with a leader after an unclean election, which can make the logs diverge within committed records.
 //!
-//! Records that a follower has deleted were committed, so it normally skips whatever a leader sends below its log start. After an
-//! unclean election the leader may have other records at those offsets, which no truncation can reach. A record that both logs have
-//! proves that they agree before it. A log without such a record is copied again.
+//! A follower normally keeps its tail until a batch contradicts it, and skips whatever a leader sends below its log start. Neither is
+//! safe now: the tail could be served or deleted as committed, and the leader may have other records at the deleted offsets. A record
+//! that both logs have proves that they agree before it, so the log is truncated there. A log without such a record is copied again.
 
 use storage::Offset;
 
+use super::follower::Fitting;
 use super::message::Append;
 use super::partition::Replica;
 use super::state::PartitionState;
@@ -22,12 +23,25 @@ impl Replica {
         };
     }
 
-    /// Whether the search for the last common record has reached the log start without proof that the logs agree below it.
-    pub(super) fn may_diverge_below_start(&self, proved: Option<Offset>, append: &Append) -> bool {
-        proved.is_none()
-            && self.unverified_since > self.log.last_epoch()
-            && self.log.start() > Offset::ZERO
-            && append.previous_end <= self.log.start()
+    /// Whether the log predates an unclean election, and no leader has confirmed any of it in this epoch.
+    pub(super) fn is_unverified(&self, proved: Option<Offset>) -> bool {
+        proved.is_none() && self.unverified_since > self.log.last_epoch()
+    }
+
+    /// Whether the search for the last common record has reached deleted offsets.
+    pub(super) fn reaches_deleted(&self, append: &Append) -> bool {
+        self.log.start() > Offset::ZERO && append.previous_end <= self.log.start()
+    }
+
+    /// `fitting`, changed so that it keeps no record that its message has not confirmed.
+    pub(super) fn without_tail(&self, fitting: Fitting) -> Fitting {
+        let has_tail = (self.high_watermark..self.log.end()).contains(&fitting.match_end);
+        match fitting {
+            Fitting { restart_at: None, truncate_to: None, match_end, .. } if has_tail => {
+                Fitting { truncate_to: Some(match_end), ..fitting }
+            }
+            _ => fitting,
+        }
     }
 }
 

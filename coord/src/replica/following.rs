@@ -33,11 +33,13 @@ impl Replica {
         if let Some(problem) = malformed(append, batches) {
             return AppendOutcome::Corrupt(problem);
         }
+        let is_unverified = self.is_unverified(proved);
         let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append)
-            || self.may_diverge_below_start(proved, append);
+            || is_unverified && self.reaches_deleted(append);
         let fit =
             if is_replaced { replace(append, batches) } else { fit(&self.log, proved, append, batches) };
         let fitting = match fit {
+            Fit::Fits(fitting) if is_unverified => self.without_tail(fitting),
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {

@@ -97,6 +97,14 @@ fn run(case: Case) {
         cluster.publish();
     }
     cluster.settle();
+    let offsets = |node: usize| {
+        let store = &cluster.nodes[node].life.as_ref().unwrap().host.store;
+        let offsets = store.partition(&cluster.id(0)).unwrap().offsets();
+        (offsets.high_watermark, offsets.log_end_offset)
+    };
+    for follower in [0, FOLLOWER] {
+        assert_eq!(offsets(follower), offsets(ELECTED), "{case:?}: node {follower} keeps no lost record");
+    }
     append_batches(&mut cluster, ELECTED, 2, case.records_per_batch);
     cluster.settle();
 
