@@ -1,9 +1,11 @@
 //! What the active controller does of itself: it names a new cluster, elects leaders for what has none, fences who is silent, and balances.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coord::CoordError;
+use coord::config::replication_config;
 use coord::metadata::decide::{
     AlterCredential, alter_credentials, balance_leaders, create_cluster, elect_missing_leaders, fence_broker,
     remove_expired_tokens,
@@ -109,7 +111,7 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
         for (broker, broker_epoch) in silent {
             fence(controller, broker, broker_epoch, "no heartbeat within broker_session_timeout_ms").await;
         }
-        elections.run_if_due(controller, shard.now_ms());
+        elections.run_if_due(&*shard, controller);
     }
 }
 
@@ -117,15 +119,22 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
 #[derive(Default)]
 struct Elections {
     due_ms: MonotonicMs,
-    /// The end of the metadata log at the last check.
-    checked_offset: Option<i64>,
+    /// The end of the metadata log at the last check, and the default of `unclean.leader.election.enable`. That changes only when
+    /// its record is applied, which is after the log has grown.
+    checked: Option<(i64, bool)>,
 }
 
 impl Elections {
-    fn run_if_due<H: ControllerHost>(&mut self, controller: &Controller<H>, now_ms: MonotonicMs) {
-        let offset = controller.look(|image, _| image.next_offset());
-        if now_ms >= self.due_ms && offset != self.checked_offset {
-            *self = Elections { due_ms: now_ms + ELECTION_INTERVAL_MS, checked_offset: offset };
+    fn run_if_due<H: ControllerHost>(&mut self, shard: &H, controller: &Controller<H>) {
+        let now_ms = shard.now_ms();
+        if now_ms < self.due_ms {
+            return;
+        }
+        let default = shard.with_topic_defaults(|defaults| replication_config(&BTreeMap::new(), defaults));
+        let current = controller.look(|image, _| (image.next_offset(), default.allows_unclean_election));
+        let is_changed = current != self.checked;
+        *self = Elections { due_ms: now_ms + ELECTION_INTERVAL_MS, checked: current };
+        if is_changed {
             // If it is not committed, the next active controller elects them.
             drop(controller.commit_view(|view| Ok(elect_missing_leaders(view))));
         }
