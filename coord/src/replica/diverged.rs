@@ -2,14 +2,11 @@
 //!
 //! A follower normally keeps its tail until a batch contradicts it, and skips whatever a leader sends below its log start. Neither is
 //! safe now: the tail could be served or deleted as committed, and the leader may have other records at the deleted offsets. A record
-//! that both logs have proves that they agree before it, so the log is truncated there. A log without such a record is copied again.
-//!
-//! So is a compacted log with such a tail. The cleaner may have removed common records in favor of the tail's, so a truncated log
-//! would lack keys, and could end in a gap that no follower can cross.
+//! that both logs have proves that they had the same records before it, so the log is truncated there. A log without such a record is copied again.
 
 use storage::Offset;
 
-use super::follower::Fit;
+use super::follower::Fitting;
 use super::message::Append;
 use super::partition::Replica;
 use super::state::PartitionState;
@@ -24,7 +21,6 @@ impl Replica {
             true => LeaderEpoch::UNKNOWN,
             false => state.last_unclean_epoch,
         };
-        self.is_unclean_compacted = state.is_unclean_compacted;
     }
 
     /// Whether the log predates an unclean election, and no leader has confirmed any of it in this epoch.
@@ -32,17 +28,20 @@ impl Replica {
         proved.is_none() && self.unverified_since > self.log.last_epoch()
     }
 
-    /// Changes `fit` so that an unverified log keeps no record that `append` has not confirmed. `None` if it must be copied again.
-    pub(super) fn verified(&self, fit: Fit, append: &Append) -> Option<Fit> {
-        if self.log.start() > Offset::ZERO && append.previous_end <= self.log.start() {
-            return None;
-        }
-        let Fit::Fits(mut fitting) = fit else { return Some(fit) };
+    /// Whether the search for the last common record has reached deleted offsets.
+    pub(super) fn reaches_deleted(&self, append: &Append) -> bool {
+        self.log.start() > Offset::ZERO && append.previous_end <= self.log.start()
+    }
+
+    /// `fitting`, changed so that it keeps no record that its message has not confirmed.
+    pub(super) fn without_tail(&self, fitting: Fitting) -> Fitting {
         let has_tail = (self.high_watermark..self.log.end()).contains(&fitting.match_end);
-        if has_tail && fitting.restart_at.is_none() {
-            fitting.truncate_to.get_or_insert(fitting.match_end);
+        match fitting {
+            Fitting { restart_at: None, truncate_to: None, match_end, .. } if has_tail => {
+                Fitting { truncate_to: Some(match_end), ..fitting }
+            }
+            _ => fitting,
         }
-        (fitting.truncate_to.is_none() || !self.is_unclean_compacted).then_some(Fit::Fits(fitting))
     }
 }
 
@@ -71,7 +70,6 @@ mod tests {
             min_insync_replicas: 1,
             last_unclean_epoch: ELECTION,
             is_adding_compacted: false,
-            is_unclean_compacted: false,
             follows_gap: false,
         }
     }
@@ -130,42 +128,6 @@ mod tests {
             PartitionState { last_unclean_epoch: LeaderEpoch::UNKNOWN, ..after_unclean_election() },
         ] {
             assert_eq!(start_after(&state, None, START, 0, 0), START, "{state:?}");
-        }
-    }
-
-    #[test]
-    fn a_compacted_log_is_copied_again_only_if_it_has_a_lost_tail() {
-        let state = PartitionState { is_unclean_compacted: true, ..after_unclean_election() };
-        for (leader_end, is_copied) in [(35, false), (30, true)] {
-            let entry = EpochEntry { epoch: LeaderEpoch(0), start_offset: Offset::ZERO };
-            let mut replica =
-                Replica::new(config(ME), LogPositions::recovered(Offset::ZERO, Offset(35), [entry]));
-            replica.state_changed(&state, MonotonicMs::default(), &mut Vec::new());
-            let probe = Append {
-                leader_epoch: ELECTION,
-                round: 0,
-                previous_end: Offset(leader_end),
-                previous_epoch: LeaderEpoch(0),
-                high_watermark: Offset(leader_end),
-                log_start_offset: Offset::ZERO,
-                log_end_offset: Offset(leader_end),
-            };
-            let outcome = replica.append_received(LEADER, &probe, &[], &mut Vec::new());
-            assert_eq!((outcome == AppendOutcome::Refused, replica.log().end()), (is_copied, Offset(35)));
-            if is_copied {
-                let from_start =
-                    Append { previous_end: Offset::ZERO, previous_epoch: LeaderEpoch::UNKNOWN, ..probe };
-                let first = BatchSpan {
-                    leader_epoch: LeaderEpoch(0),
-                    base_offset: Offset::ZERO,
-                    end_offset: Offset(3),
-                };
-                let outcome = replica.append_received(LEADER, &from_start, &[first], &mut Vec::new());
-                assert!(
-                    matches!(outcome, AppendOutcome::Store { restart_at: Some(Offset::ZERO), skip: 0, .. }),
-                    "{outcome:?}"
-                );
-            }
         }
     }
 }

@@ -33,13 +33,13 @@ impl Replica {
         if let Some(problem) = malformed(append, batches) {
             return AppendOutcome::Corrupt(problem);
         }
-        let kept = match fit(&self.log, proved, append, batches) {
-            _ if self.may_lack_tombstones && !readded::is_complete(&self.log, append) => None,
-            fit if self.is_unverified(proved) => self.verified(fit, append),
-            fit => Some(fit),
-        };
-        let is_replaced = kept.is_none();
-        let fitting = match kept.unwrap_or_else(|| replace(append, batches)) {
+        let is_unverified = self.is_unverified(proved);
+        let is_replaced = self.may_lack_tombstones && !readded::is_complete(&self.log, append)
+            || is_unverified && self.reaches_deleted(append);
+        let fit =
+            if is_replaced { replace(append, batches) } else { fit(&self.log, proved, append, batches) };
+        let fitting = match fit {
+            Fit::Fits(fitting) if is_unverified => self.without_tail(fitting),
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {

@@ -97,8 +97,6 @@ pub struct Replica {
     pub(super) partition_epoch: i32,
     /// The last unclean election, unless the log is known to have been compared with a leader's since. See the module `diverged`.
     pub(super) unverified_since: LeaderEpoch,
-    /// See [`PartitionState::is_unclean_compacted`].
-    pub(super) is_unclean_compacted: bool,
     pub(super) min_insync_replicas: usize,
     pub(super) state: State,
     /// See the module `readded`.
@@ -124,7 +122,6 @@ impl Replica {
             log,
             partition_epoch: -1,
             unverified_since: LeaderEpoch::UNKNOWN,
-            is_unclean_compacted: false,
             min_insync_replicas: 1,
             state: State::Leaderless,
         }

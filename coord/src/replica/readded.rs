@@ -62,7 +62,6 @@ mod tests {
             eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: true,
-            is_unclean_compacted: false,
             follows_gap: true,
         }
     }

@@ -36,8 +36,6 @@ pub struct PartitionState {
     pub last_unclean_epoch: LeaderEpoch,
     /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor an eligible leader.
     pub is_adding_compacted: bool,
-    /// The topic is compacted, and the partition has had an unclean election.
-    pub is_unclean_compacted: bool,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
     pub follows_gap: bool,
 }
@@ -63,7 +61,6 @@ impl PartitionState {
             min_insync_replicas: min_insync_replicas.min(partition.replicas.len()),
             last_unclean_epoch: partition.last_unclean_epoch,
             is_adding_compacted: false,
-            is_unclean_compacted: false,
             follows_gap: false,
         }
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use coord::replica::PartitionState;
 use futures::FutureExt;
-use storage::{LeaderEpoch, PartitionId, TopicIdPartition};
+use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
 use crate::coordinators::kinds::Change;
@@ -137,18 +137,11 @@ fn tell_partition<H: MetadataHost>(
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
     });
     let me = host.broker_id();
-    let is_compacted = || host.log_config(&topic.configs).cleanup_compact;
     let is_adding_compacted = found.adding_replicas.contains(&me)
         && !found.in_sync_replicas.contains(&me)
         && !found.eligible_leader_replicas.contains(&me)
-        && is_compacted();
-    let is_unclean_compacted = found.last_unclean_epoch != LeaderEpoch::UNKNOWN && is_compacted();
-    let state = PartitionState {
-        is_adding_compacted,
-        is_unclean_compacted,
-        follows_gap: source == Source::Image,
-        ..state
-    };
+        && host.log_config(&topic.configs).cleanup_compact;
+    let state = PartitionState { is_adding_compacted, follows_gap: source == Source::Image, ..state };
     replicas::state_changed(host, &id, state);
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coord::replica::{AppendOutcome, BatchSpan, Effect};
 use futures::channel::oneshot;
-use protocol::records::{self, CheckedBatch};
+use protocol::records::{self, BatchBuilder, BatchOptions, CheckedBatch};
 use protocol::wire::Few;
 use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 
@@ -142,6 +142,12 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
                 return give_up(host, hosted, error);
             }
+            if truncate_to.is_some()
+                && skip == batches.len()
+                && let Err(error) = close_trailing_gap(host, hosted).await
+            {
+                return give_up(host, hosted, error);
+            }
             for batch in &batches[skip..] {
                 if let Err(error) = append_one(host, hosted, batch).await {
                     return give_up(host, hosted, error);
@@ -193,6 +199,29 @@ async fn cut_durably<H: Host>(
         host.witness(hosted, Seen::Cut { restart_at, truncate_to });
     }
     Ok(())
+}
+
+/// Ends a log with an empty batch if it was truncated within offsets that compaction had removed. Followers and consumers reach
+/// a log's end only through a batch that ends there.
+async fn close_trailing_gap<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> Result<(), ReadError> {
+    let end = hosted.log.offsets().log_end_offset;
+    let last = Offset(end.0 - 1);
+    let ends_in_gap = match hosted.log.read_for_replica(last, end, 1, true).await {
+        Err(ReadError::OffsetOutOfRange { .. }) => false,
+        read => read?.bytes == 0 && hosted.log.first_batch_offset() <= last,
+    };
+    if !ends_in_gap {
+        return Ok(());
+    }
+    // It covers one offset only, so it overlaps no batch that ends where another replica's log may end.
+    let epoch = hosted.replica.borrow().log().last_epoch();
+    let options =
+        BatchOptions { base_offset: last.0, partition_leader_epoch: epoch.0, ..BatchOptions::default() };
+    let empty = BatchBuilder::new(options).build_spanning(0);
+    let (_, batches) = whole_batches(&empty).expect("a batch that was just built");
+    cut(host, hosted, None, Some(last)).await?;
+    append_one(host, hosted, &batches[0]).await?;
+    Ok(host.store().all_durable().await?)
 }
 
 /// Cuts the log, however long it takes until there is room: what stays of it has to be in segments first.

@@ -1,7 +1,8 @@
-//! A follower whose log start has passed the point at which an unclean election makes the logs diverge.
+//! A follower whose retention or compaction has passed the point at which an unclean election makes the logs diverge.
 
 use coord::metadata::decide::{ElectionType, elect_replica_leader};
 use storage::ProvenWallClockMs;
+use storage::cleaner::{CleanerConfig, CleanerHost};
 
 use super::*;
 
@@ -30,6 +31,24 @@ struct Case {
     records_per_batch: usize,
 }
 
+struct InlineHost;
+
+impl CleanerHost for InlineHost {
+    async fn compute<R: Send + 'static, F: FnOnce() -> R + Send + 'static>(&self, work: F) -> R {
+        work()
+    }
+
+    async fn pace(&self, _: usize) {}
+
+    fn is_fully_replicated(&self, _: TopicIdPartition) -> bool {
+        true
+    }
+
+    fn secret(&self) -> [u8; 16] {
+        [1; 16]
+    }
+}
+
 fn delete(cluster: &mut Cluster, deletion: Deletion) {
     let (topic_id, id) = (cluster.topic_id, cluster.id(0));
     let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
@@ -51,7 +70,7 @@ fn append_batches(cluster: &mut Cluster, leader: usize, count: i32, records: usi
     for _ in 0..count {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for _ in 0..records {
-            builder.append(NOW_MS, None, Some(&vec![leader as u8; 1000 / records]), &[]);
+            builder.append(NOW_MS, Some(b"key"), Some(&vec![leader as u8; 1000 / records]), &[]);
         }
         cluster.append(leader, 0, &builder.build().unwrap()).map(drop).unwrap();
         cluster.pass_time(1);
@@ -68,7 +87,8 @@ fn new_batches(cluster: &mut Cluster, node: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn run(case: Case) {
+/// Node 0 leads, and `FOLLOWER` has its records up to `FOLLOWER_END`. `ELECTED` is down since `COMMON_END`.
+fn cluster_before_election() -> Cluster {
     let mut cluster = Cluster::new(1, "1");
     append_batches(&mut cluster, 0, COMMON_END, 1);
     cluster.settle();
@@ -79,18 +99,28 @@ fn run(case: Case) {
         cluster.grant(false);
     }
     cluster.carry(0, FOLLOWER, false);
+    cluster
+}
+
+/// `FOLLOWER` must be fenced.
+fn elect_uncleanly(cluster: &mut Cluster) {
+    cluster.crash(0, Survival::Everything, 1);
+    cluster.start(ELECTED);
+    cluster
+        .replay(elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap().records);
+    cluster.publish();
+}
+
+fn run(case: Case) {
+    let mut cluster = cluster_before_election();
     delete(&mut cluster, case.deletion);
 
-    cluster.crash(0, Survival::Everything, 1);
     let epoch = cluster.image.broker(BrokerId(1)).unwrap().broker_epoch;
     match case.restarts {
         true => cluster.crash(FOLLOWER, Survival::Everything, 1),
         false => cluster.replay(fence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records),
     }
-    cluster.start(ELECTED);
-    cluster
-        .replay(elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap().records);
-    cluster.publish();
+    elect_uncleanly(&mut cluster);
     append_batches(&mut cluster, ELECTED, case.batches_before, case.records_per_batch);
     if !case.restarts {
         cluster.replay(unfence_broker(cluster.view(), BrokerId(1), epoch).unwrap().records);
@@ -126,4 +156,33 @@ fn a_follower_that_has_deleted_past_the_divergence_gets_every_record_of_the_new_
             }
         }
     }
+}
+
+#[test]
+fn a_log_that_is_truncated_within_compacted_offsets_can_be_copied_to_its_end() {
+    let mut cluster = cluster_before_election();
+    let (topic_id, id) = (cluster.topic_id, cluster.id(0));
+    let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
+    let store = &life.host.store;
+    store.update_config(topic_id, &Rc::new(LogConfig { cleanup_compact: true, ..(*log_config()).clone() }));
+    life.pool.run_until(store.flush()).unwrap();
+    let cleaner = CleanerConfig { dedupe_buffer_bytes: 1 << 20, io_buffer_bytes: 4 << 10 };
+    life.pool.run_until(store.clean_next(&InlineHost, &cleaner, ProvenWallClockMs(NOW_MS))).unwrap().unwrap();
+    cluster.crash(FOLLOWER, Survival::Everything, 1);
+    elect_uncleanly(&mut cluster);
+    cluster.settle();
+
+    // The follower alone is left to fill a new replica.
+    cluster.crash(FOLLOWER, Survival::Nothing, 1);
+    cluster.settle();
+    cluster.crash(ELECTED, Survival::Everything, 1);
+    cluster.crash(0, Survival::Everything, 1);
+    cluster.nodes[0].disk = SimDisk::new(7);
+    cluster.settle();
+    assert_eq!(cluster.leader(0), Some(FOLLOWER));
+    assert_eq!(cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas.len(), NODES as usize);
+    let copy = cluster.nodes[0].life.as_ref().unwrap().host.store.partition(&id).unwrap();
+    assert_eq!(copy.offsets().high_watermark, Offset(COMMON_END.into()));
+    let content = cluster.content(0, 0);
+    assert_eq!(iter_batches(&content).map(|batch| batch.unwrap().record_count()).collect::<Vec<_>>(), [0]);
 }
