@@ -6,9 +6,9 @@
 
 use storage::Offset;
 
-use super::follower::Fitting;
-use super::message::Append;
-use super::partition::Replica;
+use super::follower::{Fit, Fitting, Follower, fit, malformed};
+use super::message::{Append, BatchSpan};
+use super::partition::{Replica, State};
 use super::state::PartitionState;
 use crate::types::LeaderEpoch;
 
@@ -28,9 +28,31 @@ impl Replica {
         proved.is_none() && self.unverified_since > self.log.last_epoch()
     }
 
-    /// Whether the search for the last common record has reached deleted offsets.
+    /// Whether the search for the last common record has reached offsets below the log's first record, which were deleted or compacted.
     pub(super) fn reaches_deleted(&self, append: &Append) -> bool {
-        self.log.start() > Offset::ZERO && append.previous_end <= self.log.start()
+        let first = self.log.first_epoch_start();
+        first > Offset::ZERO && append.previous_end <= first
+    }
+
+    /// Where `append` will have an unverified log truncated, if it will.
+    pub fn start_of_lost_tail(&self, append: &Append, batches: &[BatchSpan]) -> Option<Offset> {
+        let State::Follower(Follower { match_end: proved, .. }) = self.state else { return None };
+        let is_current = append.leader_epoch == self.leader_epoch;
+        if !is_current
+            || !self.is_unverified(proved)
+            || self.reaches_deleted(append)
+            || malformed(append, batches).is_some()
+        {
+            return None;
+        }
+        let Fit::Fits(fitting) = fit(&self.log, proved, append, batches) else { return None };
+        self.without_tail(fitting).truncate_to.filter(|to| *to >= self.high_watermark)
+    }
+
+    /// Truncates the log at or below [`Replica::start_of_lost_tail`]. The shell must do the same before the next input.
+    pub fn truncate_unverified(&mut self, to: Offset) {
+        self.store(None, Some(to), &[]);
+        self.check();
     }
 
     /// `fitting`, changed so that it keeps no record that its message has not confirmed.
@@ -52,7 +74,7 @@ mod tests {
 
     use super::*;
     use crate::replica::testing::{LEADER, config};
-    use crate::replica::{AppendOutcome, BatchSpan, LogPositions, ReplicaBroker};
+    use crate::replica::{AppendOutcome, Effect, LogPositions, ReplicaBroker, ReplyBody};
     use crate::types::BrokerId;
 
     const ME: BrokerId = BrokerId(2);
@@ -129,5 +151,33 @@ mod tests {
         ] {
             assert_eq!(start_after(&state, None, START, 0, 0), START, "{state:?}");
         }
+    }
+
+    #[test]
+    fn a_compacted_copy_whose_first_record_is_lost_is_copied_again() {
+        let first = EpochEntry { epoch: LeaderEpoch(0), start_offset: Offset(9) };
+        let mut replica =
+            Replica::new(config(ME), LogPositions::recovered(Offset::ZERO, Offset(13), [first]));
+        replica.state_changed(&after_unclean_election(), MonotonicMs::default(), &mut Vec::new());
+        let probe = Append {
+            leader_epoch: ELECTION,
+            round: 0,
+            previous_end: Offset(5),
+            previous_epoch: LeaderEpoch(0),
+            high_watermark: Offset(5),
+            log_start_offset: Offset::ZERO,
+            log_end_offset: Offset(5),
+        };
+        let mut effects = Vec::new();
+        replica.append_received(LEADER, &probe, &[], &mut effects);
+        let [Effect::Reply(addressed)] = effects[..] else { panic!("{effects:?}") };
+        let empty = ReplyBody::Position { round: Some(0), epoch: LeaderEpoch::UNKNOWN, end: Offset::ZERO };
+        assert_eq!(addressed.reply.body, empty);
+
+        let from_start = Append { previous_end: Offset::ZERO, previous_epoch: LeaderEpoch::UNKNOWN, ..probe };
+        let batch =
+            BatchSpan { leader_epoch: LeaderEpoch(0), base_offset: Offset::ZERO, end_offset: Offset(5) };
+        replica.append_received(LEADER, &from_start, &[batch], &mut effects);
+        assert_eq!(replica.log().end(), Offset(5));
     }
 }

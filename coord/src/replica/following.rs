@@ -75,7 +75,12 @@ impl Replica {
         (to < self.high_watermark).then_some("leader is missing committed records")
     }
 
-    fn store(&mut self, restart_at: Option<Offset>, truncate_to: Option<Offset>, batches: &[BatchSpan]) {
+    pub(super) fn store(
+        &mut self,
+        restart_at: Option<Offset>,
+        truncate_to: Option<Offset>,
+        batches: &[BatchSpan],
+    ) {
         if let Some(at) = restart_at {
             self.log.restart_at(at);
             self.high_watermark = at;

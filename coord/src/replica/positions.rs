@@ -85,6 +85,11 @@ impl LogPositions {
         if offset <= self.start { self.epoch_before_start } else { self.epoch_at(Offset(offset.0 - 1)) }
     }
 
+    /// The first offset whose epoch is known. It lies after the start in a copy of a compacted log.
+    pub(super) fn first_epoch_start(&self) -> Offset {
+        self.epochs.entries().first().map_or(self.start, |first| first.start_offset.max(self.start))
+    }
+
     /// The largest epoch that is not larger than `epoch`, and where it ends; the start of the log if there is none.
     pub fn end_of(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let entries = self.epochs.entries();

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use coord::replica::{AppendOutcome, BatchSpan, Effect};
 use futures::channel::oneshot;
-use protocol::records::{self, BatchBuilder, BatchOptions, CheckedBatch};
+use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
-use storage::{AppendError, LeaderEpoch, Offset, ReadError};
+use storage::disk::Disk;
+use storage::{AppendError, LeaderEpoch, Offset, PartitionLog, ReadError};
 
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
@@ -123,6 +124,12 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return;
         }
     }
+    let common_end = hosted.replica.borrow().start_of_lost_tail(append, &spans);
+    if let Some(common_end) = common_end
+        && let Err(error) = truncate_before_gap(host, hosted, common_end, &mut effects).await
+    {
+        return give_up(host, hosted, error);
+    }
     // Retention may have moved the log start, and a truncation below it would fail.
     update_log_start(hosted);
     let was_suspect = hosted.may_lack_tombstones();
@@ -140,12 +147,6 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
                 broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
             }
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
-                return give_up(host, hosted, error);
-            }
-            if truncate_to.is_some()
-                && skip == batches.len()
-                && let Err(error) = close_trailing_gap(host, hosted).await
-            {
                 return give_up(host, hosted, error);
             }
             for batch in &batches[skip..] {
@@ -181,6 +182,47 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H:
     }
 }
 
+/// If compaction has removed the batches just below `common_end`, truncates the log to the last one that remains, so that the leader
+/// sends them again. Followers and consumers could not reach the end of a log that was truncated within the gap.
+async fn truncate_before_gap<H: Host>(
+    host: &Rc<H>,
+    hosted: &Hosted<H::Disk>,
+    common_end: Offset,
+    effects: &mut Vec<Effect>,
+) -> Result<(), ReadError> {
+    let last_end = last_batch_end(&hosted.log, common_end).await?;
+    update_log_start(hosted);
+    let to = last_end.max(hosted.replica.borrow().log().start());
+    if to >= common_end {
+        return Ok(());
+    }
+    hosted.replica.borrow_mut().truncate_unverified(to);
+    cut_durably(host, hosted, None, Some(to), effects).await
+}
+
+/// The end of the last batch below `limit`, or the log's start if there is none. A binary search, as logs are only read forward.
+async fn last_batch_end<D: Disk>(log: &PartitionLog<D>, limit: Offset) -> Result<Offset, ReadError> {
+    let (mut low, mut high) = (Offset::ZERO, limit);
+    loop {
+        low = low.max(log.first_batch_offset());
+        if low >= high {
+            return Ok(low);
+        }
+        // Most logs have no gap, so the first attempt is the last offset.
+        let from = Offset(if high == limit { high.0 - 1 } else { low.0.midpoint(high.0) });
+        let read = match log.read_for_replica(from, limit, 1, true).await {
+            Err(ReadError::OffsetOutOfRange { .. }) if from < log.first_batch_offset() => continue,
+            read => read?,
+        };
+        let found = read.slices.first().and_then(|slice| records::iter_batches(slice).next()?.ok());
+        match found.map(|batch| Offset(batch.next_offset())).filter(|end| (from.next()..=limit).contains(end))
+        {
+            Some(end) => low = end,
+            None => high = from,
+        }
+    }
+}
+
 /// Cuts the log as the replica has decided, and tells the replica that it is done.
 async fn cut_durably<H: Host>(
     host: &Rc<H>,
@@ -199,29 +241,6 @@ async fn cut_durably<H: Host>(
         host.witness(hosted, Seen::Cut { restart_at, truncate_to });
     }
     Ok(())
-}
-
-/// Ends a log with an empty batch if it was truncated within offsets that compaction had removed. Followers and consumers reach
-/// a log's end only through a batch that ends there.
-async fn close_trailing_gap<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> Result<(), ReadError> {
-    let end = hosted.log.offsets().log_end_offset;
-    let last = Offset(end.0 - 1);
-    let ends_in_gap = match hosted.log.read_for_replica(last, end, 1, true).await {
-        Err(ReadError::OffsetOutOfRange { .. }) => false,
-        read => read?.bytes == 0 && hosted.log.first_batch_offset() <= last,
-    };
-    if !ends_in_gap {
-        return Ok(());
-    }
-    // It covers one offset only, so it overlaps no batch that ends where another replica's log may end.
-    let epoch = hosted.replica.borrow().log().last_epoch();
-    let options =
-        BatchOptions { base_offset: last.0, partition_leader_epoch: epoch.0, ..BatchOptions::default() };
-    let empty = BatchBuilder::new(options).build_spanning(0);
-    let (_, batches) = whole_batches(&empty).expect("a batch that was just built");
-    cut(host, hosted, None, Some(last)).await?;
-    append_one(host, hosted, &batches[0]).await?;
-    Ok(host.store().all_durable().await?)
 }
 
 /// Cuts the log, however long it takes until there is room: what stays of it has to be in segments first.

@@ -159,9 +159,9 @@ fn a_follower_that_has_deleted_past_the_divergence_gets_every_record_of_the_new_
 }
 
 #[test]
-fn a_log_that_is_truncated_within_compacted_offsets_can_be_copied_to_its_end() {
+fn a_follower_gets_back_the_last_common_records_if_it_has_compacted_them_away() {
     let mut cluster = cluster_before_election();
-    let (topic_id, id) = (cluster.topic_id, cluster.id(0));
+    let topic_id = cluster.topic_id;
     let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
     let store = &life.host.store;
     store.update_config(topic_id, &Rc::new(LogConfig { cleanup_compact: true, ..(*log_config()).clone() }));
@@ -171,18 +171,7 @@ fn a_log_that_is_truncated_within_compacted_offsets_can_be_copied_to_its_end() {
     cluster.crash(FOLLOWER, Survival::Everything, 1);
     elect_uncleanly(&mut cluster);
     cluster.settle();
-
-    // The follower alone is left to fill a new replica.
-    cluster.crash(FOLLOWER, Survival::Nothing, 1);
-    cluster.settle();
-    cluster.crash(ELECTED, Survival::Everything, 1);
-    cluster.crash(0, Survival::Everything, 1);
-    cluster.nodes[0].disk = SimDisk::new(7);
-    cluster.settle();
-    assert_eq!(cluster.leader(0), Some(FOLLOWER));
-    assert_eq!(cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas.len(), NODES as usize);
-    let copy = cluster.nodes[0].life.as_ref().unwrap().host.store.partition(&id).unwrap();
-    assert_eq!(copy.offsets().high_watermark, Offset(COMMON_END.into()));
-    let content = cluster.content(0, 0);
-    assert_eq!(iter_batches(&content).map(|batch| batch.unwrap().record_count()).collect::<Vec<_>>(), [0]);
+    let (follower, leader) = (cluster.content(FOLLOWER, 0), cluster.content(ELECTED, 0));
+    assert_eq!(iter_batches(&follower).count(), COMMON_END as usize);
+    assert!(follower == leader);
 }
