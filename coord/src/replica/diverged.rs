@@ -2,7 +2,8 @@
 //!
 //! A follower normally keeps its tail until a batch contradicts it, and skips whatever a leader sends below its log start. Neither is
 //! safe now: the tail could be served or deleted as committed, and the leader may have other records at the deleted offsets. A record
-//! that both logs have proves that they had the same records before it, so the log is truncated there. A log without such a record is copied again.
+//! that both logs have proves that they had the same records before it, so the log is truncated there. A log without such a record is
+//! copied again.
 
 use storage::Offset;
 

@@ -126,7 +126,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     }
     let common_end = hosted.replica.borrow().start_of_lost_tail(append, &spans);
     if let Some(common_end) = common_end
-        && let Err(error) = truncate_before_gap(host, hosted, common_end, &mut effects).await
+        && let Err(error) = drop_lost_tail(host, hosted, common_end, &mut effects).await
     {
         return give_up(host, hosted, error);
     }
@@ -182,22 +182,27 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H:
     }
 }
 
-/// If compaction has removed the batches just below `common_end`, truncates the log to the last one that remains, so that the leader
-/// sends them again. Followers and consumers could not reach the end of a log that was truncated within the gap.
-async fn truncate_before_gap<H: Host>(
+/// Truncates the log to the last batch that it has below `common_end`. If compaction has removed later ones, the leader sends them
+/// again. Followers and consumers could not reach the end of a log that was truncated within such a gap.
+async fn drop_lost_tail<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     common_end: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
-    let last_end = last_batch_end(&hosted.log, common_end).await?;
-    update_log_start(hosted);
-    let to = last_end.max(hosted.replica.borrow().log().start());
-    if to >= common_end {
-        return Ok(());
+    let mut limit = common_end;
+    // The cleaner can remove the batch between the search and the truncation, so the result is searched again.
+    loop {
+        let last_end = last_batch_end(&hosted.log, limit).await?;
+        update_log_start(hosted);
+        let to = last_end.max(hosted.replica.borrow().log().start());
+        if to > limit || to == hosted.log.offsets().log_end_offset {
+            return Ok(());
+        }
+        hosted.replica.borrow_mut().truncate_unverified(to);
+        cut_durably(host, hosted, None, Some(to), effects).await?;
+        limit = to;
     }
-    hosted.replica.borrow_mut().truncate_unverified(to);
-    cut_durably(host, hosted, None, Some(to), effects).await
 }
 
 /// The end of the last batch below `limit`, or the log's start if there is none. A binary search, as logs are only read forward.
