@@ -97,7 +97,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "controlled shutdown is always enabled, and leaders are elected immediately",
+        reason: "controlled shutdown is always enabled, and unclean elections run within about a second",
         names: &[
             "controlled.shutdown.*",
             "unclean.leader.election.interval.ms",
