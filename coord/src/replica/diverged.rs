@@ -7,9 +7,9 @@
 
 use storage::Offset;
 
-use super::follower::{Fit, Fitting, Follower, fit, malformed};
-use super::message::{Append, BatchSpan};
-use super::partition::{Replica, State};
+use super::follower::Fitting;
+use super::message::Append;
+use super::partition::Replica;
 use super::state::PartitionState;
 use crate::types::LeaderEpoch;
 
@@ -17,8 +17,7 @@ impl Replica {
     /// Takes a newer state into account. An unclean election leaves only the new leader eligible, so the log of any replica that is
     /// eligible now has been compared since.
     pub(super) fn review_unclean_election(&mut self, state: &PartitionState) {
-        let mut eligible = state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas);
-        self.unverified_since = match eligible.any(|id| *id == self.config.me) {
+        self.unverified_since = match state.is_eligible(self.config.me) {
             true => LeaderEpoch::UNKNOWN,
             false => state.last_unclean_epoch,
         };
@@ -35,36 +34,17 @@ impl Replica {
         first > Offset::ZERO && append.previous_end <= first
     }
 
-    /// Where `append` will have an unverified log truncated, if it will.
-    pub fn start_of_lost_tail(&self, append: &Append, batches: &[BatchSpan]) -> Option<Offset> {
-        let State::Follower(Follower { match_end: proved, .. }) = self.state else { return None };
-        let is_current = append.leader_epoch == self.leader_epoch;
-        if !is_current
-            || !self.is_unverified(proved)
-            || self.reaches_deleted(append)
-            || malformed(append, batches).is_some()
-        {
-            return None;
-        }
-        let Fit::Fits(fitting) = fit(&self.log, proved, append, batches) else { return None };
-        self.without_tail(fitting).truncate_to.filter(|to| *to >= self.high_watermark)
+    /// Where the records of an unverified log begin that a message does not confirm, if there are any.
+    pub(super) fn start_of_lost_tail(&self, fitting: &Fitting) -> Option<Offset> {
+        let common_end = fitting.truncate_to.unwrap_or(fitting.match_end);
+        let has_tail = (self.high_watermark..self.log.end()).contains(&common_end);
+        (has_tail && fitting.restart_at.is_none()).then_some(common_end)
     }
 
-    /// Truncates the log at or below [`Replica::start_of_lost_tail`]. The shell must do the same before the next input.
-    pub fn truncate_unverified(&mut self, to: Offset) {
-        self.store(None, Some(to), &[]);
+    /// The log was truncated after [`AppendOutcome::Diverged`](super::AppendOutcome::Diverged), and ends at `end`.
+    pub fn truncated_to(&mut self, end: Offset) {
+        self.store(None, Some(end), &[]);
         self.check();
-    }
-
-    /// `fitting`, changed so that it keeps no record that its message has not confirmed.
-    pub(super) fn without_tail(&self, fitting: Fitting) -> Fitting {
-        let has_tail = (self.high_watermark..self.log.end()).contains(&fitting.match_end);
-        match fitting {
-            Fitting { restart_at: None, truncate_to: None, match_end, .. } if has_tail => {
-                Fitting { truncate_to: Some(match_end), ..fitting }
-            }
-            _ => fitting,
-        }
     }
 }
 
@@ -75,7 +55,7 @@ mod tests {
 
     use super::*;
     use crate::replica::testing::{LEADER, config};
-    use crate::replica::{AppendOutcome, Effect, LogPositions, ReplicaBroker, ReplyBody};
+    use crate::replica::{AppendOutcome, BatchSpan, Effect, LogPositions, ReplicaBroker, ReplyBody};
     use crate::types::BrokerId;
 
     const ME: BrokerId = BrokerId(2);

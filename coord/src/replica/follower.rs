@@ -42,6 +42,12 @@ pub enum AppendOutcome {
     /// The message contradicts what cannot be contradicted (committed records would go, or its parts do not belong together): leader or follower is broken.
     /// Take the partition offline.
     Corrupt(&'static str),
+    /// The records from `common_end` on were lost in an unclean election. Truncate the log to its last batch below that offset, call
+    /// [`Replica::truncated_to`](super::Replica::truncated_to), and pass the message again.
+    Diverged {
+        /// The logs agree below this offset.
+        common_end: Offset,
+    },
     /// In this order: drop everything and go on at `restart_at`; truncate to `truncate_to`; append the batches after the first `skip`; forget what lies
     /// below `log_start_offset`.
     Store {

@@ -39,7 +39,6 @@ impl Replica {
         let fit =
             if is_replaced { replace(append, batches) } else { fit(&self.log, proved, append, batches) };
         let fitting = match fit {
-            Fit::Fits(fitting) if is_unverified => self.without_tail(fitting),
             Fit::Fits(fitting) => fitting,
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {
@@ -47,6 +46,9 @@ impl Replica {
                 return AppendOutcome::Refused;
             }
         };
+        if is_unverified && let Some(common_end) = self.start_of_lost_tail(&fitting) {
+            return AppendOutcome::Diverged { common_end };
+        }
         let Fitting { restart_at, truncate_to, skip, .. } = fitting;
         let cut = truncate_to.or(restart_at.filter(|at| *at < self.log.end()));
         if let Some(problem) = cut.filter(|_| !is_replaced).and_then(|to| self.cannot_give_up(to)) {

@@ -70,6 +70,11 @@ impl PartitionState {
         self.replicas.iter().find(|replica| replica.id == id)
     }
 
+    /// Whether the broker's replica has every committed record: it is in the ISR, or an eligible leader.
+    pub fn is_eligible(&self, id: BrokerId) -> bool {
+        self.in_sync_replicas.contains(&id) || self.eligible_leader_replicas.contains(&id)
+    }
+
     /// Whether the state of the partition itself is newer than that of the two epochs.
     pub(super) fn is_newer_than(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) -> bool {
         (self.leader_epoch, self.partition_epoch) > (leader_epoch, partition_epoch)

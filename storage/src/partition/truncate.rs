@@ -33,6 +33,8 @@ use std::{collections::VecDeque, ops::ControlFlow, rc::Rc};
 enum NewEnd {
     /// What lies behind this offset goes.
     At(Offset),
+    /// The log ends with its last batch below `limit`, but not before `floor`.
+    LastBatch { floor: Offset, limit: Offset },
     /// Everything goes, and the log goes on here.
     RestartAt(Offset),
 }
@@ -74,7 +76,22 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// The partition is not here or offline, `to` is not within the log or lies amid a batch, or the disk fails.
     pub async fn truncate_to(&self, id: &TopicIdPartition, to: Offset) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::At(to)).await
+        self.truncate(id, NewEnd::At(to)).await.map(drop)
+    }
+
+    /// Like [`truncate_to`](Self::truncate_to) `limit`, but if compaction has left a gap there, truncates to the start of the gap, or to
+    /// `floor`. Readers could not reach the end of a log that ends in a gap. Does nothing if retention has passed `limit`. Returns the
+    /// log end offset.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to).
+    pub async fn truncate_to_last_batch(
+        &self,
+        id: &TopicIdPartition,
+        floor: Offset,
+        limit: Offset,
+    ) -> Result<Offset, ReadError> {
+        self.truncate(id, NewEnd::LastBatch { floor, limit }).await
     }
 
     /// Drops all that a log holds and lets it go on at `at`: the leader has nothing older. Durable when it returns.
@@ -82,10 +99,10 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
     pub async fn restart_at(&self, id: &TopicIdPartition, at: Offset) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::RestartAt(at)).await
+        self.truncate(id, NewEnd::RestartAt(at)).await.map(drop)
     }
 
-    async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd) -> Result<(), ReadError> {
+    async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd) -> Result<Offset, ReadError> {
         let shared = &self.shared;
         let log = shared.log_by_id(id).ok_or(ReadError::Deleted)?;
         {
@@ -94,29 +111,12 @@ impl<D: Disk> ShardStore<D> {
             if let NewEnd::At(to) = new_end {
                 state.check_held(to)?;
                 if to == state.log_end {
-                    return Ok(());
+                    return Ok(to);
                 }
             }
         }
         let truncating = Truncating::begin(&log);
-        let _lock = loop {
-            let last_commit = log.state.borrow().last_commit;
-            shared
-                .journal
-                .durable(crate::journal::CommitSeq(last_commit))
-                .await
-                .map_err(StorageError::from)?;
-            let lock = shared.maintenance.lock().await;
-            shared.check_healthy()?;
-            log.flush(u64::MAX).await.inspect_err(|error| shared.note_flush_error(error))?;
-            // The log start may have moved meanwhile.
-            if log.state.borrow().last_commit <= shared.durable.get() {
-                break lock;
-            }
-        };
-        if shared.switches.closing.get() {
-            return Err(StorageError::Closing.into());
-        }
+        let _lock = log.lock_flushed().await?;
         let _writing = log.writing().await;
         log.state.borrow().check_available()?;
         assert!(
@@ -125,6 +125,11 @@ impl<D: Disk> ShardStore<D> {
         );
         let truncation = match new_end {
             NewEnd::At(to) => log.plan_truncation(to).await?,
+            // Under the lock, so that the cleaner cannot remove the batch that was found.
+            NewEnd::LastBatch { floor, limit } => match log.last_batch_end(limit).await?.max(floor) {
+                to if to > limit => return Ok(log.state.borrow().log_end),
+                to => log.plan_truncation(to).await?,
+            },
             NewEnd::RestartAt(at) => Truncation {
                 end: at,
                 log_start: at,
@@ -135,6 +140,7 @@ impl<D: Disk> ShardStore<D> {
                 transactions: None,
             },
         };
+        let end = truncation.end;
         let done = match self.announce(&log, &truncation).await {
             Ok(checkpoint) => self.carry_out(&log, truncation, checkpoint).await,
             // Nothing has happened.
@@ -147,7 +153,7 @@ impl<D: Disk> ShardStore<D> {
             shared.fail(error);
         }
         drop(truncating);
-        Ok(done?)
+        Ok(done.map(|()| end)?)
     }
 
     /// From the moment on that this returns the log ends there, whatever lies in its files.
@@ -226,6 +232,35 @@ impl<D: Disk> ShardStore<D> {
 }
 
 impl<D: Disk> LogInner<D> {
+    /// The end of the last batch below `limit`, or the start of the log if there is none.
+    async fn last_batch_end(&self, limit: Offset) -> Result<Offset, ReadError> {
+        let segments = self.state.borrow().segments.clone();
+        for segment in segments.iter().rev().filter(|segment| segment.base_offset < limit) {
+            let (base, is_active) = (segment.base_offset, self.state.borrow().is_active(segment.base_offset));
+            let near = self.with_index(segment, is_active, |i| i.position_floor(base, Offset(limit.0 - 1))).await?;
+            let file = self.open_segment(segment).await?;
+            for from in [near, 0] {
+                let mut found = None;
+                let scanned = scan_batches(&*file, from, segment.size, |_, batch| {
+                    if batch.last_offset() >= limit.0 {
+                        return ControlFlow::Break(());
+                    }
+                    found = Some(Offset(batch.next_offset()));
+                    ControlFlow::Continue(())
+                })
+                .await?;
+                match (scanned.end, found) {
+                    (ScanEnd::NotABatch(_), _) if from == 0 => {
+                        return Err(self.damaged(segment, scanned.position, "not a record batch").into());
+                    }
+                    (ScanEnd::NotABatch(_), _) | (_, None) => {}
+                    (_, Some(end)) => return Ok(end),
+                }
+            }
+        }
+        Ok(self.state.borrow().first_batch_offset())
+    }
+
     /// What is left when the log ends at `to`.
     async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         let (mut segments, log_start, mut epochs) = {

@@ -3,6 +3,7 @@
 use crate::{
     disk::{BLOCK, Disk, DiskFile, OpenMode, block_align},
     error::StorageError,
+    journal::CommitSeq,
     partition::{
         directory::copy_segment,
         log::LogInner,
@@ -15,6 +16,7 @@ use crate::{
     wake::ByteGateGuard,
 };
 use bytes::Bytes;
+use futures::lock::MutexGuard;
 use protocol::records::BatchView;
 use std::rc::Rc;
 
@@ -65,6 +67,22 @@ impl<D: Disk> LogInner<D> {
             add(&self.shared.counters.segment_syncs, 1);
         }
         written
+    }
+
+    /// Takes the maintenance lock with the whole log in synced segments. The caller keeps appends away.
+    pub(crate) async fn lock_flushed(&self) -> Result<MutexGuard<'_, ()>, StorageError> {
+        let shared = &self.shared;
+        loop {
+            let last_commit = CommitSeq(self.state.borrow().last_commit);
+            shared.journal.durable(last_commit).await?;
+            let lock = shared.maintenance.lock().await;
+            shared.check_healthy()?;
+            self.flush(u64::MAX).await.inspect_err(|error| shared.note_flush_error(error))?;
+            // The log start may have moved meanwhile.
+            if self.state.borrow().last_commit <= shared.durable.get() {
+                return if shared.switches.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };
+            }
+        }
     }
 
     /// Writes all batches of commits up to `up_to` to segment files, and opens new ones by `roll`. Leaves in `unsynced` the file that has to be synced, also

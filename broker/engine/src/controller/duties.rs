@@ -13,6 +13,7 @@ use coord::metadata::decide::{
 use coord::metadata::{Decision, MetadataImage};
 use coord::security::UserLine;
 use coord::types::BrokerId;
+use futures::future::OptionFuture;
 use storage::MonotonicMs;
 
 use super::config::millis;
@@ -53,7 +54,9 @@ pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
 async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
     let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
-    let elected = controller.commit_view(|view| Ok(elect_missing_leaders(view)));
+    // A cluster's controller holds these elections in `watch_sessions`.
+    let is_standalone = shard.controller_config().is_standalone();
+    let elected = is_standalone.then(|| controller.commit_view(|view| Ok(elect_missing_leaders(view))));
     named.await?;
     let users = shard.controller_config().bootstrap_users.clone();
     let entered = controller.commit(move |image, _| enter_first_users(image, users));
@@ -61,7 +64,7 @@ async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
         0 => {}
         users => broker_log::info!(users, "created the initial users from bootstrap_users_file"),
     }
-    elected.await.map(|_| ())
+    OptionFuture::from(elected).await.transpose().map(drop)
 }
 
 /// A cluster without users gets those of the settings; how many.

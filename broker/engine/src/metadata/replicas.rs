@@ -138,8 +138,7 @@ fn tell_partition<H: MetadataHost>(
     });
     let me = host.broker_id();
     let is_adding_compacted = found.adding_replicas.contains(&me)
-        && !found.in_sync_replicas.contains(&me)
-        && !found.eligible_leader_replicas.contains(&me)
+        && !state.is_eligible(me)
         && host.log_config(&topic.configs).cleanup_compact;
     let state = PartitionState { is_adding_compacted, follows_gap: source == Source::Image, ..state };
     replicas::state_changed(host, &id, state);

@@ -7,8 +7,7 @@ use coord::replica::{AppendOutcome, BatchSpan, Effect};
 use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
-use storage::disk::Disk;
-use storage::{AppendError, LeaderEpoch, Offset, PartitionLog, ReadError};
+use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
@@ -124,20 +123,20 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return;
         }
     }
-    let common_end = hosted.replica.borrow().start_of_lost_tail(append, &spans);
-    if let Some(common_end) = common_end
-        && let Err(error) = drop_lost_tail(host, hosted, common_end, &mut effects).await
-    {
-        return give_up(host, hosted, error);
-    }
-    // Retention may have moved the log start, and a truncation below it would fail.
-    update_log_start(hosted);
     let was_suspect = hosted.may_lack_tombstones();
-    let outcome = hosted.replica.borrow_mut().append_received(route.leader, append, &spans, &mut effects);
-    let from = route.leader;
-    host.witness(hosted, Seen::Received { from, append, batches: &spans, outcome: &outcome });
+    let outcome = loop {
+        // Retention may have moved the log start, and a truncation below it would fail.
+        update_log_start(hosted);
+        let from = route.leader;
+        let outcome = hosted.replica.borrow_mut().append_received(from, append, &spans, &mut effects);
+        host.witness(hosted, Seen::Received { from, append, batches: &spans, outcome: &outcome });
+        let AppendOutcome::Diverged { common_end } = outcome else { break outcome };
+        if let Err(error) = drop_lost_tail(host, hosted, common_end, &mut effects).await {
+            return give_up(host, hosted, error);
+        }
+    };
     match outcome {
-        AppendOutcome::Refused => {}
+        AppendOutcome::Refused | AppendOutcome::Diverged { .. } => {}
         AppendOutcome::Corrupt(problem) => {
             hosted.log.take_offline(problem);
             return host.replicas().remove(&hosted.id);
@@ -183,92 +182,67 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H:
 }
 
 /// Truncates the log to the last batch that it has below `common_end`. If compaction has removed later ones, the leader sends them
-/// again. Followers and consumers could not reach the end of a log that was truncated within such a gap.
+/// again.
 async fn drop_lost_tail<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     common_end: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
-    let mut limit = common_end;
-    // The cleaner can remove the batch between the search and the truncation, so the result is searched again.
-    loop {
-        let last_end = last_batch_end(&hosted.log, limit).await?;
-        update_log_start(hosted);
-        let to = last_end.max(hosted.replica.borrow().log().start());
-        if to > limit || to == hosted.log.offsets().log_end_offset {
-            return Ok(());
-        }
-        hosted.replica.borrow_mut().truncate_unverified(to);
-        cut_durably(host, hosted, None, Some(to), effects).await?;
-        limit = to;
+    let floor = hosted.replica.borrow().log().start();
+    let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
+    let end = retry_while_full(host, hosted, truncate).await?;
+    if end <= common_end {
+        hosted.replica.borrow_mut().truncated_to(end);
+        cut_done(host, hosted, None, Some(end), effects);
     }
-}
-
-/// The end of the last batch below `limit`, or the log's start if there is none. A binary search, as logs are only read forward.
-async fn last_batch_end<D: Disk>(log: &PartitionLog<D>, limit: Offset) -> Result<Offset, ReadError> {
-    let (mut low, mut high) = (Offset::ZERO, limit);
-    loop {
-        low = low.max(log.first_batch_offset());
-        if low >= high {
-            return Ok(low);
-        }
-        // Most logs have no gap, so the first attempt is the last offset.
-        let from = Offset(if high == limit { high.0 - 1 } else { low.0.midpoint(high.0) });
-        let read = match log.read_for_replica(from, limit, 1, true).await {
-            Err(ReadError::OffsetOutOfRange { .. }) if from < log.first_batch_offset() => continue,
-            read => read?,
-        };
-        let found = read.slices.first().and_then(|slice| records::iter_batches(slice).next()?.ok());
-        match found.map(|batch| Offset(batch.next_offset())).filter(|end| (from.next()..=limit).contains(end))
-        {
-            Some(end) => low = end,
-            None => high = from,
-        }
-    }
+    Ok(())
 }
 
 /// Cuts the log as the replica has decided, and tells the replica that it is done.
-async fn cut_durably<H: Host>(
+pub(super) async fn cut_durably<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     restart_at: Option<Offset>,
     truncate_to: Option<Offset>,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
-    cut(host, hosted, restart_at, truncate_to).await?;
-    let generation = hosted.replica.borrow().log().generation();
-    hosted.generation.set(generation);
+    if let Some(at) = restart_at {
+        retry_while_full(host, hosted, async || host.store().restart_at(&hosted.id, at).await).await?;
+    }
+    if let Some(to) = truncate_to {
+        retry_while_full(host, hosted, async || host.store().truncate_to(&hosted.id, to).await).await?;
+    }
     if restart_at.is_some() || truncate_to.is_some() {
-        // A cut is durable when it returns, and no commit says so.
-        let end = hosted.log.offsets().log_end_offset;
-        hosted.replica.borrow_mut().synced(generation, end, effects);
-        host.witness(hosted, Seen::Cut { restart_at, truncate_to });
+        cut_done(host, hosted, restart_at, truncate_to, effects);
     }
     Ok(())
 }
 
-/// Cuts the log, however long it takes until there is room: what stays of it has to be in segments first.
-async fn cut<H: Host>(
+/// A cut is durable when it returns, and no commit says so.
+fn cut_done<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     restart_at: Option<Offset>,
     truncate_to: Option<Offset>,
-) -> Result<(), ReadError> {
-    let store = host.store();
+    effects: &mut Vec<Effect>,
+) {
+    let generation = hosted.replica.borrow().log().generation();
+    hosted.generation.set(generation);
+    hosted.replica.borrow_mut().synced(generation, hosted.log.offsets().log_end_offset, effects);
+    host.witness(hosted, Seen::Cut { restart_at, truncate_to });
+}
+
+/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first.
+async fn retry_while_full<H: Host, T>(
+    host: &Rc<H>,
+    hosted: &Hosted<H::Disk>,
+    cut: impl AsyncFn() -> Result<T, ReadError>,
+) -> Result<T, ReadError> {
     loop {
-        let done = async {
-            if let Some(at) = restart_at {
-                store.restart_at(&hosted.id, at).await?;
-            }
-            if let Some(to) = truncate_to {
-                store.truncate_to(&hosted.id, to).await?;
-            }
-            Ok(())
-        };
-        match done.await {
+        match cut().await {
             Err(ReadError::Storage(error)) if error.is_out_of_space() => {
-                if let Err(closing @ storage::StorageError::Closing) = store.writable() {
+                if let Err(closing @ storage::StorageError::Closing) = host.store().writable() {
                     return Err(closing.into());
                 }
                 host.sleep(RETRY_PAUSE).await;

@@ -39,8 +39,8 @@ use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
 
 mod large;
 mod low_space;
-mod retention;
 mod stale_leader;
+mod unclean;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 const PARTITIONS: i32 = 2;

@@ -257,6 +257,12 @@ impl World {
         self.note(|| format!("      {to}: {outcome:?}"));
         match outcome {
             AppendOutcome::Refused => {}
+            AppendOutcome::Diverged { common_end } => {
+                self.count("truncations", 1);
+                self.nodes[node].disk.truncate(common_end);
+                self.nodes[node].replica.as_mut().expect("up").truncated_to(common_end);
+                return self.append_received(from, to, append, batches);
+            }
             AppendOutcome::Corrupt(problem) => return Err(format!("node {to}: {problem}")),
             AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
                 self.count("truncations", u64::from(truncate_to.is_some() || restart_at.is_some()));

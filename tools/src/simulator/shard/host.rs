@@ -301,6 +301,9 @@ impl Host for Shard {
                     self.events.push(Event::CutBegins(id));
                 }
             }
+            Seen::Received { outcome: AppendOutcome::Diverged { .. }, .. } => {
+                self.events.push(Event::CutBegins(id));
+            }
             Seen::Cut { restart_at, truncate_to } => {
                 self.events.push(Event::Cut { id, restart_at, truncate_to });
             }
