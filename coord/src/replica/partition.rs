@@ -127,6 +127,11 @@ impl Replica {
         }
     }
 
+    /// What it was created with.
+    pub fn config(&self) -> ReplicaConfig {
+        self.config
+    }
+
     /// The log's positions.
     pub fn log(&self) -> &LogPositions {
         &self.log

@@ -5,7 +5,7 @@
 //! log that ends in an earlier epoch is suspect. Metadata does not tell it from a new replica's copy.
 //!
 //! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader starts to replace it,
-//! and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
+//! when the shell sets it aside, and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
 //! and broker epoch, so the leader cannot be adding it to the ISR.
 
 use super::message::Append;

@@ -316,6 +316,12 @@ impl Disk for DirectDisk {
         blocking("rename", from, move |from| std::fs::rename(from, to)).await
     }
 
+    async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        let _operation = self.observed.begin();
+        let to = to.to_owned();
+        blocking("link", from, move |from| std::fs::hard_link(from, to)).await
+    }
+
     async fn remove(&self, path: &Path) -> DiskResult<()> {
         let _operation = self.observed.begin();
         blocking("remove", path, |path| std::fs::remove_file(path)).await

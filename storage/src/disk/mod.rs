@@ -137,6 +137,8 @@ pub trait Disk: Clone + 'static {
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()>;
     /// Renames a file or directory, replacing a file at `to`. Durable after [`Disk::sync_dir`] of both directories.
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()>;
+    /// Gives a file a second name, which must be free. Durable after [`Disk::sync_dir`].
+    async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()>;
     /// Removes a file.
     async fn remove(&self, path: &Path) -> DiskResult<()>;
     /// Removes a file, or a directory with its files, some time later and bit by bit: freeing much space at once can hold up every other

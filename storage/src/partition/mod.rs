@@ -13,6 +13,7 @@
 //! | `recycle` | segments that are written over the files of deleted ones |
 //! | `recover` | a partition's segments at a start |
 //! | `truncate` | a follower's log gives up its end, or all of it |
+//! | `aside` | a dropped log's records, kept while it is copied again |
 //! | [`cleaner`] | log compaction |
 //! | `log_start`, [`retention`] | delete-records; which segments go |
 //! | [`config`] | the topic's configuration, typed |
@@ -29,6 +30,7 @@
 
 pub(crate) mod aborted;
 mod append;
+mod aside;
 pub mod cleaner;
 pub mod config;
 pub(crate) mod directory;
@@ -60,6 +62,7 @@ mod write_large;
 
 pub use aborted::AbortedTransaction;
 pub use append::{AppendContext, AppendOutcome};
+pub use aside::{Aside, AsideReader};
 pub use config::{LogConfig, TimestampType, TopicCompression};
 pub use error::{AppendError, ReadError};
 pub use log::{ActiveProducer, PartitionLog};

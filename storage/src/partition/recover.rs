@@ -177,6 +177,7 @@ impl<D: Disk> LogInner<D> {
         }
         self.state.borrow_mut().directory_created();
         let mut files = found.files;
+        self.recover_aside(files.iter().map(|file| file.name.as_str())).await?;
         if swap::recover(disk, &directory, files.iter().map(|file| file.name.as_str())).await? {
             files = self.survey().await?.files;
         }

@@ -13,6 +13,7 @@ use crate::{
     journal::Durability,
     partition::{
         aborted::Aborted,
+        aside::Aside,
         config::LogConfig,
         index::{IndexedBatch, SegmentIndex},
         large_batch::{LargeBatchEnd, LargeBatches},
@@ -137,6 +138,8 @@ pub(crate) struct LogFields {
     pub waiters: WakeList,
     /// Large batches that go straight to the segment, if there have been any.
     pub large_batches: Option<Box<LargeBatches>>,
+    /// Records that are set aside while the log is copied again.
+    pub aside: Option<Aside>,
     /// Of a log that is offline: what was known of it before.
     pub last_checkpoint: Option<Box<PartitionCheckpoint>>,
 }

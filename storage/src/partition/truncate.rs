@@ -237,7 +237,8 @@ impl<D: Disk> LogInner<D> {
         let segments = self.state.borrow().segments.clone();
         for segment in segments.iter().rev().filter(|segment| segment.base_offset < limit) {
             let (base, is_active) = (segment.base_offset, self.state.borrow().is_active(segment.base_offset));
-            let near = self.with_index(segment, is_active, |i| i.position_floor(base, Offset(limit.0 - 1))).await?;
+            let near =
+                self.with_index(segment, is_active, |i| i.position_floor(base, Offset(limit.0 - 1))).await?;
             let file = self.open_segment(segment).await?;
             for from in [near, 0] {
                 let mut found = None;

@@ -542,11 +542,16 @@ fn random_lives_of_a_follower_lose_nothing_and_bring_nothing_back() {
 fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
     // Each large batch fills a segment, so the search also crosses segments.
     for value_bytes in [100, 9_000] {
-        for (floor, limit, expected) in [(0, 11, 11), (0, 10, 6), (0, 6, 6), (0, 5, 3), (4, 5, 4), (0, 2, 0)] {
+        for (floor, limit, expected) in [(0, 11, 11), (0, 10, 6), (0, 6, 6), (0, 5, 3), (4, 5, 4), (0, 2, 0)]
+        {
             let disk = SimDisk::new(1);
             let (mut run, log, spec) = open(&disk);
             for base in [2, 5, 10, 20] {
-                store_durably(&mut run, &log, &leaders_batch(BatchOptions::default(), base, 0, 1, value_bytes));
+                store_durably(
+                    &mut run,
+                    &log,
+                    &leaders_batch(BatchOptions::default(), base, 0, 1, value_bytes),
+                );
             }
             let id = spec.id();
             let end = run.pool.run_until(run.store.truncate_to_last_batch(&id, Offset(floor), Offset(limit)));

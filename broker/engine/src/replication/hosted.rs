@@ -83,8 +83,7 @@ impl<D: Disk> Hosted<D> {
             offsets.durable_end_offset, offsets.log_end_offset,
             "a replica begins with what is durable"
         );
-        let positions =
-            LogPositions::recovered(log.first_batch_offset(), offsets.log_end_offset, log.leader_epochs());
+        let positions = positions_of(&log);
         Rc::new(Hosted {
             id: log.id(),
             log,
@@ -99,6 +98,13 @@ impl<D: Disk> Hosted<D> {
             waiters: RefCell::default(),
             planted: config.planted,
         })
+    }
+
+    /// Makes it a leaderless replica of the log as it is now.
+    pub(super) fn reset(&self) {
+        let (config, positions) = (self.replica.borrow().config(), positions_of(&self.log));
+        self.generation.set(positions.generation());
+        self.replica.replace(Replica::new(config, positions));
     }
 
     /// What it is to clients.
@@ -200,4 +206,8 @@ impl<D: Disk> Hosted<D> {
             let _ = waiter.answer.send(CommitOutcome::NotLeader);
         }
     }
+}
+
+fn positions_of<D: Disk>(log: &PartitionLog<D>) -> LogPositions {
+    LogPositions::recovered(log.first_batch_offset(), log.offsets().log_end_offset, log.leader_epochs())
 }

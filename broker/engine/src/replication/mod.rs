@@ -5,7 +5,7 @@
 //! - `hosted`: one of them, with its log and whoever waits for it;
 //! - `outbox`: what is to be said to one follower, and the next frame for it; `frame_limit`: how large that may be;
 //! - `stale_leader`: leaders that nobody follows any more, and do not know it;
-//! - [`storing`]: a follower's side: what a leader's message does to the log;
+//! - [`storing`]: a follower's side: what a leader's message does to the log; `aside`: its former log, while it copies a partition again;
 //! - `message`: the frames, byte by byte;
 //! - [`links`]: both ends of the links;
 //! - [`witness`]: what a simulation sees of replicas;
@@ -20,6 +20,7 @@
 //! A message that cannot be stored at present (no space, say) ends the link instead: with the next one everything that was under way is said again. What is wrong
 //! with one partition, such as a batch that its follower does not take or cannot read, concerns that partition alone: it falls out of sync, and the link goes on.
 
+mod aside;
 mod frame_limit;
 pub(crate) mod host;
 mod hosted;

@@ -9,6 +9,7 @@ use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
 use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 
+use super::aside;
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
 use super::message::PartitionAppends;
@@ -58,6 +59,10 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
         match work {
             None => break,
             Some(Work::State(state)) => {
+                if let Err(error) = aside::review(host, hosted, &state).await {
+                    give_up(host, hosted, error);
+                    continue;
+                }
                 #[cfg(feature = "planted-bugs")]
                 let known_epoch = hosted.leader_epoch();
                 input(host, hosted, |replica, now_ms, effects| {
@@ -76,7 +81,7 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
 }
 
 /// The batches, and where they lie in the log; `None` if they are none.
-fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)> {
+pub(super) fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)> {
     let mut at = 0;
     let (mut spans, mut batches) = (Vec::new(), Vec::new());
     for batch in records::iter_batches(bytes) {
@@ -103,6 +108,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
         );
         return;
     };
+    aside::discard_if_obsolete(&**host, hosted).await;
     if !batches.is_empty() {
         host.store().wait_for_room().await;
     }
@@ -143,7 +149,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
             if was_suspect && restart_at.is_some() {
-                broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
+                aside::keep(hosted).await;
             }
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
                 return give_up(host, hosted, error);
@@ -200,7 +206,7 @@ async fn drop_lost_tail<H: Host>(
 }
 
 /// Cuts the log as the replica has decided, and tells the replica that it is done.
-pub(super) async fn cut_durably<H: Host>(
+async fn cut_durably<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     restart_at: Option<Offset>,
@@ -234,7 +240,7 @@ fn cut_done<H: Host>(
 }
 
 /// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first.
-async fn retry_while_full<H: Host, T>(
+pub(super) async fn retry_while_full<H: Host, T>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     cut: impl AsyncFn() -> Result<T, ReadError>,
@@ -256,7 +262,7 @@ async fn retry_while_full<H: Host, T>(
 }
 
 /// Appends one batch, however long it takes until there is room.
-async fn append_one<H: Host>(
+pub(super) async fn append_one<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     batch: &CheckedBatch<'_>,

@@ -37,6 +37,7 @@ use super::message::{PartitionReply, Replies, decode_appends, decode_replies, en
 use super::throttle::Ends;
 use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
 
+mod aside;
 mod large;
 mod low_space;
 mod stale_leader;
@@ -65,6 +66,8 @@ struct TestHost {
     roles: RefCell<BTreeMap<TopicIdPartition, Role>>,
     throttled: Cell<Ends<bool>>,
     rates: Cell<Ends<u64>>,
+    /// The test has stopped its disk.
+    may_fail: Cell<bool>,
 }
 
 impl Host for TestHost {
@@ -124,7 +127,7 @@ impl Host for TestHost {
     }
 
     fn fail(&self, reason: String) {
-        panic!("the broker has to stop: {reason}");
+        assert!(self.may_fail.get(), "the broker has to stop: {reason}");
     }
 }
 
@@ -162,6 +165,8 @@ struct Cluster {
     sizes: FrameSizes,
     /// Nodes do only a little at a time: disks are slow then, and crashes find things under way.
     is_slow: bool,
+    /// While this broker is out of sync, it is told that a reassignment is adding it to a compacted topic.
+    adding_compacted: Option<BrokerId>,
 }
 
 fn log_config() -> Rc<LogConfig> {
@@ -195,6 +200,7 @@ impl Cluster {
             catch_up_bytes_per_second: 0,
             sizes,
             is_slow: false,
+            adding_compacted: None,
         };
         for id in 0..NODES {
             let disk = SimDisk::new(seed * 10 + id as u64);
@@ -265,7 +271,11 @@ impl Cluster {
             let id = TopicIdPartition::new(topic.id, partition);
             for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id.0)) {
                 if let Some(life) = &mut node.life {
-                    replicas::state_changed(&life.host, &id, state.clone());
+                    let is_adding_compacted =
+                        self.adding_compacted == Some(node.id) && !state.is_eligible(node.id);
+                    let follows_gap = life.host.replicas.get(&id).is_none();
+                    let state = PartitionState { is_adding_compacted, follows_gap, ..state.clone() };
+                    replicas::state_changed(&life.host, &id, state);
                     life.pool.run_until_stalled();
                 }
             }
@@ -297,6 +307,7 @@ impl Cluster {
             roles: RefCell::default(),
             throttled: Cell::default(),
             rates: Cell::default(),
+            may_fail: Cell::default(),
         });
         let weak = Rc::downgrade(&host);
         host.store.observe_commits(move |event| {

@@ -141,6 +141,19 @@ impl Disk for SimDisk {
         .await
     }
 
+    async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.meta("link", from, |state| {
+            let id = state.lookup(from)?;
+            if state.lookup(to).is_ok() {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            state.has_links = true;
+            state.change_name(NameChange::Link(to.to_owned(), id));
+            Ok(())
+        })
+        .await
+    }
+
     async fn remove(&self, path: &Path) -> DiskResult<()> {
         self.meta("remove", path, |state| {
             state.lookup(path)?;

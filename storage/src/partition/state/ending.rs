@@ -2,7 +2,7 @@
 
 use super::{Availability, LogFields, LogState};
 use crate::{
-    partition::{index::SegmentIndex, truncate::Truncation},
+    partition::{aside::Aside, index::SegmentIndex, truncate::Truncation},
     store::checkpoint::PartitionCheckpoint,
 };
 use std::rc::Rc;
@@ -12,6 +12,11 @@ impl LogState {
     pub fn file_recycled(&mut self) {
         self.log.swaps += 1;
         self.log.recycled_files += 1;
+    }
+
+    /// Records were set aside, or deleted from there.
+    pub fn aside_changed(&mut self, aside: Option<Aside>) {
+        self.log.aside = aside;
     }
 
     /// Nothing is appended from now on, until the log is truncated.

@@ -1,0 +1,106 @@
+//! An unclean election while a replica that was added again copies its compacted partition.
+
+use coord::metadata::decide::{ElectionType, elect_replica_leader};
+
+use super::*;
+
+const ADDED: usize = 1;
+const BATCHES: usize = 60;
+
+fn log_end(cluster: &Cluster, node: usize) -> Offset {
+    log(cluster, node).offsets().log_end_offset
+}
+
+fn log(cluster: &Cluster, node: usize) -> storage::PartitionLog<SimDisk> {
+    cluster.nodes[node].life.as_ref().unwrap().host.store.partition(&cluster.id(0)).unwrap()
+}
+
+fn append(cluster: &mut Cluster, leader: usize, key: usize) {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(NOW_MS, Some(&key.to_be_bytes()), Some(&[7; 1000]), &[]);
+    cluster.append(leader, 0, &builder.build().unwrap()).map(drop).unwrap();
+    cluster.pass_time(1);
+}
+
+/// `ADDED` has dropped its log for the start of a new copy. Also returns what the log held.
+fn cluster_during_copy() -> (Cluster, Vec<u8>) {
+    let sizes = FrameSizes { partition: 4 << 10, ..FrameSizes::default() };
+    let mut cluster = Cluster::with_sizes(1, "1", sizes);
+    (0..BATCHES).for_each(|key| append(&mut cluster, 0, key));
+    cluster.settle();
+    let former = cluster.content(ADDED, 0);
+    for node in [ADDED, 2, 0] {
+        cluster.crash(node, Survival::Everything, 1);
+    }
+    cluster.start(0);
+    append(&mut cluster, 0, BATCHES);
+    cluster.adding_compacted = Some(BrokerId(ADDED as i32));
+    cluster.start(ADDED);
+    for _ in 0..3 {
+        cluster.carry(0, ADDED, false);
+        cluster.grant(false);
+    }
+    assert!((1..BATCHES as i64).contains(&log_end(&cluster, ADDED).0), "the copy is incomplete");
+    (cluster, former)
+}
+
+fn elect_uncleanly(cluster: &mut Cluster) {
+    cluster.crash(0, Survival::Everything, 1);
+    let elected = elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap();
+    cluster.replay(elected.records);
+}
+
+#[test]
+fn the_former_log_is_restored_whenever_the_power_fails() {
+    for operations in 1.. {
+        let (mut cluster, former) = cluster_during_copy();
+        elect_uncleanly(&mut cluster);
+        let disk = cluster.nodes[ADDED].disk.clone();
+        let host = cluster.nodes[ADDED].life.as_ref().unwrap().host.clone();
+        host.may_fail.set(true);
+        disk.crash_at(disk.operations() + operations);
+        cluster.publish();
+        let was_interrupted = disk.has_stopped();
+        drop(host);
+        cluster.crash(ADDED, Survival::AnySubset, operations);
+        cluster.start(ADDED);
+        cluster.settle();
+        assert_eq!(cluster.leader(0), Some(ADDED));
+        for node in 0..NODES as usize {
+            assert!(cluster.content(node, 0) == former, "node {node}, {operations} operations");
+        }
+        assert_eq!(log(&cluster, ADDED).aside(), None);
+        if !was_interrupted {
+            return assert!(operations > 10, "the restore was interrupted at many points");
+        }
+    }
+}
+
+#[test]
+fn a_restart_during_the_copy_keeps_the_longer_log() {
+    let (mut cluster, former) = cluster_during_copy();
+    cluster.crash(ADDED, Survival::AnySubset, 1);
+    cluster.start(ADDED);
+    for _ in 0..3 {
+        cluster.carry(0, ADDED, false);
+        cluster.grant(false);
+    }
+    elect_uncleanly(&mut cluster);
+    cluster.publish();
+    assert!(cluster.content(ADDED, 0) == former);
+}
+
+#[test]
+fn the_former_log_is_deleted_when_the_copy_is_complete() {
+    let (mut cluster, _) = cluster_during_copy();
+    let files = |cluster: &mut Cluster| {
+        let node = &mut cluster.nodes[ADDED];
+        let listed =
+            node.life.as_mut().unwrap().pool.run_until(node.disk.list(Path::new("/data/topics/orders-0")));
+        listed.unwrap().iter().filter(|entry| entry.name.contains("aside")).count()
+    };
+    assert!(files(&mut cluster) > 1);
+    cluster.settle();
+    assert!(cluster.content(ADDED, 0) == cluster.content(0, 0));
+    assert_eq!(files(&mut cluster), 0);
+}
