@@ -436,9 +436,9 @@ settings! {
     /// Number of partitions with which `__consumer_offsets` is created. Do not change it afterward.
     /// (Kafka: `offsets.topic.num.partitions`)
     offsets_topic_num_partitions as "offsets.topic.num.partitions": i32 = 50;
-    /// Replication factor with which `__consumer_offsets` is created. -1: the number of registered brokers, up to 3.
+    /// Replication factor of `__consumer_offsets`. -1: the number of registered brokers, up to 3.
     /// (Kafka: `offsets.topic.replication.factor`)
-    offsets_topic_replication_factor as "offsets.topic.replication.factor": i16 = 1;
+    offsets_topic_replication_factor as "offsets.topic.replication.factor": i16 = -1;
     /// Segment size with which `__consumer_offsets` is created. (Kafka: `offsets.topic.segment.bytes`)
     offsets_topic_segment_bytes as "offsets.topic.segment.bytes": i32 = 104_857_600;
     /// Enable requests that are not fully implemented yet. For testing only.
@@ -455,7 +455,7 @@ settings! {
     /// Number of partitions with which `__transaction_state` is created. Do not change it afterward.
     /// (Kafka: `transaction.state.log.num.partitions`)
     transaction_state_log_num_partitions as "transaction.state.log.num.partitions": i32 = 50;
-    /// Replication factor with which `__transaction_state` is created, limited to the number of registered brokers.
+    /// Replication factor of `__transaction_state`, limited to the number of registered brokers.
     /// (Kafka: `transaction.state.log.replication.factor`)
     transaction_state_log_replication_factor as "transaction.state.log.replication.factor": i16 = 3;
     /// `min.insync.replicas` of `__transaction_state`: the number of replicas that must store a transaction state

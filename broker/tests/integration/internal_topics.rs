@@ -4,7 +4,7 @@ use protocol::ErrorCode;
 use protocol::messages::FindCoordinatorRequest;
 
 use crate::client::Client;
-use crate::harness::brokerctl::replica_counts;
+use crate::harness::brokerctl::{brokerctl, replica_counts, replicas, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::wait_until;
 use crate::znodes;
@@ -30,4 +30,37 @@ fn internal_topics_get_replicas_on_a_broker_that_is_down() {
     }
     znodes::create(&mut znodes::connect(broker), "/first", "", 0).expect("two replicas are enough to write");
     assert_eq!(replica_counts(broker, "__znodes"), [3]);
+}
+
+#[test]
+fn internal_topics_grow_with_the_cluster() {
+    let settings = [
+        "zookeeper_listen=127.0.0.1:0",
+        "offsets_topic_num_partitions=2",
+        "transaction_state_log_num_partitions=2",
+    ];
+    let cluster = RunningCluster::start_controllers(1, &settings);
+    let first = cluster.join(2, &[]);
+    brokerctl(&first, "produce orders", "a\nb\n");
+    assert_eq!(brokerctl(&first, "consume orders --group billing --count 1", ""), "a\n");
+    znodes::create(&mut znodes::connect(&first), "/app", "settings", 0).expect("created");
+    let mut client = Client::new(&first);
+    let find = FindCoordinatorRequest { key: "first".into(), key_type: 1, ..Default::default() };
+    wait_until(|| client.call(&find, 3, |response| response.error_code == ErrorCode::NONE.0));
+    assert_eq!(replica_counts(&first, "__znodes"), [1]);
+
+    let others = [cluster.join(3, &[]), cluster.join(4, &[])];
+    for topic in ["__consumer_offsets", "__transaction_state", "__znodes"] {
+        wait_until(|| {
+            let (replicas, are_in_sync) = replicas(&others[0], topic);
+            are_in_sync && replicas.iter().all(|replicas| replicas.len() == 3)
+        });
+    }
+    drop(first);
+    wait_until(|| {
+        let group = try_brokerctl(&others[0], "--json group describe billing", "").unwrap_or_default();
+        group.contains(r#""committed":1"#)
+    });
+    let created = znodes::create(&mut znodes::connect(&others[0]), "/app", "", 0);
+    assert_eq!(created, Err(protocol::zookeeper::ErrorCode::NODE_EXISTS));
 }

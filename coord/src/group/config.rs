@@ -85,8 +85,6 @@ pub struct GroupConfig {
     pub offsets_commit_timeout_ms: i32,
     /// `offsets.topic.num.partitions`: partitions of `__consumer_offsets`. Read by the shell.
     pub offsets_topic_num_partitions: i32,
-    /// `offsets.topic.replication.factor`: replicas of `__consumer_offsets`. Read by the shell.
-    pub offsets_topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`: size of the segments of `__consumer_offsets`, in bytes. Read by the shell.
     pub offsets_topic_segment_bytes: i32,
     /// The rule that is left out, for tests of tests. No config.
@@ -115,7 +113,6 @@ impl Default for GroupConfig {
             offset_metadata_max_bytes: 4_096,
             offsets_commit_timeout_ms: 5_000,
             offsets_topic_num_partitions: 50,
-            offsets_topic_replication_factor: 3,
             offsets_topic_segment_bytes: 104_857_600,
             planted: Planted::default(),
         }

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use broker_config::{HostPort, SecurityProtocol};
+use broker_config::{Config, HostPort, SecurityProtocol};
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::metadata::Endpoint;
+use coord::metadata::decide::InternalTopic;
+use coord::metadata::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
 use coord::planted::Planted;
 use coord::security::UserLine;
 use coord::types::BrokerId;
@@ -43,6 +45,8 @@ pub struct ControllerConfig {
     pub leader_rebalance_interval: Option<Duration>,
     /// The maximum number of leaders that one rebalance moves.
     pub leader_moves_max: usize,
+    /// What the internal topics grow to.
+    pub internal_topics: Vec<InternalTopic>,
     /// `delegation_token_expiry_check_interval_ms`; `None` if delegation tokens are disabled.
     pub token_expiry_interval: Option<Duration>,
     /// The users to create in a cluster that has none.
@@ -88,6 +92,7 @@ impl ControllerConfig {
                 .auto_leader_rebalance_enable
                 .then(|| Duration::from_secs(config.leader_imbalance_check_interval_seconds.into())),
             leader_moves_max: 1000,
+            internal_topics: internal_topics(config),
             token_expiry_interval: info
                 .token_key
                 .is_some()
@@ -103,6 +108,23 @@ impl ControllerConfig {
     pub(super) fn is_standalone(&self) -> bool {
         self.cluster_endpoint.is_none()
     }
+}
+
+fn internal_topics(config: &Config) -> Vec<InternalTopic> {
+    let topic = |name, replication_factor: i16, min_insync_replicas: Option<i32>| InternalTopic {
+        name,
+        replication_factor: replication_factor.unsigned_abs().into(),
+        min_insync_replicas: min_insync_replicas.and_then(|count| count.try_into().ok()),
+    };
+    vec![
+        topic(GROUP_METADATA_TOPIC, config.offsets_replicas(usize::MAX), None),
+        topic(
+            TRANSACTION_STATE_TOPIC,
+            config.transaction_state_log_replication_factor,
+            Some(config.transaction_state_log_min_isr),
+        ),
+        topic(ZNODES_TOPIC, config.zookeeper_replication_factor, Some(2)),
+    ]
 }
 
 /// A duration in the unit of the host's clock.

@@ -8,9 +8,9 @@ use coord::CoordError;
 use coord::config::replication_config;
 use coord::metadata::decide::{
     AlterCredential, alter_credentials, balance_leaders, create_cluster, elect_missing_leaders, fence_broker,
-    remove_expired_tokens,
+    grow_internal_topics, remove_expired_tokens,
 };
-use coord::metadata::{Decision, MetadataImage};
+use coord::metadata::{Decision, MetadataImage, TopicImage};
 use coord::security::UserLine;
 use coord::types::BrokerId;
 use futures::future::OptionFuture;
@@ -30,6 +30,9 @@ const STANDSTILL_SHARE: i64 = 3;
 /// How often offline partitions are checked for a possible election, if the metadata has changed.
 const ELECTION_INTERVAL_MS: i64 = 1_000;
 
+/// How often internal topics are compared with the size of the cluster.
+const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The duties of a term, which end with it.
 pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     let config = shard.controller_config();
@@ -44,6 +47,9 @@ pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     }
     if !config.is_standalone() {
         shard.spawn(Box::pin(watch_sessions(Rc::clone(shard), term)));
+        if !config.internal_topics.is_empty() {
+            shard.spawn(Box::pin(size_internal_topics(Rc::clone(shard), term)));
+        }
         if let Some(interval) = config.leader_rebalance_interval {
             shard.spawn(Box::pin(balance(Rc::clone(shard), term, interval)));
         }
@@ -171,6 +177,37 @@ async fn balance<H: ControllerHost>(shard: Rc<H>, term: u64, interval: Duration)
             Ok((0, _)) => {}
             Ok((moved, _)) => broker_log::info!(moved, "moved partition leadership to preferred replicas"),
             Err(error) => broker_log::info!(%error, "cannot rebalance partition leaders"),
+        }
+    }
+}
+
+/// Adds replicas to internal topics as brokers join, and warns once about each that is configured to have only one.
+async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
+    let wanted = &shard.controller_config().internal_topics;
+    let mut unreplicated: Vec<_> = wanted.iter().filter(|topic| topic.replication_factor == 1).collect();
+    loop {
+        shard.sleep(GROWTH_INTERVAL).await;
+        let Some(controller) = shard.metadata().controller.get().filter(|_| is_in_office(&shard, term))
+        else {
+            return;
+        };
+        match controller.commit_view(|view| Ok(grow_internal_topics(view, wanted))).await {
+            Ok((topics, _)) if topics.is_empty() => {}
+            Ok((topics, _)) => {
+                broker_log::info!(?topics, "adding a replica to each partition of internal topics")
+            }
+            Err(error) => broker_log::info!(%error, "cannot add replicas to internal topics"),
+        }
+        let image = shard.image();
+        let is_exposed = |name: &str| {
+            let has_one = |topic: &TopicImage| topic.partitions.iter().any(|state| state.replicas.len() == 1);
+            image.brokers().len() > 1 && image.topic(name).is_some_and(|topic| has_one(topic))
+        };
+        for topic in unreplicated.extract_if(.., |topic| is_exposed(topic.name)) {
+            broker_log::warn!(
+                topic = topic.name,
+                "an internal topic is configured with replication factor 1, so the failure of one broker makes it unavailable"
+            );
         }
     }
 }

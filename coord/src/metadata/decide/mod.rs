@@ -7,6 +7,7 @@ mod brokers;
 mod configs;
 mod elections;
 mod features;
+mod internal_topics;
 mod nodes;
 mod partitions;
 mod producer_ids;
@@ -23,8 +24,9 @@ pub use brokers::{RegisterBroker, create_cluster, register_broker, set_fencing, 
 pub use configs::{AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, alter_configs};
 pub use elections::{ElectionType, elect_leaders};
 pub use features::{
-    FEATURES, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,
+    FEATURES, FORMAT_VERSION, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,
 };
+pub use internal_topics::{InternalTopic, grow_internal_topics};
 pub use nodes::note_directory;
 pub use partitions::{
     CreatePartitions, CreatePartitionsReply, MAX_PARTITIONS_PER_REQUEST, create_partitions,

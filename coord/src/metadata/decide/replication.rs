@@ -33,14 +33,14 @@ pub struct ClusterView<'a> {
 
 /// How a broker is to be seen before the records that say so are replayed.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+pub(super) struct Seen {
     broker: BrokerId,
     is_active: bool,
 }
 
 impl ClusterView<'_> {
     /// Runs the rules of a partition of `topic`; `seen` is ahead of the image.
-    fn rules<R>(
+    pub(super) fn rules<R>(
         &self,
         topic: &TopicImage,
         seen: Option<Seen>,

@@ -76,6 +76,7 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings) -> Controller
         session_timeout: settings::SESSION_TIMEOUT,
         leader_rebalance_interval: Some(settings::LEADER_REBALANCE_INTERVAL),
         leader_moves_max: 2,
+        internal_topics: Vec::new(),
         token_expiry_interval: None,
         bootstrap_users: Vec::new(),
         message_bytes_max: 4_096,

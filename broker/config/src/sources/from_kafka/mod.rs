@@ -167,7 +167,6 @@ impl FromKafka {
             merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}"))?;
         }
         merged.apply(KAFKAS_DEFAULT, "node_id", "-1")?;
-        merged.apply(KAFKAS_DEFAULT, "offsets_topic_replication_factor", "-1")?;
         from_kafka.translate(merged)?;
         let controllers = from_kafka.controller_listeners();
         for given in from_kafka.settings.values() {

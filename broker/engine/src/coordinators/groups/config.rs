@@ -29,7 +29,6 @@ pub fn group_config(config: &Config) -> GroupConfig {
         offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,
         offset_metadata_max_bytes: config.offset_metadata_max_bytes,
         offsets_topic_num_partitions: config.offsets_topic_num_partitions,
-        offsets_topic_replication_factor: config.offsets_topic_replication_factor,
         offsets_topic_segment_bytes: config.offsets_topic_segment_bytes,
         ..GroupConfig::default()
     }
@@ -40,9 +39,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_settings_have_kafkas_defaults_but_for_the_replicas_that_one_node_cannot_have() {
+    fn the_settings_have_kafkas_defaults() {
         let kafka = GroupConfig::default();
         let ours = group_config(&Config::default());
-        assert_eq!(ours, GroupConfig { offsets_topic_replication_factor: 1, ..kafka });
+        assert_eq!(ours, kafka);
     }
 }

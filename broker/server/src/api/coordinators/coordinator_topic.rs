@@ -98,8 +98,8 @@ fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
 
 /// Creates the topic that `topic_for` returns for the cluster's number of brokers.
 ///
-/// The replication factor is permanent, so it must not depend on the timing of the first request: brokers that are
-/// down count, and so do registrations that this node has not applied yet.
+/// Brokers that are down count, and so do registrations that this node has not applied yet. The active controller adds
+/// replicas when more brokers join.
 async fn create(shard: &Rc<Shard>, topic_for: fn(&Config, usize) -> NewTopic) -> Result<(), ErrorCode> {
     controller::commands::sync_metadata(shard).await.map_err(|error| error.code())?;
     let topic = topic_for(shard.config(), shard.image().brokers().count());
