@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsStr,
+    fmt,
     fs::{self, File, TryLockError},
     io::{self, Write},
     os::unix::fs::PermissionsExt,
@@ -9,8 +10,29 @@ use std::{
     time::SystemTime,
 };
 
-/// The format that this program writes, and the newest that it reads.
-pub const FORMAT_VERSION: u32 = 1;
+/// A version of everything that nodes store and exchange. A directory has the lowest one that describes its contents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FormatVersion(pub u32);
+
+impl FormatVersion {
+    /// Releases 0.1.0 and 0.2.0.
+    pub const V1: FormatVersion = FormatVersion(1);
+    /// Release 0.3.0, once its upgrade is finalized.
+    pub const V2: FormatVersion = FormatVersion(2);
+    /// The newest one that this program supports.
+    pub const NEWEST: FormatVersion = FormatVersion::V2;
+
+    /// The version that a feature level stands for. Clusters of version 1 have no level.
+    pub fn from_level(level: i16) -> FormatVersion {
+        FormatVersion(level.max(1).unsigned_abs().into())
+    }
+}
+
+impl fmt::Display for FormatVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
@@ -26,7 +48,7 @@ pub enum DataDirError {
     #[error("{} is in use by another broker, which holds the lock on {LOCK_FILE}", .0.display())]
     Locked(PathBuf),
     /// A newer program wrote it.
-    #[error("{} has format version {found}, but this broker supports up to {FORMAT_VERSION}: use a newer broker version", path.display())]
+    #[error("{} has format version {found}, but this broker supports up to {}: use a newer broker version", path.display(), FormatVersion::NEWEST)]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -117,12 +139,28 @@ fn restrict_to_owner(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))
 }
 
+/// Raises the format version of a directory that this process has [opened](open), durably. It is never lowered.
+///
+/// # Errors
+/// The format file cannot be read or written.
+pub fn raise_format(path: &Path, version: FormatVersion) -> io::Result<()> {
+    if parse_format(&fs::read_to_string(path.join(FORMAT_FILE))?) < Some(version) {
+        write_format(path, version)?;
+        tracing::info!(%version, "raised the format version of the data directory");
+    }
+    Ok(())
+}
+
+fn parse_format(text: &str) -> Option<FormatVersion> {
+    text.strip_prefix("version: ")?.trim_end().parse().ok().map(FormatVersion)
+}
+
 fn check_format(path: &Path) -> Result<(), DataDirError> {
     let failed = |source| DataDirError::Io { path: path.to_owned(), source };
     match fs::read_to_string(path.join(FORMAT_FILE)) {
-        Ok(text) => match text.strip_prefix("version: ").and_then(|v| v.trim_end().parse::<u32>().ok()) {
-            Some(found) if found <= FORMAT_VERSION => Ok(()),
-            Some(found) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
+        Ok(text) => match parse_format(&text) {
+            Some(found) if found <= FormatVersion::NEWEST => Ok(()),
+            Some(FormatVersion(found)) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
             None => Err(DataDirError::UnknownFormat(path.to_owned())),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -137,7 +175,7 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
                     return Err(foreign(path.to_owned()));
                 }
             }
-            write_format(path).map_err(failed)
+            write_format(path, FormatVersion::V1).map_err(failed)
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             Err(DataDirError::UnknownFormat(path.to_owned()))
@@ -152,10 +190,10 @@ fn is_configuration(name: &OsStr) -> bool {
     name != "meta.properties" && ["properties", "toml", "json", "log"].contains(&extension)
 }
 
-fn write_format(path: &Path) -> io::Result<()> {
+fn write_format(path: &Path, version: FormatVersion) -> io::Result<()> {
     let temporary = path.join("format.tmp");
     let mut file = File::create(&temporary)?;
-    file.write_all(format!("version: {FORMAT_VERSION}\n").as_bytes())?;
+    file.write_all(format!("version: {version}\n").as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path.join(FORMAT_FILE))?;
     File::open(path)?.sync_all()
@@ -194,8 +232,8 @@ mod tests {
     fn a_newer_format_and_foreign_files_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         drop(open(dir.path()).unwrap());
-        fs::write(dir.path().join(FORMAT_FILE), "version: 2\n").unwrap();
-        assert!(matches!(open(dir.path()), Err(DataDirError::NewerFormat { found: 2, .. })));
+        fs::write(dir.path().join(FORMAT_FILE), "version: 3\n").unwrap();
+        assert!(matches!(open(dir.path()), Err(DataDirError::NewerFormat { found: 3, .. })));
         fs::write(dir.path().join(FORMAT_FILE), "what?").unwrap();
         assert!(matches!(open(dir.path()), Err(DataDirError::UnknownFormat(_))));
         fs::remove_file(dir.path().join(FORMAT_FILE)).unwrap();

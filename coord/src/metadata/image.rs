@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ahash::AHashMap;
+use storage::data_dir::FormatVersion;
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::decide::FORMAT_VERSION;
 use super::names;
 use super::partition::PartitionImage;
 use super::record::MetadataRecord;
@@ -195,6 +197,11 @@ impl MetadataImage {
     /// Finalized feature levels by name.
     pub fn features(&self) -> &BTreeMap<String, i16> {
         &self.features
+    }
+
+    /// The finalized format version.
+    pub fn format_version(&self) -> FormatVersion {
+        FormatVersion::from_level(self.features.get(FORMAT_VERSION).copied().unwrap_or(0))
     }
 
     /// Configs that were set on a broker (by its id, or for all brokers under the empty name), or on a group. Those of a topic are in its

@@ -170,7 +170,7 @@ pub(crate) async fn copy_segment<D: Disk>(
 }
 
 /// What is not there need not be removed.
-fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
+pub(crate) fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
     match removed {
         Err(error) if error.is_not_found() => Ok(()),
         removed => removed,

@@ -9,7 +9,7 @@
 
 use crate::{
     disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode},
-    partition::{log::LogInner, segment::SegmentMeta},
+    partition::{directory::or_gone, log::LogInner, segment::SegmentMeta},
     store::shared::{Shared, add},
     types::Offset,
 };
@@ -21,12 +21,14 @@ pub(crate) const MARK_FILE: &str = "recycled";
 const FREE_SPACE_FACTOR: u64 = 4;
 
 impl<D: Disk> LogInner<D> {
-    /// Takes the file of a segment that is no longer part of the log aside, if the log will soon need one.
+    /// Whether the log will soon need a file like that of this deleted segment.
+    pub(crate) fn wants_spare(&self, segment: &SegmentMeta) -> bool {
+        self.suits_recycling(segment) && self.shared.spares.borrow().is_wanted(self.index)
+    }
+
+    /// Keeps the file of a segment that is no longer part of the log.
     pub(crate) async fn keep_as_spare(&self, segment: &SegmentMeta) -> DiskResult<()> {
         let Shared { disk, spares, .. } = &*self.shared;
-        if !self.suits_recycling(segment) || !spares.borrow().is_wanted(self.index) {
-            return Ok(());
-        }
         let base_offset = segment.base_offset;
         match disk.rename(&self.segment_file(base_offset, "log"), &self.spare_file(base_offset)).await {
             Err(error) if error.is_not_found() => Ok(()),
@@ -86,6 +88,23 @@ impl<D: Disk> Shared<D> {
     fn recycle_ms(&self) -> i64 {
         let is_plenty = self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes;
         if is_plenty && self.switches.low_space.get().is_none() { self.config.recycle_ms } else { 0 }
+    }
+
+    /// Removes all spare files at a clean shutdown, including those that were being given back: they hold deleted records.
+    pub(crate) async fn remove_spares(&self) -> DiskResult<()> {
+        let logs: Vec<_> = self.logs.borrow().iter().flatten().cloned().collect();
+        for log in logs.iter().filter(|log| log.state.borrow().deleted_segments > 0) {
+            let directory = log.directory();
+            let entries = match self.disk.list(&directory).await {
+                Err(error) if error.is_not_found() => continue,
+                entries => entries?,
+            };
+            let ending = format!(".spare{DELETED_ENDING}");
+            for entry in entries.iter().filter(|entry| entry.name.ends_with(&ending)) {
+                or_gone(self.disk.remove(&directory.join(&entry.name)).await)?;
+            }
+        }
+        Ok(())
     }
 
     /// Gives back the spare files that will not be needed soon.

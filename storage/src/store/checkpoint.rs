@@ -98,6 +98,8 @@ impl PartitionCheckpoint {
 pub(crate) struct Checkpoints {
     pub partitions: AHashMap<TopicIdPartition, PartitionCheckpoint>,
     pub is_clean: bool,
+    /// See [`RecordBuilder::put_guard`].
+    pub has_guard: bool,
 }
 
 /// A record that cannot be read.
@@ -171,6 +173,11 @@ impl RecordBuilder {
         self.begin(id, FLAG_DELETED);
     }
 
+    /// The deletion of a partition that cannot exist, with a flag that release 0.1.0 does not know.
+    pub fn put_guard(&mut self) {
+        self.begin(&TopicIdPartition::new(Uuid::nil(), PartitionId(0)), FLAG_DELETED | FLAG_TRANSACTIONS);
+    }
+
     fn begin(&mut self, id: &TopicIdPartition, flags: u8) {
         self.count += 1;
         self.bytes.extend_from_slice(id.topic_id.as_bytes());
@@ -233,6 +240,7 @@ impl Checkpoints {
             return Err(Unreadable);
         }
         if flags & FLAG_DELETED != 0 {
+            self.has_guard |= flags & FLAG_TRANSACTIONS != 0;
             self.partitions.remove(&id);
             return Ok(());
         }

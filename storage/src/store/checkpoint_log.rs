@@ -27,6 +27,8 @@ pub(crate) struct CheckpointLog<D: Disk> {
     log: futures::lock::Mutex<RecordLog<D>>,
     /// Size after the last rewrite. Bytes.
     live_bytes: Cell<u64>,
+    /// See [`RecordBuilder::put_guard`].
+    has_guard: Cell<bool>,
 }
 
 impl<D: Disk> CheckpointLog<D> {
@@ -39,7 +41,14 @@ impl<D: Disk> CheckpointLog<D> {
             checkpoints.apply(&record).map_err(|_| unreadable(&path))?;
         }
         let live_bytes = Cell::new(log.size_bytes());
-        Ok((Self { log: futures::lock::Mutex::new(log), live_bytes }, checkpoints))
+        Ok((
+            Self {
+                log: futures::lock::Mutex::new(log),
+                live_bytes,
+                has_guard: Cell::new(checkpoints.has_guard),
+            },
+            checkpoints,
+        ))
     }
 
     /// Makes a record durable. Not after a failure: what counts as written then may not be synced.
@@ -48,7 +57,7 @@ impl<D: Disk> CheckpointLog<D> {
         shared.check_healthy()?;
         log.append(&[record.finish()]).await?;
         if log.size_bytes() > REWRITE_FROM_BYTES.max(self.live_bytes.get() * 4) {
-            let records = snapshot(shared, in_use_record());
+            let records = snapshot(shared, self.has_guard.get(), in_use_record());
             log.rewrite(&records).await?;
             self.live_bytes.set(log.size_bytes());
         }
@@ -58,6 +67,18 @@ impl<D: Disk> CheckpointLog<D> {
     /// Makes a record durable, however large the log has become: the next [`write`](Self::write) sees to that.
     pub async fn write_only(&self, record: RecordBuilder) -> Result<(), StorageError> {
         self.log.lock().await.append(&[record.finish()]).await
+    }
+
+    /// Makes the guard against release 0.1.0 durable, unless it is.
+    pub async fn write_guard(&self) -> Result<(), StorageError> {
+        let mut log = self.log.lock().await;
+        if !self.has_guard.get() {
+            let mut record = RecordBuilder::new();
+            record.put_guard();
+            log.append(&[record.finish()]).await?;
+            self.has_guard.set(true);
+        }
+        Ok(())
     }
 
     /// Makes durable that a partition was deleted.
@@ -73,16 +94,19 @@ impl<D: Disk> CheckpointLog<D> {
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
         let last = if is_clean { clean_record() } else { in_use_record() };
-        log.rewrite(&snapshot(shared, last)).await?;
+        log.rewrite(&snapshot(shared, self.has_guard.get(), last)).await?;
         self.live_bytes.set(log.size_bytes());
         Ok(())
     }
 }
 
 /// Records of all partitions, and `last` behind them.
-fn snapshot<D: Disk>(shared: &Shared<D>, last: Vec<u8>) -> Vec<Vec<u8>> {
+fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, last: Vec<u8>) -> Vec<Vec<u8>> {
     let mut records = Vec::new();
     let mut record = RecordBuilder::new();
+    if has_guard {
+        record.put_guard();
+    }
     for log in shared.logs.borrow().iter().flatten() {
         let state = log.state.borrow();
         let checkpoint = match &state.availability {

@@ -2,6 +2,7 @@
 
 use crate::{
     clock::WallClockMs,
+    data_dir::FormatVersion,
     journal::{Durability, JournalConfig},
     partition::config::LogConfig,
     types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
@@ -74,6 +75,8 @@ pub struct StoreConfig {
     pub read_ahead_bytes: usize,
     /// Data that has been waiting this long in the journal is flushed although nothing asks for room. Milliseconds.
     pub idle_flush_ms: i64,
+    /// The format version at the start; see [`ShardStore::set_format_version`](crate::ShardStore::set_format_version).
+    pub format_version: FormatVersion,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
     /// Producer entries, one per producer and partition, from which on new producers are refused.
@@ -106,6 +109,7 @@ impl StoreConfig {
             idle_flush_ms: 30_000,
             producer_expiration_ms: 24 * 3_600_000,
             max_producers: 1 << 20,
+            format_version: FormatVersion::NEWEST,
             opened: WallClockMs(i64::MAX),
             topic_status: Rc::new(|_| TopicStatus::Unknown),
         }

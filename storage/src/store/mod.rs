@@ -19,6 +19,7 @@
 //! | `disk_gates` | how much may be under way to the disk beside commits |
 //! | `producers` | expiry of producer state, and the limit on it |
 //! | `pacing` | how fast appends go on when there is little room |
+//! | `format` | the format version; keeping older releases out |
 //! | `layout` | generations of shards |
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted ones |
 
@@ -30,6 +31,7 @@ mod compaction;
 pub(crate) mod config;
 pub(crate) mod disk_gates;
 pub(crate) mod flusher;
+mod format;
 mod journal_summary;
 pub(crate) mod large_batches;
 mod layout;

@@ -100,7 +100,14 @@ impl<D: Disk> ShardStore<D> {
         // A checkpoint that names a segment must not outlive it.
         checkpoint_logs(&self.shared, &self.checkpoints, &[log.index]).await?;
         for segment in doomed {
-            let kept = log.keep_as_spare(&segment).await;
+            let kept = async {
+                if log.wants_spare(&segment) {
+                    self.exclude_first_release().await?;
+                    log.keep_as_spare(&segment).await?;
+                }
+                Ok::<(), StorageError>(())
+            };
+            let kept = kept.await;
             let removed = remove_segment(&self.shared.disk, &log.directory(), segment.base_offset).await;
             // Not before: a reader may have opened it meanwhile.
             self.shared.files.remove(log.segment_key(&segment));

@@ -105,6 +105,9 @@ impl<D: Disk> ShardStore<D> {
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let Some(found) = read_old(&disk, &old_dir).await? else { continue };
+                if found.has_guard {
+                    checkpoint_log.write_guard().await?;
+                }
                 checkpoints.partitions.extend(found.partitions);
                 old_scans.push(Scan::open(disk.clone(), &old_dir.join("journal")).await?);
             }
@@ -403,6 +406,7 @@ impl<D: Disk> ShardStore<D> {
             let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
             flusher::for_each(&logs, shared.config.logs_at_once(16), async |log| log.settle().await).await?;
         }
+        shared.remove_spares().await?;
         shared.journal.shutdown().await?;
         self.checkpoints.rewrite(shared, true).await?;
         shared.files.clear();

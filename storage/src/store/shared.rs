@@ -2,6 +2,7 @@
 
 use crate::{
     clock::{MonotonicMs, ProvenWallClockMs},
+    data_dir::FormatVersion,
     disk::Disk,
     error::StorageError,
     journal::{CommitSeq, Journal, Pressure},
@@ -92,6 +93,8 @@ pub(crate) struct Shared<D: Disk> {
     pub piece_wanted: Notify,
     pub gates: DiskGates,
     pub switches: Switches,
+    /// What may be written.
+    pub format_version: Cell<FormatVersion>,
     pub counters: Counters,
     /// Every log that ever was, by index; a deleted one leaves a hole.
     pub logs: RefCell<Vec<Option<Rc<LogInner<D>>>>>,
@@ -155,6 +158,7 @@ impl<D: Disk> Shared<D> {
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
             external_bytes: Cell::new(0),
+            format_version: Cell::new(config.format_version),
             disk,
             config,
             journal,

@@ -9,8 +9,8 @@ use coord::CoordError;
 use coord::metadata::decide::{
     AlterConfigs, AlterCredential, AlterQuotas, ClusterView, ConfigRules, CreatePartitions,
     CreatePartitionsReply, CreateTopicsOptions, CreateTopicsReply, CreatedTopic, CredentialOutcomes,
-    DeleteTopicsReply, ElectionType, FeatureUpdate, NewTopic, ProducerIdBlock, Reassignment, TokenChange,
-    TopicSelector, allocate_producer_ids, alter_credentials as decide_alter_credentials,
+    DeleteTopicsReply, ElectionType, FORMAT_VERSION, FeatureUpdate, NewTopic, ProducerIdBlock, Reassignment,
+    TokenChange, TopicSelector, allocate_producer_ids, alter_credentials as decide_alter_credentials,
     alter_quotas as decide_alter_quotas, alter_replica_configs as decide_alter_configs,
     alter_token as decide_alter_token, check_reassignment, create_acls as decide_create_acls,
     create_partitions as decide_create_partitions, create_token as decide_create_token,
@@ -31,10 +31,11 @@ use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
 };
 use storage::TopicIdPartition;
+use storage::data_dir::FormatVersion;
 
 use super::control::{PATIENCE, ask_own};
 use super::host::ControllerHost;
-use super::{CONTROLLER_SHARD, ControllerError};
+use super::{CONTROLLER_SHARD, ControllerError, format};
 use crate::coordinators::groups::config::group_config;
 use crate::data::host::DataHost;
 
@@ -215,6 +216,18 @@ pub async fn update_features<H: ControllerHost>(
     validate_only: bool,
 ) -> Result<(), ControllerError> {
     let controller = shard.broker_id();
+    let wanted = updates.iter().filter(|update| update.name == FORMAT_VERSION);
+    if let Some(version) = wanted.map(|update| FormatVersion::from_level(update.level)).max()
+        && version > shard.image().format_version()
+        && version <= FormatVersion::NEWEST
+        && !shard.controller_config().is_standalone()
+    {
+        let check = move |shard: &Rc<H>| {
+            let shard = Rc::clone(shard);
+            async move { format::check_nodes(&shard, version).await }
+        };
+        shard.mesh().call(CONTROLLER_SHARD, check).await?;
+    }
     submit(shard, move |image, _| decide_update_features(image, &updates, controller, validate_only)).await
 }
 

@@ -17,6 +17,7 @@ use coord::quorum::{CommittedEntry, LeaderChange, LogPosition, MessageError};
 use coord::types::BrokerId;
 use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
+use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
 use super::{ControllerConfig, ControllerError, ShardMetadata};
@@ -73,6 +74,9 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
 
     /// Replaces `meta.properties` atomically and durably.
     fn write_identity(&self, identity: &Identity) -> io::Result<()>;
+
+    /// Raises the format version of the data directory durably, unless it is at least that.
+    fn raise_format_version(&self, version: FormatVersion) -> io::Result<()>;
 
     /// Whether the partition logs are lost although the metadata log is intact. A broker keeps both in one directory; the simulator keeps
     /// them on separate disks.

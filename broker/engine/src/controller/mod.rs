@@ -10,6 +10,7 @@
 //! - `commands`: what handlers on any shard ask of the controller; `isr_proposals`: what partition leaders ask of it;
 //! - `start`: loads the metadata before clients are accepted;
 //! - `producer_ids`: a shard's block of producer ids;
+//! - `format`: checks and records the format version;
 //! - `voters`: adds and removes voters;
 //! - `watched`: a value that tasks wait on;
 //! - `metrics`: gauges of the quorum and the cluster.
@@ -24,6 +25,7 @@ mod config;
 pub mod contact;
 pub mod control;
 pub mod duties;
+mod format;
 mod host;
 mod isr_proposals;
 mod journal;

@@ -20,11 +20,11 @@ use storage::MonotonicMs;
 use tokio::sync::{Notify, mpsc, oneshot};
 use uuid::Uuid;
 
-use super::ControllerError;
 use super::host::{ControllerHost, QuorumEvent, fail};
 use super::journal::{JournalSize, decode_image};
 use super::peers::Peers;
 use super::watched::Watched;
+use super::{ControllerError, format};
 use crate::metadata::backlog::{Batch, Committed, next_batch};
 
 const LOGGER: &str = "broker::controller::quorum";
@@ -282,6 +282,7 @@ impl<H: ControllerHost> Quorum<H> {
         if let Some(snapshot) = output.snapshot {
             shard.witness_quorum(QuorumEvent::SnapshotRestored(snapshot.position));
             let image = Box::new(decode_image(&snapshot.data)?);
+            format::raise(&*shard, image.format_version())?;
             self.committed.borrow_mut().push_back(Committed::Snapshot(snapshot.position.index, image));
         }
         for entry in &output.committed {
@@ -293,6 +294,7 @@ impl<H: ControllerHost> Quorum<H> {
                     ControllerError::Failed(format!("invalid metadata log entry {index}: {error}"))
                 })?,
             };
+            format::records_committed(&*shard, &records)?;
             self.committed.borrow_mut().push_back(Committed::Entry(index, records));
             self.answer(entry.position);
         }

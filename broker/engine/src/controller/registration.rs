@@ -8,8 +8,8 @@ use std::rc::Rc;
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::decide::{
-    BrokerHeartbeat, RegisterBroker, allocate_producer_ids, alter_partitions, broker_heartbeat,
-    note_directory, register_replica_broker, relieve_full_brokers,
+    BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
+    broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers,
 };
 use coord::metadata::{Endpoint, InSyncProposal, NodeDirectory, PartitionImage};
 use coord::quorum::MemberChange;
@@ -25,6 +25,7 @@ use protocol::messages::broker_registration::{BrokerRegistrationRequest, BrokerR
 use protocol::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use protocol::{ApiKey, Decoder, ErrorCode, Message};
 use storage::TopicIdPartition;
+use storage::data_dir::FormatVersion;
 
 use super::control::Answered;
 use super::host::ControllerHost;
@@ -108,8 +109,17 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         let is_new = request.previous_broker_epoch < 0 || is_other;
         let is_of_another = !request.cluster_id.is_empty()
             && protocol::parse_uuid_text(&request.cluster_id).is_some_and(|theirs| theirs != cluster_id);
+        let is_too_old =
+            Some(newest_format(&request)) < self.controller.look(|image, _| image.format_version());
         let outcome = match is_of_another {
             true => (Err(ErrorCode::INCONSISTENT_CLUSTER_ID), 0),
+            false if is_too_old => {
+                broker_log::warn!(
+                    broker = request.broker_id,
+                    "rejected a broker whose release lacks the cluster's format version"
+                );
+                (Err(ErrorCode::UNSUPPORTED_VERSION), 0)
+            }
             false => {
                 self.make_member(is_new).await?;
                 let command = registration(&request);
@@ -275,6 +285,12 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         };
         self.answered(&response, index)
     }
+}
+
+/// The newest format version that the broker supports.
+fn newest_format(request: &BrokerRegistrationRequest<'_>) -> FormatVersion {
+    let feature = request.features.iter().find(|feature| feature.name == FORMAT_VERSION);
+    FormatVersion::from_level(feature.map_or(0, |feature| feature.max_supported_version))
 }
 
 /// Where the broker keeps its data, and its internal listener; none from a node that does not tell.

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_transport::cluster::{Backoff, Link, LinkError, Purpose};
+use broker_transport::cluster::{Backoff, Greeting, Link, LinkError, Purpose};
 use coord::types::BrokerId;
 
+use super::dial::address_of;
 use super::{ClusterHost, dial};
 use crate::replication::{Host, ReplicaLink};
 
@@ -27,6 +28,9 @@ pub trait DialHost: Host {
         purpose: Purpose,
     ) -> impl Future<Output = Result<Rc<Self::PeerLink>, LinkError>>;
 
+    /// Makes one attempt to learn what a node says about itself.
+    fn greet(self: &Rc<Self>, node: BrokerId) -> impl Future<Output = Result<Greeting, LinkError>>;
+
     /// Records a failed attempt and returns the delay before the next one.
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration;
 }
@@ -42,6 +46,11 @@ impl<H: ClusterHost> DialHost for H {
 
     async fn dial(self: &Rc<Self>, node: BrokerId, purpose: Purpose) -> Result<Rc<Link>, LinkError> {
         dial(self, node, purpose).await
+    }
+
+    async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
+        let address = address_of(&**self, node).ok_or(LinkError::UnknownNode(node))?;
+        self.cluster().greet(node, &address).await
     }
 
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration {

@@ -109,6 +109,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.opened = wall_clock_ms();
     store.producer_expiration_ms = producer_expiration_ms(&shard.live().config);
     store.max_producers = shard.info().shard_max_producers();
+    store.format_version = shard.image().format_version();
     store.topic_status = table::topic_statuses(shard);
     store
 }

@@ -54,9 +54,19 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
         host.spawn(watched.boxed_local());
     }
     let image = host.image();
+    follow_format(store, &image).await?;
     let is_of_this_shard = |id: &TopicIdPartition| host.owner_of(id) == host.shard_id();
     let is_held = |name: &str| partition_named(&image, name).is_some_and(|held| is_held(host, held));
     store.remove_moved(is_held, is_of_this_shard).await.map(drop)
+}
+
+/// Prepares the store for what `image` lets it hold.
+async fn follow_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) -> Result<(), StorageError> {
+    store.set_format_version(image.format_version());
+    match image.topic(TRANSACTION_STATE_TOPIC) {
+        Some(_) => store.exclude_first_release().await,
+        None => Ok(()),
+    }
 }
 
 /// The partition whose directory has this name.
@@ -174,6 +184,9 @@ pub fn update_configs<H: MetadataHost>(host: &Rc<H>) {
 pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Result<(), StorageError> {
     let specs = match record {
         MetadataRecord::Topic { topic_id, name, configs, partitions } => {
+            if &**name == TRANSACTION_STATE_TOPIC {
+                host.store().exclude_first_release().await?;
+            }
             let configs = configs.iter().cloned().collect();
             let topic = NewLogs { id: *topic_id, name, configs: &configs };
             topic.specs(host, 0, partitions)
@@ -200,6 +213,7 @@ pub async fn create_missing<H: MetadataHost>(
     host: &Rc<H>,
     image: &MetadataImage,
 ) -> Result<(), StorageError> {
+    follow_format(host.store(), image).await?;
     create(host, wanted(host, image)).await
 }
 
@@ -226,6 +240,7 @@ pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Re
         MetadataRecord::PartitionChange { topic_id, partition, state } if !is_held(host, state) => {
             delete(host, &TopicIdPartition::new(*topic_id, *partition)).await?;
         }
+        MetadataRecord::FeatureLevel { .. } => host.store().set_format_version(host.image().format_version()),
         MetadataRecord::TopicConfig { topic_id, .. } => {
             if let Some(topic) = host.image().topic_by_id(*topic_id) {
                 host.store().update_config(topic.id, &topic_log_config(host, &topic.name, &topic.configs));

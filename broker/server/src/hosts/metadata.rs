@@ -26,6 +26,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
 use storage::LogConfig;
+use storage::data_dir::{self, FormatVersion};
 use storage::disk::DirectDisk;
 use storage::store::CommitEvent;
 use uuid::Uuid;
@@ -109,6 +110,10 @@ impl ControllerHost for Shard {
 
     fn write_identity(&self, identity: &Identity) -> io::Result<()> {
         identity::write(self.broker.data_dir(), identity)
+    }
+
+    fn raise_format_version(&self, version: FormatVersion) -> io::Result<()> {
+        data_dir::raise_format(self.broker.data_dir(), version)
     }
 
     fn take_records(

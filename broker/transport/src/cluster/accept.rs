@@ -8,6 +8,7 @@ use broker_config::ClusterTls;
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, TcpListener, TcpStream, descriptors};
 use futures::AsyncReadExt;
+use storage::data_dir::FormatVersion;
 
 use super::cipher::{FIRST_BYTE, Wire};
 use super::dial::HANDSHAKE_TIMEOUT;
@@ -111,7 +112,9 @@ impl Cluster {
         let payload_bytes_max = PAYLOAD_BYTES_MAX as u32;
         let nonce = handshake::nonce();
         let tls = if info.keys.is_some() { TlsSupport::Enabled } else { TlsSupport::Disabled };
-        let said = Challenge { from: info.me, tls, payload_bytes_max, cluster_id, nonce }.encode();
+        let format_version = FormatVersion::NEWEST.0 as u8;
+        let said =
+            Challenge { from: info.me, tls, format_version, payload_bytes_max, cluster_id, nonce }.encode();
         stream.write_all(&said).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;

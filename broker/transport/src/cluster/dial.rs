@@ -7,6 +7,8 @@ use std::time::Duration;
 use broker_config::{ClusterTls, HostPort};
 use broker_runtime::{self as runtime, TcpStream};
 use coord::types::BrokerId;
+use storage::data_dir::FormatVersion;
+use uuid::Uuid;
 
 use super::cipher::Wire;
 use super::downgrade::is_rejection_of_tls;
@@ -58,6 +60,15 @@ impl Backoff {
     }
 }
 
+/// What a node says about itself when a link is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Greeting {
+    /// Its cluster; nil if it does not belong to one yet.
+    pub cluster_id: Uuid,
+    /// The newest format version that it supports.
+    pub format_version: FormatVersion,
+}
+
 impl Cluster {
     /// Opens a link to a node at an address, once.
     pub async fn dial(
@@ -66,19 +77,31 @@ impl Cluster {
         address: &HostPort,
         purpose: Purpose,
     ) -> Result<Rc<Link>, LinkError> {
+        let (wire, challenge) = self.connect(node, address, purpose).await?;
+        Ok(self.open(wire.stream, wire.sealed, node, purpose, challenge.payload_bytes_max))
+    }
+
+    /// Authenticates a node, and returns what it says about itself.
+    pub async fn greet(&self, node: BrokerId, address: &HostPort) -> Result<Greeting, LinkError> {
+        // Every node of every release serves this purpose.
+        let (_, Challenge { cluster_id, format_version, .. }) =
+            self.connect(node, address, Purpose::Control).await?;
+        Ok(Greeting { cluster_id, format_version: FormatVersion::from_level(format_version.into()) })
+    }
+
+    async fn connect(
+        &self,
+        node: BrokerId,
+        address: &HostPort,
+        purpose: Purpose,
+    ) -> Result<(Wire, Challenge), LinkError> {
         let info = self.info.as_ref().ok_or(LinkError::NoCluster)?;
         let mut last = LinkError::UnknownNode(node);
         for target in resolver::resolve(&address.host, address.port).await? {
             match self.negotiate(info, target, node, purpose).await {
-                Ok((wire, challenge)) => {
+                Ok(connected) => {
                     self.counters.dialed.increment();
-                    return Ok(self.open(
-                        wire.stream,
-                        wire.sealed,
-                        node,
-                        purpose,
-                        challenge.payload_bytes_max,
-                    ));
+                    return Ok(connected);
                 }
                 Err(error @ (LinkError::Io(_) | LinkError::Silent | LinkError::Closed)) => last = error,
                 Err(error) => return Err(error),

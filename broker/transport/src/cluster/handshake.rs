@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! hello      dialer → acceptor   64 bytes: magic "KLNK" | version u16 (= 1) | purpose u8 | shard u8 | from i32 | to i32 | cluster id 16 | nonce 32
-//! challenge  acceptor → dialer   64 bytes: magic "KLNK" | version u16 (= 1) | TLS support u8 | 0 | from i32 | longest payload u32 | cluster id 16 | nonce 32
+//! challenge  acceptor → dialer   64 bytes: magic "KLNK" | version u16 (= 1) | TLS support u8 | format version u8 | from i32 | longest payload u32 | cluster id 16 | nonce 32
 //! proof      dialer → acceptor   32 bytes: HMAC-SHA256(secret, "link dialer" | hello | challenge)
 //! welcome    acceptor → dialer   33 bytes: verdict u8 | HMAC-SHA256(secret, "link acceptor" | hello | challenge | verdict)
 //! ```
@@ -101,6 +101,8 @@ pub struct Challenge {
     pub from: BrokerId,
     /// Whether it takes encrypted links.
     pub tls: TlsSupport,
+    /// The newest format version that it supports; 0 from releases that only support version 1.
+    pub format_version: u8,
     /// The longest payload that the acceptor takes in one frame. Bytes; 0 if it does not tell.
     pub payload_bytes_max: u32,
     /// The acceptor's cluster; nil if it does not know it yet.
@@ -113,7 +115,7 @@ impl Challenge {
     /// The message's bytes.
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
         opening(
-            [self.tls as u8, 0],
+            [self.tls as u8, self.format_version],
             self.from,
             self.payload_bytes_max.cast_signed(),
             self.cluster_id,
@@ -123,9 +125,16 @@ impl Challenge {
 
     /// The message of these bytes.
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Challenge, LinkError> {
-        let ([tls, _], from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
+        let ([tls, format_version], from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
         let tls = TlsSupport::from_wire(tls);
-        Ok(Challenge { from, tls, payload_bytes_max: payload_bytes_max.cast_unsigned(), cluster_id, nonce })
+        Ok(Challenge {
+            from,
+            tls,
+            format_version,
+            payload_bytes_max: payload_bytes_max.cast_unsigned(),
+            cluster_id,
+            nonce,
+        })
     }
 }
 
@@ -235,6 +244,7 @@ mod tests {
         let bytes = hello.encode();
         assert_eq!(Hello::decode(&bytes).unwrap(), hello);
         let challenge = Challenge {
+            format_version: 2,
             from: BrokerId(4),
             tls: TlsSupport::Disabled,
             payload_bytes_max: u32::MAX - 1,

@@ -33,7 +33,7 @@ mod state;
 mod tests;
 
 pub use accept::listen;
-pub use dial::Backoff;
+pub use dial::{Backoff, Greeting};
 pub use error::LinkError;
 pub use frame::Limits;
 pub use info::{ClusterInfo, info, listen_address};

@@ -192,6 +192,7 @@ fn silent_acceptor(listener: TcpListener) -> Vec<u8> {
     let mut hello = [0; OPENING_BYTES];
     stream.read_exact(&mut hello).expect("a hello");
     let challenge = Challenge {
+        format_version: 2,
         from: BrokerId(2),
         tls: TlsSupport::Unstated,
         payload_bytes_max: 0,

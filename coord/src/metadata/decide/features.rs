@@ -1,5 +1,7 @@
 //! Levels of features that hold for the whole cluster (KIP-584, KIP-1022).
 
+use storage::data_dir::FormatVersion;
+
 use super::Decision;
 use crate::error::CoordError;
 use crate::metadata::image::MetadataImage;
@@ -20,8 +22,12 @@ pub struct SupportedFeature {
 /// From 1 on the metadata may have users, access control lists and quotas. Kafka has no such feature; its clients take any name.
 pub const SECURITY_VERSION: &str = "security.version";
 
+/// The cluster's [`FormatVersion`]. Kafka has no such feature.
+pub const FORMAT_VERSION: &str = "format.version";
+
 /// All features, sorted by name.
 pub static FEATURES: &[SupportedFeature] = &[
+    SupportedFeature { name: FORMAT_VERSION, min_level: 1, max_level: FormatVersion::NEWEST.0 as i16 },
     SupportedFeature { name: "group.version", min_level: 0, max_level: 1 },
     SupportedFeature { name: SECURITY_VERSION, min_level: 0, max_level: 1 },
     SupportedFeature { name: "transaction.version", min_level: 0, max_level: 2 },
@@ -110,6 +116,9 @@ fn check(update: &FeatureUpdate, current: i16, controller: BrokerId) -> Result<(
         ));
     }
     match update.upgrade_type {
+        _ if update.name == FORMAT_VERSION && update.level < current => {
+            Err("The format version cannot be downgraded.".to_owned())
+        }
         UpgradeType::Upgrade if update.level < current => {
             let text = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                         unsafe downgrade.";

@@ -4,6 +4,7 @@ use protocol::client::{PRODUCE_REFUSAL_CONFIG, address_text};
 use protocol::messages::describe_cluster::DescribeClusterBroker;
 use protocol::messages::describe_configs::DescribeConfigsResource;
 use protocol::messages::metadata::MetadataResponseBroker;
+use protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use protocol::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest, UnregisterBrokerRequest,
 };
@@ -114,6 +115,27 @@ impl<T: Transport> Client<T> {
         let mut features: Vec<Feature> = features.collect();
         features.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(features)
+    }
+
+    /// Raises the finalized level of a feature, or only checks that it can be raised.
+    pub async fn upgrade_feature(
+        &self,
+        name: &str,
+        level: i16,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let update =
+            FeatureUpdateKey { feature: name.into(), max_version_level: level, ..Default::default() };
+        let request =
+            UpdateFeaturesRequest { feature_updates: vec![update], validate_only, ..Default::default() };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        let action = || format!("upgrading the feature {name}");
+        check(action, response.error_code, response.error_message.as_deref())?;
+        response
+            .results
+            .iter()
+            .try_for_each(|result| check(action, result.error_code, result.error_message.as_deref()))
     }
 
     /// Why a broker rejects produce requests. `None` if it accepts them, is unreachable, or is another implementation.

@@ -204,6 +204,7 @@ blocking! {
 
     fn describe_cluster() -> ClientResult<ClusterDescription>;
     fn features() -> ClientResult<Vec<Feature>>;
+    fn upgrade_feature(name: &str, level: i16, validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
     fn unregister_broker(id: i32) -> ClientResult<()>;
     fn quorum() -> ClientResult<Option<Quorum>>;

@@ -15,9 +15,9 @@ use broker_engine::data::host::AppendHost;
 use broker_engine::links::DialHost;
 use broker_engine::metadata::{follow, table};
 use broker_engine::node::Error;
-use broker_engine::replication::{Host, LinkedHost};
+use broker_engine::replication::{Host, LinkedHost, ReplicaLink};
 use broker_runtime::mesh::{HasMesh, Mesh};
-use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, LinkError, Purpose};
+use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Greeting, LinkError, Purpose};
 use bytes::Bytes;
 use coord::config::TopicDefaults;
 use coord::metadata::{Endpoint, MetadataImage, MetadataRecord};
@@ -25,6 +25,7 @@ use coord::quorum::MessageError;
 use coord::types::BrokerId;
 use futures::future::{LocalBoxFuture, pending, ready};
 use protocol::wire::Few;
+use storage::data_dir::FormatVersion;
 use storage::disk::{Disk, SimDisk};
 use uuid::Uuid;
 
@@ -110,6 +111,11 @@ impl DialHost for Shard {
         dialed.unwrap_or(Err(LinkError::Silent))
     }
 
+    async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
+        self.dial(node, Purpose::Control).await?.close();
+        Ok(Greeting { cluster_id: Uuid::nil(), format_version: FormatVersion::NEWEST })
+    }
+
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration {
         self.link_pause(backoff)
     }
@@ -146,6 +152,11 @@ impl ControllerHost for Shard {
 
     fn write_identity(&self, identity: &Identity) -> io::Result<()> {
         self.disks.metadata.identity.replace(Some(identity.clone()));
+        Ok(())
+    }
+
+    /// Simulated disks have no format file.
+    fn raise_format_version(&self, _: FormatVersion) -> io::Result<()> {
         Ok(())
     }
 

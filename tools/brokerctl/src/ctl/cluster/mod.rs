@@ -2,9 +2,11 @@
 //!
 //! | file | owns |
 //! |---|---|
+//! | `finalize` | `cluster finalize` |
 //! | `health` | how partitions are, and how far replicas are behind |
 //! | `problems` | what keeps the cluster from being well |
 
+mod finalize;
 mod health;
 mod problems;
 
@@ -13,7 +15,7 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use protocol::uuid_text;
 use serde_json::json;
 
@@ -38,8 +40,10 @@ const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Options of `cluster`.
 #[derive(Debug, Args)]
-#[command(after_help = NOTES)]
+#[command(after_help = NOTES, args_conflicts_with_subcommands = true)]
 pub struct ClusterArgs {
+    #[command(subcommand)]
+    command: Option<ClusterCommand>,
     /// Show all partitions, quorum members and feature levels
     #[arg(long, short)]
     verbose: bool,
@@ -49,6 +53,12 @@ pub struct ClusterArgs {
     /// Wait up to this long for the cluster to become healthy, then fail; seconds, or a duration such as 30s, 5m or 1h
     #[arg(long, value_name = "SECONDS", value_parser = parse_wait)]
     wait: Option<u64>,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterCommand {
+    /// Finalize an upgrade: enable the new format version, which rules out a downgrade
+    Finalize(finalize::FinalizeArgs),
 }
 
 /// `30`, `30s`, `5m` or `1h`, in seconds.
@@ -88,6 +98,13 @@ struct Broker {
 }
 
 pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+    match &args.command {
+        Some(ClusterCommand::Finalize(args)) => finalize::run(args, global, out),
+        None => show(args, global, out),
+    }
+}
+
+fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let cluster = look_until_well(args, global)?;
     match global.json {
         true => writeln!(out, "{}", cluster.json()),

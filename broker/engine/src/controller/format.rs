@@ -1,0 +1,66 @@
+//! The cluster's format version: checked on all nodes before it is raised, and recorded in each data directory afterward.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coord::CoordError;
+use coord::metadata::MetadataRecord;
+use coord::metadata::decide::FORMAT_VERSION;
+use futures::future::join_all;
+use storage::data_dir::FormatVersion;
+
+use super::ControllerError;
+use super::host::ControllerHost;
+
+/// Fails unless every other node is up and supports `version`. Runs on shard 0 of the active controller.
+pub(super) async fn check_nodes<H: ControllerHost>(
+    shard: &Rc<H>,
+    version: FormatVersion,
+) -> Result<(), ControllerError> {
+    let members = shard.metadata().quorum().ok_or(ControllerError::NotActive)?.members();
+    let brokers: Vec<_> = shard.image().brokers().map(|broker| broker.id).collect();
+    let mut nodes: BTreeSet<_> = [members.voters, members.learners, brokers].into_iter().flatten().collect();
+    nodes.remove(&shard.broker_id());
+    let checks = nodes.into_iter().map(async |node| match shard.greet(node).await {
+        Ok(greeting) if greeting.format_version >= version => None,
+        Ok(_) => Some(format!("Node {node} runs an older release: upgrade it first.")),
+        Err(error) => {
+            Some(format!("Node {node} is unreachable ({error}): start it, or remove it from the cluster."))
+        }
+    });
+    let problems: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let text =
+        format!("Invalid update version {version} for feature {FORMAT_VERSION}. {}", problems.join(" "));
+    Err(CoordError::InvalidUpdateVersion(text).into())
+}
+
+/// Records in the data directory any format version that committed `records` finalize, before a shard acts on it.
+pub(super) fn records_committed(
+    shard: &impl ControllerHost,
+    records: &[MetadataRecord],
+) -> Result<(), ControllerError> {
+    records.iter().try_for_each(|record| match record {
+        MetadataRecord::FeatureLevel { feature, level } if feature == FORMAT_VERSION => {
+            raise(shard, FormatVersion::from_level(*level))
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Records `version` in the data directory, unless that has it already.
+pub(super) fn raise(shard: &impl ControllerHost, version: FormatVersion) -> Result<(), ControllerError> {
+    if version > FormatVersion::NEWEST {
+        return Err(ControllerError::Failed(format!(
+            "the cluster has format version {version}, but this broker supports up to {}: use a newer broker version",
+            FormatVersion::NEWEST
+        )));
+    }
+    shard.raise_format_version(version).map_err(|error| {
+        ControllerError::Failed(format!(
+            "cannot record format version {version} in the data directory: {error}"
+        ))
+    })
+}
