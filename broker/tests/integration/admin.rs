@@ -4,6 +4,8 @@ use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 
 use crate::client::Client;
+use crate::harness::brokerctl::{brokerctl, json, numbers};
+use crate::harness::cluster::RunningCluster;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use protocol::ErrorCode;
 use protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -660,4 +662,21 @@ fn a_topic_that_is_deleted_and_created_again_at_once_is_empty() {
     create(&mut client, "t", 2);
     assert_eq!(earliest_offset(&mut client, "t"), 0);
     assert_eq!(produce(&mut client, "t", 1, None), 0);
+}
+
+#[test]
+fn deleted_records_stay_deleted_when_all_brokers_are_killed_and_the_leader_stays_down() {
+    let mut cluster = RunningCluster::start(3, &[]);
+    let create = "topic create orders --partitions 1 --replication-factor 3 --config min.insync.replicas=3";
+    brokerctl(cluster.node(1), create, "");
+    brokerctl(cluster.node(1), "produce orders", &numbers(1..=100));
+    let leader =
+        json(cluster.node(1), "topic describe orders")["partitions"][0]["leader"].as_u64().unwrap() as usize;
+    assert_eq!(delete_records(&mut Client::new(cluster.node(leader)), "orders", &[(0, 90)]), [(90, 0)]);
+    let others: Vec<usize> = (1..=3).filter(|id| *id != leader).collect();
+    others.iter().chain([&leader]).for_each(|id| cluster.kill(*id));
+    others.iter().for_each(|id| cluster.launch(*id));
+    others.iter().for_each(|id| cluster.wait_until_ready(*id));
+    brokerctl(cluster.node(others[0]), "config set topic orders min.insync.replicas=1", "");
+    assert_eq!(brokerctl(cluster.node(others[0]), "consume orders", ""), numbers(91..=100));
 }

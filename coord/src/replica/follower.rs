@@ -25,12 +25,20 @@ pub(super) struct Follower {
     pub(super) acknowledged: Offset,
     /// What the leader has said last of its own log.
     pub(super) leader_positions: LeaderPositions,
+    /// The log start offset that the leader has heard last, and in which of its rounds.
+    pub(super) reported_log_start: Option<(u32, Offset)>,
 }
 
 impl Follower {
     pub(super) fn new(leader: BrokerId) -> Self {
         let leader_positions = LeaderPositions::default();
-        Follower { leader, match_end: None, acknowledged: Offset::ZERO, leader_positions }
+        Follower {
+            leader,
+            match_end: None,
+            acknowledged: Offset::ZERO,
+            leader_positions,
+            reported_log_start: None,
+        }
     }
 }
 

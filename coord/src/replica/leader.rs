@@ -13,6 +13,8 @@ pub(super) struct Leader {
     pub(super) epoch_start: Offset,
     pub(super) followers: Vec<Progress>,
     pub(super) in_sync: InSync,
+    /// The log start offset that followers must have to join the ISR.
+    pub(super) required_log_start: Offset,
 }
 
 impl Leader {
@@ -33,6 +35,8 @@ pub(super) struct Progress {
     pub(super) next: Offset,
     /// Below it the follower's log is the leader's, and on disk: it has said so in this epoch and in this life.
     pub(super) durable_match: Option<Offset>,
+    /// Its durable log start offset, as far as it has said so in this epoch and in this life.
+    pub(super) log_start: Offset,
     /// Counts fresh starts: answers to what was sent before one are of no use.
     pub(super) round: u32,
     /// Whether it is not known yet where the logs agree: one message at a time.
@@ -54,6 +58,7 @@ impl Progress {
             broker,
             next: log_end,
             durable_match: None,
+            log_start: Offset::ZERO,
             round: 0,
             is_probing: true,
             is_asked: false,
@@ -77,6 +82,7 @@ impl Progress {
     pub(super) fn reborn(&mut self, broker: ReplicaBroker, log_end: Offset) {
         self.broker = broker;
         self.durable_match = None;
+        self.log_start = Offset::ZERO;
         self.mark = None;
         self.probe(log_end);
     }

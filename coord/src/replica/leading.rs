@@ -83,15 +83,6 @@ impl Replica {
         })
     }
 
-    /// Makes a message due for every follower, even without new batches or a new high watermark. Each message carries the log start offset.
-    pub fn announce_log_start(&mut self, effects: &mut Vec<Effect>) {
-        let State::Leader(leader) = &mut self.state else { return };
-        for progress in &mut leader.followers {
-            progress.high_watermark_sent = Offset::ZERO;
-            effects.push(Effect::Replicate { to: progress.broker.id });
-        }
-    }
-
     /// The message that [`Replica::next_append`] gave could not be sent, because its batches cannot be read at present. It, or what has taken its place, is still to be
     /// said.
     pub fn not_sent(&mut self, to: BrokerId) {
@@ -149,6 +140,10 @@ impl Replica {
                     effects.push(Effect::Replicate { to: from });
                 }
             }
+            ReplyBody::LogStart { start } => {
+                progress.log_start = progress.log_start.max(start);
+                self.review_in_sync(now_ms, effects);
+            }
             ReplyBody::StaleLeader => {}
         }
     }
@@ -189,6 +184,7 @@ impl Replica {
             pending.sent_ms = now_ms;
             effects.push(Effect::AlterPartition(pending.proposal.clone()));
         }
+        self.repeat_log_start(effects);
         self.review_in_sync(now_ms, effects);
     }
 
@@ -217,6 +213,7 @@ impl Replica {
                 }
             } else if progress.broker.is_active
                 && progress.durable_match.is_some_and(|end| end >= joins_at)
+                && progress.log_start >= leader.required_log_start
                 && behind_ms <= self.config.slow_replica_time_max_ms
                 && (is_too_few || progress.may_rejoin(now_ms))
             {

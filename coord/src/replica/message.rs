@@ -63,6 +63,11 @@ pub enum ReplyBody {
         /// Where it ends.
         end: Offset,
     },
+    /// "My log start offset is this, durably." Only from format version 2 on.
+    LogStart {
+        /// The offset.
+        start: Offset,
+    },
     /// "You have been replaced."
     StaleLeader,
 }

@@ -7,6 +7,8 @@
 //! | `in_sync` | who is in sync: proposals to the controller, and who counts until they are answered |
 //! | `following`, `follower` | what a follower does; does a batch continue the log, what must go |
 //! | `readded` | compacted logs that may date from an earlier assignment |
+//! | `diverged` | logs that an unclean election may have left with lost records |
+//! | `log_start` | replication of the log start offset |
 //! | `positions` | the log as replication sees it: epochs, ends, what is durable |
 //! | [`state`] | what the controller says about the partition |
 //! | `selector` | which replica a consumer had better read from |
@@ -31,6 +33,7 @@ mod following;
 mod in_sync;
 mod leader;
 mod leading;
+mod log_start;
 pub mod message;
 #[cfg(test)]
 mod model;

@@ -272,6 +272,7 @@ impl Replica {
             let progress = |replica: &ReplicaBroker| Progress::new(*replica, self.log.end(), now_ms);
             State::Leader(Leader {
                 epoch_start: self.log.end(),
+                required_log_start: Offset::ZERO,
                 followers: followers.map(progress).collect(),
                 in_sync: InSync { committed: state.in_sync_replicas.clone(), pending: None },
             })

@@ -48,6 +48,10 @@ impl World {
                 }
                 continue;
             };
+            let start = history.acknowledged_start;
+            if node.shard.log(id).is_some_and(|log| log.offsets().log_start_offset < start) {
+                return Some((*candidate, format!("the deletion of the records below {start}")));
+            }
             if let Some(lacking) = history.lacking(durable, from) {
                 return Some((*candidate, format!("{:?}", lacking.span)));
             }

@@ -30,6 +30,8 @@ pub struct History {
     pub(super) sequences: BTreeMap<i64, (i16, i32)>,
     /// Somebody has asked for everything below to be deleted.
     pub(super) deleted_below: Offset,
+    /// Somebody was told that everything below is deleted.
+    pub(super) acknowledged_start: Offset,
     /// Of each producer, where the last batch lies of which it knows that it is committed.
     pub(super) last_acknowledged: BTreeMap<i64, Offset>,
     /// What compaction may remove, if the topic is compacted.

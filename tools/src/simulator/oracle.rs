@@ -324,6 +324,14 @@ impl Oracle {
         self.count("deletions of records", 1);
     }
 
+    /// Somebody was told that everything below an offset is deleted.
+    pub fn deleted(&mut self, id: TopicIdPartition, before: Offset) {
+        let start = &mut self.histories.entry(id).or_default().acknowledged_start;
+        *start = before.max(*start);
+        self.due.insert(id, Offset::ZERO);
+        self.count("deletions acknowledged", 1);
+    }
+
     /// A broker's log begins here.
     pub fn log_begins(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);

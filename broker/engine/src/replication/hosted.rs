@@ -72,6 +72,8 @@ pub struct Hosted<D: Disk> {
     pub(super) later_epoch: Cell<LeaderEpoch>,
     /// By offset.
     waiters: RefCell<VecDeque<Waiter>>,
+    /// DeleteRecords requests, which wait until the followers have deleted everything below `end`.
+    deletions: RefCell<Vec<Waiter>>,
     planted: Planted,
 }
 
@@ -96,6 +98,7 @@ impl<D: Disk> Hosted<D> {
             is_stale_leader: Cell::new(false),
             later_epoch: Cell::new(LeaderEpoch::UNKNOWN),
             waiters: RefCell::default(),
+            deletions: RefCell::default(),
             planted: config.planted,
         })
     }
@@ -193,6 +196,26 @@ impl<D: Disk> Hosted<D> {
         }
     }
 
+    /// Waits until [`Replica::is_deleted_below`] holds, or this broker leads no more.
+    pub(super) fn deleted_below(&self, start: Offset) -> impl Future<Output = CommitOutcome> + use<D> {
+        let (answer, answered) = oneshot::channel();
+        if matches!(self.role(), Role::Leader { .. }) {
+            self.deletions.borrow_mut().push(Waiter { end: start, answer });
+            self.answer_deleted();
+        }
+        async move { answered.await.unwrap_or(CommitOutcome::NotLeader) }
+    }
+
+    /// Answers the deletions that are complete now, and forgets those that have timed out.
+    pub(super) fn answer_deleted(&self) {
+        let is_over = |waiter: &mut Waiter| {
+            waiter.answer.is_canceled() || self.replica.borrow().is_deleted_below(waiter.end)
+        };
+        for waiter in self.deletions.borrow_mut().extract_if(.., is_over) {
+            let _ = waiter.answer.send(CommitOutcome::Committed);
+        }
+    }
+
     /// A message has come this way.
     pub(super) fn note_heard(&self, heard: Heard) {
         if heard.supersedes(self.heard.get()) {
@@ -202,7 +225,7 @@ impl<D: Disk> Hosted<D> {
 
     /// Answers all producers that wait: nothing that they hear from here counts any more.
     pub(super) fn dismiss_waiters(&self) {
-        for waiter in self.waiters.take() {
+        for waiter in self.waiters.take().into_iter().chain(self.deletions.take()) {
             let _ = waiter.answer.send(CommitOutcome::NotLeader);
         }
     }

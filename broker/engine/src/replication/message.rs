@@ -10,6 +10,7 @@
 //! body       1 | durable end i64
 //!            2 | has round u8 | round u32 | epoch i32 | end i64
 //!            3
+//!            4 | log start i64
 //! ```
 //! Integers are big-endian. "Stored bytes" are those of appends frames that the follower has taken since its last replies: it has room for as many more.
 
@@ -35,6 +36,7 @@ const REPLY_BYTES_MAX: usize = REPLY_BYTES_MIN + 17;
 const BODY_DURABLE: u8 = 1;
 const BODY_POSITION: u8 = 2;
 const BODY_STALE_LEADER: u8 = 3;
+const BODY_LOG_START: u8 = 4;
 
 /// A frame that is not what it should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -191,6 +193,10 @@ pub fn encode_replies(replies: &Replies) -> Bytes {
                 out.put_i32(epoch.0);
                 out.put_i64(end.0);
             }
+            ReplyBody::LogStart { start } => {
+                out.put_u8(BODY_LOG_START);
+                out.put_i64(start.0);
+            }
             ReplyBody::StaleLeader => out.put_u8(BODY_STALE_LEADER),
         }
     }
@@ -226,6 +232,7 @@ pub fn decode_replies(mut frame: Bytes) -> Result<Replies, Malformed> {
                     end: Offset(frame.try_get_i64().map_err(short)?),
                 }
             }
+            BODY_LOG_START => ReplyBody::LogStart { start: Offset(frame.try_get_i64().map_err(short)?) },
             BODY_STALE_LEADER => ReplyBody::StaleLeader,
             _ => return Err(Malformed("unknown reply type")),
         };

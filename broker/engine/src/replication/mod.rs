@@ -6,6 +6,7 @@
 //! - `outbox`: what is to be said to one follower, and the next frame for it; `frame_limit`: how large that may be;
 //! - `stale_leader`: leaders that nobody follows any more, and do not know it;
 //! - [`storing`]: a follower's side: what a leader's message does to the log; `aside`: its former log, while it copies a partition again;
+//! - [`log_start`]: how the log start offset reaches followers;
 //! - `message`: the frames, byte by byte;
 //! - [`links`]: both ends of the links;
 //! - [`witness`]: what a simulation sees of replicas;
@@ -25,6 +26,7 @@ mod frame_limit;
 pub(crate) mod host;
 mod hosted;
 pub mod links;
+pub mod log_start;
 pub(crate) mod message;
 pub mod metrics;
 mod outbox;

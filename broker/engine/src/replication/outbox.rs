@@ -17,6 +17,7 @@ use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
 use super::frame_limit::{DOUBT_MS, FrameLimit};
 use super::host::Host;
 use super::hosted::Hosted;
+use super::log_start;
 use super::message::{APPEND_HEAD_BYTES, AppendsBuilder};
 use super::pace::Pace;
 use super::replicas::follow_log_start;
@@ -408,7 +409,11 @@ impl Outbox {
         let append = hosted.replica.borrow_mut().next_append(self.follower);
         let Some(append) = append else { return Next::Nothing };
         let offsets = hosted.log.offsets();
-        let consumers_from = offsets.log_start_offset.min(append.high_watermark);
+        let consumers_from = match log_start::is_confirmed(&**host) {
+            true => offsets.log_start_offset,
+            // Older releases apply it to records that they have not compared yet.
+            false => offsets.log_start_offset.min(append.high_watermark),
+        };
         let from = append.previous_end;
         if !can_read {
             return Next::Say(Said { append, consumers_from, batches: Few::new() });

@@ -23,7 +23,7 @@ use super::metrics::ReplicationCounters;
 use super::outbox::{FrameSizes, Outbox};
 use super::pace::Pace;
 use super::witness::Seen;
-use super::{stale_leader, storing};
+use super::{log_start, stale_leader, storing};
 
 /// Partitions of which leaders may know earlier than this node, at once. For more, leaders find out with their next link.
 const EARLY_MAX: usize = 10_000;
@@ -353,6 +353,7 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
         if let Some(hosted) = host.replicas().get(id) {
             host.witness(&hosted, Seen::Replied { from, reply });
             input(host, &hosted, |replica, now_ms, effects| replica.replied(from, reply, now_ms, effects));
+            hosted.answer_deleted();
         }
     }
     send_replies(host);
@@ -401,7 +402,9 @@ pub fn tick<H: Host>(host: &Rc<H>) {
         let is_settled = {
             let replica = hosted.replica.borrow();
             let mut followers = replica.followers(host.now_ms());
-            !replica.awaits_controller() && followers.all(|status| status.is_in_sync && status.behind_ms == 0)
+            !replica.awaits_controller()
+                && !replica.awaits_log_start()
+                && followers.all(|status| status.is_in_sync && status.behind_ms == 0)
         };
         if !is_settled {
             replicas.keep_watching(&hosted);
@@ -413,13 +416,7 @@ pub fn tick<H: Host>(host: &Rc<H>) {
 pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
     for hosted in host.replicas().all() {
         follow_log_start(&hosted);
-    }
-}
-
-/// DeleteRecords has moved the start of a log. Followers of an idle partition would otherwise keep serving the deleted records.
-pub fn records_deleted<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
-    if let Some(hosted) = host.replicas().get(id) {
-        input(host, &hosted, |replica, _, effects| replica.announce_log_start(effects));
+        log_start::require(host, &hosted);
     }
 }
 

@@ -9,12 +9,12 @@ use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
 use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 
-use super::aside;
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
 use super::message::PartitionAppends;
 use super::replicas::{carry_out, input, send_replies, update_log_start};
 use super::witness::Seen;
+use super::{aside, log_start};
 
 const LOGGER: &str = "broker::replication::storing";
 
@@ -68,6 +68,8 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
                 input(host, hosted, |replica, now_ms, effects| {
                     replica.state_changed(&state, now_ms, effects)
                 });
+                log_start::require(host, hosted);
+                hosted.answer_deleted();
                 #[cfg(feature = "planted-bugs")]
                 if hosted.leader_epoch() > known_epoch {
                     truncate_to_high_watermark(host, hosted).await;
@@ -161,10 +163,12 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
                 host.witness(hosted, Seen::Stored(batch.bytes()));
                 host.replicas().counters.bytes_in.add(batch.size() as u64);
             }
-            let start = log_start_offset.unwrap_or(Offset::ZERO).max(*consumers_from);
+            let match_end = spans.last().map_or(append.previous_end, |last| last.end_offset);
+            let start = log_start_offset.unwrap_or(Offset::ZERO).max(match_end.min(*consumers_from));
             if let Err(error) = hosted.log.advance_log_start(start) {
                 broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
             }
+            log_start::report(host, hosted, append);
         }
     }
     carry_out(host, hosted, effects);

@@ -59,6 +59,7 @@ impl Process {
                     self.follow_log_start(id, env);
                 }
             }
+            Event::DeletionAcknowledged(id, before) => env.oracle.deleted(id, before),
             Event::Cleaned(id, left) => env.oracle.cleaned(id, self.id, &left),
             Event::Cut { restart_at, truncate_to, .. } => {
                 env.oracle.count("restarts of a log", u64::from(restart_at.is_some()));

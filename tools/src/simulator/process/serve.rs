@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use broker_engine::controller::ControllerHost;
 use broker_engine::data::host::AppendHost;
-use broker_engine::replication::{CommitOutcome, Host, Hosted, replicas};
+use broker_engine::replication::{CommitOutcome, Host, Hosted, log_start, replicas};
 use bytes::Bytes;
 use coord::planted::PlantedBug;
 use coord::replica::Role;
@@ -212,8 +212,17 @@ impl Process {
         };
         let deleting = Rc::clone(&shard);
         shard.spawn(Box::pin(async move {
-            let is_done = hosted.log.delete_records(before).await.is_ok();
+            let deleted = hosted.log.delete_records(before).await;
             deleting.tell(Event::Trimmed);
+            let is_done = match deleted {
+                Ok(start) => {
+                    log_start::records_deleted(&deleting, &id, start).await == CommitOutcome::Committed
+                }
+                Err(_) => false,
+            };
+            if is_done {
+                deleting.tell(Event::DeletionAcknowledged(id, before));
+            }
             deleting.answer(client, number, if is_done { Response::Done } else { Response::Failed });
         }));
         None

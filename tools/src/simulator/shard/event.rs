@@ -80,6 +80,8 @@ pub enum Event {
     NotLoaded(TopicIdPartition),
     /// Time was told, and retention looked after; or records were deleted.
     Trimmed,
+    /// A client was told that the records below this offset are deleted.
+    DeletionAcknowledged(TopicIdPartition, Offset),
     /// The process cannot go on.
     Failed(String),
     /// Something that must not happen.

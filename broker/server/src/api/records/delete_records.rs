@@ -1,13 +1,14 @@
 //! DeleteRecords (key 21): moves the start of logs forward (KIP-107).
 //!
-//! Answered when the new start is durable; segments that lie wholly below it go with the next look at retention. Source:
+//! Answered when the new start is durable on the in-sync replicas; segments that lie wholly below it go with the next look at retention. Source:
 //! `KafkaApis.handleDeleteRecordsRequest`, `ReplicaManager.deleteRecordsOnLocalLog`, `Partition.deleteRecordsOnLeader`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
-use broker_engine::replication::replicas;
+use broker_engine::replication::{CommitOutcome, Host, log_start};
 use coord::security::Operation;
 use futures::future::join_all;
 use protocol::ErrorCode;
@@ -30,6 +31,7 @@ pub async fn handle(call: Call) -> Answer {
         let partitions = wanted.entry(topic.name.as_ref()).or_default();
         partitions.extend(topic.partitions.iter().map(|p| (p.partition_index, p.offset)));
     }
+    let timeout = Duration::from_millis(request.timeout_ms.max(0).unsigned_abs().into());
     let questions = wanted.iter().flat_map(|(topic, partitions)| {
         partitions.iter().map(|(partition, offset)| {
             let led = find(&call, topic, *partition);
@@ -37,7 +39,7 @@ pub async fn handle(call: Call) -> Answer {
             let shard = &call.shard;
             async move {
                 let led = led?;
-                shard.mesh.call(led.owner, move |shard| delete(Rc::clone(shard), led, before)).await
+                shard.mesh.call(led.owner, move |shard| delete(Rc::clone(shard), led, before, timeout)).await
             }
         })
     });
@@ -69,12 +71,20 @@ fn find(call: &Call, topic: &str, partition: i32) -> Result<LedPartition, ErrorC
 }
 
 /// On the owner: the log's start after the deletion.
-async fn delete(shard: Rc<Shard>, led: LedPartition, before: Offset) -> Result<i64, ErrorCode> {
+async fn delete(
+    shard: Rc<Shard>,
+    led: LedPartition,
+    before: Offset,
+    timeout: Duration,
+) -> Result<i64, ErrorCode> {
     let log = shard.log(&led.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     if !log.config().cleanup_delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let log_start = log.delete_records(before).await.map_err(|error| error.code())?;
-    replicas::records_deleted(&shard, &led.id);
-    Ok(log_start.0)
+    let start = log.delete_records(before).await.map_err(|error| error.code())?;
+    match shard.timeout(timeout, log_start::records_deleted(&shard, &led.id, start)).await {
+        Some(CommitOutcome::Committed) => Ok(start.0),
+        Some(CommitOutcome::NotLeader) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        None => Err(ErrorCode::REQUEST_TIMED_OUT),
+    }
 }
