@@ -1,58 +1,60 @@
-//! A log's records, set aside while the log is dropped and copied again.
+//! A log, set aside while it is dropped and copied again.
 //!
-//! Each segment gets a hard link, `<base offset>.log.aside`. An empty marker file, `<end offset>.<leader epoch>.aside`, says that the
-//! set is complete: it is created last and removed first. Older releases ignore these files.
+//! Each segment and transaction index gets a hard link whose name ends in `.aside`. The file `<end offset>.<leader epoch>.aside` says that
+//! the set is complete: it is created last and removed first. It holds a checkpoint record of the log, followed by its CRC-32C as a
+//! little-endian u32. Older releases ignore these files.
 
 use crate::{
     disk::{Disk, DiskFile, OpenMode, remove_slowly},
     error::StorageError,
     partition::{
-        cleaner::pieces::{Piece, Pieces},
+        aborted,
+        directory::write_file,
         error::ReadError,
         log::{LogInner, PartitionLog},
-        segment::{file_name, parse_file_name},
+        recover::segments_in,
+        segment::{SegmentMeta, file_name, parse_file_name},
     },
+    store::checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
     types::{LeaderEpoch, Offset},
 };
-use bytes::Bytes;
-use protocol::records::iter_batches;
-use std::{collections::VecDeque, path::PathBuf};
 
-const SEGMENT_SUFFIX: &str = "log.aside";
-const MARKER_ENDING: &str = ".aside";
-const READ_BYTES: usize = 512 << 10;
+const ENDING: &str = ".aside";
 
-/// Records that were set aside.
+/// A log that was set aside.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aside {
-    /// The log end offset at that time.
+    /// Its log end offset.
     pub end: Offset,
-    /// The partition's leader epoch at that time.
+    /// The partition's leader epoch when it was set aside.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Aside {
     fn marker_name(self) -> String {
-        file_name(self.end, &format!("{}{MARKER_ENDING}", self.leader_epoch.0))
+        file_name(self.end, &format!("{}{ENDING}", self.leader_epoch.0))
     }
 
     fn from_marker_name(name: &str) -> Option<Aside> {
         let (end, rest) = parse_file_name(name)?;
-        Some(Aside { end, leader_epoch: LeaderEpoch(rest.strip_suffix(MARKER_ENDING)?.parse().ok()?) })
+        Some(Aside { end, leader_epoch: LeaderEpoch(rest.strip_suffix(ENDING)?.parse().ok()?) })
     }
 }
 
-fn segment_base(name: &str) -> Option<Offset> {
-    parse_file_name(name).filter(|(_, suffix)| *suffix == SEGMENT_SUFFIX).map(|(base, _)| base)
+/// What a log that was set aside consists of.
+pub(super) struct FormerLog {
+    pub checkpoint: PartitionCheckpoint,
+    /// Never empty.
+    pub segments: Vec<SegmentMeta>,
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The records that are set aside, if any.
+    /// The log that is set aside, if any.
     pub fn aside(&self) -> Option<Aside> {
         self.inner.state.borrow().aside
     }
 
-    /// Sets the log's records aside, durably, unless a longer log was set aside earlier. The caller keeps appends away.
+    /// Sets the log aside, durably, unless a longer one was set aside earlier. The caller keeps appends away.
     ///
     /// # Errors
     /// See [`ReadError`]. The log is unchanged in any case.
@@ -60,20 +62,20 @@ impl<D: Disk> PartitionLog<D> {
         let log = &self.inner;
         let _lock = log.lock_flushed().await?;
         log.state.borrow().check_available()?;
-        let (segments, end) = (log.state.borrow().segments.clone(), self.offsets().log_end_offset);
-        if segments.is_empty() || self.aside().is_some_and(|earlier| earlier.end >= end) {
+        let (segments, checkpoint) =
+            (log.state.borrow().segments.clone(), PartitionCheckpoint::of(&log.state.borrow()));
+        let aside = Aside { end: checkpoint.flushed_end, leader_epoch };
+        if segments.is_empty() || self.aside().is_some_and(|earlier| earlier.end >= aside.end) {
             return Ok(());
         }
         log.remove_aside().await?;
-        let (disk, directory, aside) = (&log.shared.disk, log.directory(), Aside { end, leader_epoch });
+        let mut record = RecordBuilder::new();
+        record.put(&log.id, &checkpoint);
+        let mut marker = record.finish();
+        marker.extend(crc32c::crc32c(&marker).to_le_bytes());
         let linked = async {
-            for base in segments.iter().map(|segment| segment.base_offset) {
-                disk.hard_link(&log.segment_file(base, "log"), &log.segment_file(base, SEGMENT_SUFFIX))
-                    .await?;
-            }
-            disk.sync_dir(&directory).await?;
-            disk.open(&directory.join(aside.marker_name()), OpenMode::CREATE).await?.close().await?;
-            disk.sync_dir(&directory).await
+            log.link_segments(&segments, "", ENDING).await?;
+            write_file(&log.shared.disk, &log.directory().join(aside.marker_name()), &marker).await
         };
         if let Err(error) = linked.await {
             log.remove_aside().await?;
@@ -83,41 +85,88 @@ impl<D: Disk> PartitionLog<D> {
         Ok(())
     }
 
-    /// Deletes the records that are set aside.
+    /// Deletes the log that is set aside, after any restore that is in progress.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn discard_aside(&self) -> Result<(), ReadError> {
-        let _lock = self.inner.shared.maintenance.lock().await;
-        self.inner.state.borrow().check_available()?;
-        Ok(self.inner.remove_aside().await?)
-    }
-
-    /// A reader of the records that are set aside, if any.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_aside(&self) -> Result<Option<AsideReader<D>>, ReadError> {
-        let Some(Aside { end, .. }) = self.aside() else { return Ok(None) };
-        let (log, disk) = (&self.inner, self.inner.shared.disk.clone());
-        let entries = disk.list(&log.directory()).await?;
-        let bases: Vec<Offset> = entries.iter().filter_map(|entry| segment_base(&entry.name)).collect();
-        let files = bases.iter().map(|base| log.segment_file(*base, SEGMENT_SUFFIX)).collect();
-        Ok(bases.first().map(|&next_offset| AsideReader { disk, files, current: None, next_offset, end }))
+        let log = &self.inner;
+        log.shared.swapped.wait_until(|| !log.state.borrow().is_truncating).await;
+        let _lock = log.shared.maintenance.lock().await;
+        log.state.borrow().check_available()?;
+        Ok(log.remove_aside().await?)
     }
 }
 
 impl<D: Disk> LogInner<D> {
+    /// Links the files of `segments` that end in `from` to names that end in `to`, durably. No transaction index is ever without its segment.
+    async fn link_segments(
+        &self,
+        segments: &[SegmentMeta],
+        from: &str,
+        to: &str,
+    ) -> Result<(), StorageError> {
+        let disk = &self.shared.disk;
+        for suffix in ["log", aborted::SUFFIX] {
+            for segment in segments.iter().filter(|segment| suffix == "log" || segment.has_aborted) {
+                let path = |ending| self.segment_file(segment.base_offset, &format!("{suffix}{ending}"));
+                disk.hard_link(&path(from), &path(to)).await?;
+            }
+            disk.sync_dir(&self.directory()).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads what is set aside. Its log start offset is at least the current one.
+    pub(super) async fn load_aside(&self) -> Result<Option<FormerLog>, StorageError> {
+        let Some(aside) = self.state.borrow().aside else { return Ok(None) };
+        let path = self.directory().join(aside.marker_name());
+        let file = self.shared.disk.open(&path, OpenMode::READ).await?;
+        let marker = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
+        let segments = segments_in(&self.survey().await?.files, ENDING);
+        let mut checkpoints = Checkpoints::default();
+        let is_intact = marker.split_last_chunk().is_some_and(|(record, crc)| {
+            crc32c::crc32c(record) == u32::from_le_bytes(*crc) && checkpoints.apply(record).is_ok()
+        });
+        let is_complete = |checkpoint: &PartitionCheckpoint| {
+            let active = checkpoint.active.zip(segments.last());
+            active.is_some_and(|(known, found)| {
+                known.base_offset == found.base_offset && known.size <= found.size
+            })
+        };
+        let Some(mut checkpoint) =
+            checkpoints.partitions.remove(&self.id).filter(|found| is_intact && is_complete(found))
+        else {
+            let what = "the log that was set aside is incomplete".to_owned();
+            return Err(StorageError::Corrupt { path, position: 0, what, partitions: vec![self.id] });
+        };
+        checkpoint.log_start =
+            self.state.borrow().log_start.clamp(checkpoint.log_start, checkpoint.flushed_end);
+        Ok(Some(FormerLog { checkpoint, segments }))
+    }
+
+    /// Makes the files of the former log those of this one, which has none.
+    pub(super) async fn link_back(&self, former: &FormerLog) -> Result<(), StorageError> {
+        self.link_segments(&former.segments, ENDING, "").await
+    }
+
     async fn remove_aside(&self) -> Result<(), StorageError> {
         self.state.borrow_mut().aside_changed(None);
         let (disk, directory) = (&self.shared.disk, self.directory());
-        let entries = disk.list(&directory).await?;
-        for marker in entries.iter().filter(|entry| Aside::from_marker_name(&entry.name).is_some()) {
-            disk.remove(&directory.join(&marker.name)).await?;
+        let names = disk
+            .list(&directory)
+            .await?
+            .into_iter()
+            .map(|entry| entry.name)
+            .filter(|name| name.ends_with(ENDING));
+        let (markers, links): (Vec<_>, Vec<_>) =
+            names.partition(|name| Aside::from_marker_name(name).is_some());
+        for marker in markers {
+            disk.remove(&directory.join(marker)).await?;
             disk.sync_dir(&directory).await?;
         }
-        for segment in entries.iter().filter(|entry| segment_base(&entry.name).is_some()) {
-            remove_slowly(disk, &directory.join(&segment.name)).await?;
+        for link in links {
+            remove_slowly(disk, &directory.join(link)).await?;
         }
         Ok(())
     }
@@ -128,60 +177,9 @@ impl<D: Disk> LogInner<D> {
         mut names: impl Iterator<Item = &str> + Clone,
     ) -> Result<(), StorageError> {
         match names.clone().find_map(Aside::from_marker_name) {
-            None if names.any(|name| segment_base(name).is_some()) => self.remove_aside().await?,
+            None if names.any(|name| name.ends_with(ENDING)) => self.remove_aside().await?,
             aside => self.state.borrow_mut().aside_changed(aside),
         }
         Ok(())
-    }
-}
-
-/// Reads the records that are set aside, in order.
-pub struct AsideReader<D: Disk> {
-    disk: D,
-    files: VecDeque<PathBuf>,
-    current: Option<(PathBuf, Pieces<D::File>)>,
-    next_offset: Offset,
-    end: Offset,
-}
-
-impl<D: Disk> AsideReader<D> {
-    /// The offset at which reading continues.
-    pub fn next_offset(&self) -> Offset {
-        self.next_offset
-    }
-
-    /// The next whole batches, whose checksums are not verified; `None` at the end.
-    ///
-    /// # Errors
-    /// A file is unreadable or corrupt.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, StorageError> {
-        while self.next_offset < self.end {
-            let Some((path, pieces)) = &mut self.current else {
-                let Some(path) = self.files.pop_front() else { break };
-                let file = self.disk.open(&path, OpenMode::READ).await?;
-                let size = file.len().await?;
-                self.current = Some((path, Pieces::new(file, size, READ_BYTES)));
-                continue;
-            };
-            match pieces.next().await? {
-                Piece::Batches(_, bytes) => {
-                    // The last file can have stale bytes after the log end.
-                    let mut size = 0;
-                    for batch in iter_batches(&bytes).flatten() {
-                        if self.next_offset < self.end {
-                            size += batch.size();
-                            self.next_offset = Offset(batch.next_offset());
-                        }
-                    }
-                    return Ok(Some(bytes.slice(..size)));
-                }
-                Piece::NotABatch(position, error) => {
-                    let (path, what) = (path.clone(), error.to_string());
-                    return Err(StorageError::Corrupt { path, position, what, partitions: Vec::new() });
-                }
-                Piece::End => self.current = None,
-            }
-        }
-        Ok(None)
     }
 }

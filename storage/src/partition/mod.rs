@@ -62,7 +62,7 @@ mod write_large;
 
 pub use aborted::AbortedTransaction;
 pub use append::{AppendContext, AppendOutcome};
-pub use aside::{Aside, AsideReader};
+pub use aside::Aside;
 pub use config::{LogConfig, TimestampType, TopicCompression};
 pub use error::{AppendError, ReadError};
 pub use log::{ActiveProducer, PartitionLog};

@@ -1,7 +1,7 @@
 //! Opening one partition: what its directory holds, compared with the checkpoint, and completed by a CRC check of what lies behind it.
 
 use crate::{
-    disk::{BLOCK, Disk, DiskFile, Surveyed},
+    disk::{BLOCK, Disk, DiskFile, Surveyed, SurveyedFile},
     error::StorageError,
     journal::batch_summary,
     partition::{
@@ -97,11 +97,7 @@ impl<D: Disk> LogInner<D> {
                     }
                     let closed = segments.drain(..at).collect();
                     let found = segments.remove(0);
-                    let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, .. } = found;
-                    state.segments_restored(
-                        closed,
-                        SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, ..active },
-                    );
+                    state.segments_restored(closed, active, &found);
                     Some(found)
                 }
                 None => None,
@@ -181,28 +177,7 @@ impl<D: Disk> LogInner<D> {
         if swap::recover(disk, &directory, files.iter().map(|file| file.name.as_str())).await? {
             files = self.survey().await?.files;
         }
-        let indexed = files.iter().filter_map(|file| match parse_file_name(&file.name) {
-            Some((base_offset, aborted::SUFFIX)) => Some(base_offset),
-            _ => None,
-        });
-        let indexed: BTreeSet<_> = indexed.collect();
-        let mut segments: Vec<_> = files
-            .iter()
-            .filter_map(|file| match parse_file_name(&file.name) {
-                Some((base_offset, "log")) => Some(SegmentMeta {
-                    size: file.bytes,
-                    max_timestamp: None,
-                    created_ms: file.modified_ms,
-                    modified_ms: file.modified_ms,
-                    is_shared: file.is_shared,
-                    has_aborted: indexed.contains(&base_offset),
-                    ..SegmentMeta::new(base_offset)
-                }),
-                _ => None,
-            })
-            .collect();
-        segments.sort_by_key(|s| s.base_offset);
-        Ok(segments)
+        Ok(segments_in(&files, ""))
     }
 
     /// What is in the log's directory, which exists.
@@ -256,6 +231,29 @@ impl<D: Disk> LogInner<D> {
         }
         Ok((scanned.position - known.size, is_complete))
     }
+}
+
+/// The segments among those `files` whose names have this `ending`, in order.
+pub(super) fn segments_in(files: &[SurveyedFile], ending: &str) -> Vec<SegmentMeta> {
+    let with_suffix = |suffix: &'static str| {
+        files.iter().filter_map(move |file| {
+            let (base_offset, found) = parse_file_name(file.name.strip_suffix(ending)?)?;
+            (found == suffix).then_some((base_offset, file))
+        })
+    };
+    let indexed: BTreeSet<_> = with_suffix(aborted::SUFFIX).map(|(base_offset, _)| base_offset).collect();
+    let segment = |(base_offset, file): (Offset, &SurveyedFile)| SegmentMeta {
+        size: file.bytes,
+        max_timestamp: None,
+        created_ms: file.modified_ms,
+        modified_ms: file.modified_ms,
+        is_shared: file.is_shared,
+        has_aborted: indexed.contains(&base_offset),
+        ..SegmentMeta::new(base_offset)
+    };
+    let mut segments: Vec<_> = with_suffix("log").map(segment).collect();
+    segments.sort_by_key(|s| s.base_offset);
+    segments
 }
 
 /// What is left to be done about what was found.

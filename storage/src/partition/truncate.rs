@@ -9,6 +9,7 @@ use crate::{
     disk::{Disk, DiskFile},
     error::StorageError,
     partition::{
+        aside::FormerLog,
         directory::{copy_segment, remove_index, remove_segment},
         error::ReadError,
         leader_epoch::LeaderEpochCache,
@@ -37,6 +38,8 @@ enum NewEnd {
     LastBatch { floor: Offset, limit: Offset },
     /// Everything goes, and the log goes on here.
     RestartAt(Offset),
+    /// Everything goes, and the log that was set aside takes its place.
+    Aside,
 }
 
 /// What is left of a log.
@@ -50,6 +53,21 @@ pub(crate) struct Truncation {
     pub epochs: LeaderEpochCache,
     pub producers: ProducerStates,
     pub transactions: Option<Box<Transactions>>,
+}
+
+impl Truncation {
+    /// An empty log that goes on at `at`.
+    fn empty(at: Offset) -> Self {
+        Truncation {
+            end: at,
+            log_start: at,
+            segments: Vec::new(),
+            is_last_shorter: false,
+            epochs: LeaderEpochCache::default(),
+            producers: ProducerStates::default(),
+            transactions: None,
+        }
+    }
 }
 
 /// While this lives nothing is appended to the log, and nobody opens its segments.
@@ -102,6 +120,15 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, NewEnd::RestartAt(at)).await.map(drop)
     }
 
+    /// Replaces a log with the one that was [set aside](crate::PartitionLog::set_aside), if there is one. A crash meanwhile leaves an empty
+    /// log, and the former one still set aside.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to), or what was set aside is incomplete: then nothing has changed.
+    pub async fn restore_aside(&self, id: &TopicIdPartition) -> Result<(), ReadError> {
+        self.truncate(id, NewEnd::Aside).await.map(drop)
+    }
+
     async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd) -> Result<Offset, ReadError> {
         let shared = &self.shared;
         let log = shared.log_by_id(id).ok_or(ReadError::Deleted)?;
@@ -123,6 +150,7 @@ impl<D: Disk> ShardStore<D> {
             !log.state.borrow().has_pending_large_batch(),
             "large batches are written before their commits"
         );
+        let mut former = None;
         let truncation = match new_end {
             NewEnd::At(to) => log.plan_truncation(to).await?,
             // Under the lock, so that the cleaner cannot remove the batch that was found.
@@ -130,19 +158,14 @@ impl<D: Disk> ShardStore<D> {
                 to if to > limit => return Ok(log.state.borrow().log_end),
                 to => log.plan_truncation(to).await?,
             },
-            NewEnd::RestartAt(at) => Truncation {
-                end: at,
-                log_start: at,
-                segments: Vec::new(),
-                is_last_shorter: false,
-                epochs: LeaderEpochCache::default(),
-                producers: ProducerStates::default(),
-                transactions: None,
+            NewEnd::RestartAt(at) => Truncation::empty(at),
+            NewEnd::Aside => match log.load_aside().await? {
+                Some(found) => Truncation::empty(former.insert(found).segments[0].base_offset),
+                None => return Ok(log.state.borrow().log_end),
             },
         };
-        let end = truncation.end;
         let done = match self.announce(&log, &truncation).await {
-            Ok(checkpoint) => self.carry_out(&log, truncation, checkpoint).await,
+            Ok(checkpoint) => self.carry_out(&log, truncation, checkpoint, former).await,
             // Nothing has happened.
             Err(error) if error.is_out_of_space() => return Err(error.into()),
             Err(error) => Err(error),
@@ -153,7 +176,7 @@ impl<D: Disk> ShardStore<D> {
             shared.fail(error);
         }
         drop(truncating);
-        Ok(done.map(|()| end)?)
+        Ok(done.map(|()| log.state.borrow().log_end)?)
     }
 
     /// From the moment on that this returns the log ends there, whatever lies in its files.
@@ -191,7 +214,8 @@ impl<D: Disk> ShardStore<D> {
         &self,
         log: &Rc<LogInner<D>>,
         mut left: Truncation,
-        checkpoint: PartitionCheckpoint,
+        mut checkpoint: PartitionCheckpoint,
+        former: Option<FormerLog>,
     ) -> Result<(), StorageError> {
         let shared = &self.shared;
         let before = log.state.borrow().segments.clone();
@@ -208,6 +232,9 @@ impl<D: Disk> ShardStore<D> {
         if log.state.borrow().has_directory {
             shared.disk.sync_dir(&log.directory()).await?;
         }
+        if let Some(former) = &former {
+            log.link_back(former).await?;
+        }
         tracing::info!(
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
             from = log.state.borrow().log_end.0, to = left.end.0, log_start = left.log_start.0, "log truncated"
@@ -215,6 +242,10 @@ impl<D: Disk> ShardStore<D> {
         // The names are gone by now: what was opened beforehand, or meanwhile, does not stay either.
         shared.files.remove_log(log.index);
         log.state.borrow_mut().truncated(left);
+        if let Some(former) = former {
+            log.state.borrow_mut().restored_from(former);
+            checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+        }
         self.write_checkpoint(log, &PartitionCheckpoint { is_truncated: false, ..checkpoint }).await?;
         log.state.borrow_mut().last_known(None);
         Ok(())

@@ -12,7 +12,7 @@ use crate::coordinators::kinds::Change;
 use crate::metadata::MetadataHost;
 use crate::metadata::table::high_watermark_mode;
 use crate::replication::host::LinkedHost;
-use crate::replication::{links, replicas};
+use crate::replication::{aside, links, replicas};
 
 /// How the shard came by the state that it tells its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,6 +124,7 @@ fn tell_partition<H: MetadataHost>(
     let mode = high_watermark_mode(found);
     if !is_replicated(found) {
         replicas.remove(&id);
+        aside::discard_later(host, &log);
         log.set_high_watermark_mode(mode);
         return host.tell_coordinators(Change::SoleReplica(topic, partition, found));
     }

@@ -6,20 +6,23 @@
 use std::rc::Rc;
 
 use coord::replica::PartitionState;
-use storage::ReadError;
 use storage::disk::Disk;
+use storage::{Offset, PartitionLog};
 
 use super::host::Host;
 use super::hosted::Hosted;
-use super::storing::{append_one, retry_while_full, whole_batches};
-use super::witness::Seen;
+use super::storing::{is_current, retry_while_full};
 
 const LOGGER: &str = "broker::replication::storing";
 
-/// The log is about to be dropped.
-pub(super) async fn keep<D: Disk>(hosted: &Hosted<D>) {
+/// The log is about to be dropped for a copy of the leader's, which consumers can read from `leader_start` on.
+pub(super) async fn keep<D: Disk>(hosted: &Hosted<D>, leader_start: Offset) {
     broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
-    if let Err(error) = hosted.log.set_aside(hosted.leader_epoch()).await {
+    let kept = async {
+        hosted.log.advance_log_start(leader_start)?;
+        hosted.log.set_aside(hosted.leader_epoch()).await
+    };
+    if let Err(error) = kept.await {
         broker_log::warn!(partition = %hosted.id, %error, "cannot keep the former log during the copy");
     }
 }
@@ -28,70 +31,49 @@ pub(super) async fn keep<D: Disk>(hosted: &Hosted<D>) {
 pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &Hosted<H::Disk>) {
     let Some(aside) = hosted.log.aside() else { return };
     if hosted.log.offsets().durable_end_offset >= aside.end || host.store().writable().is_err() {
-        discard(hosted).await;
+        discard(&hosted.log).await;
+    }
+}
+
+/// The log is the partition's only replica now, so nothing will restore or overtake its former one.
+pub fn discard_later<H: Host>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
+    if log.aside().is_some() {
+        let log = log.clone();
+        host.spawn(Box::pin(async move { discard(&log).await }));
     }
 }
 
 /// Restores or deletes the former log if `state` calls for it. Runs before the replica takes the state, so a restore that a crash
 /// interrupts is repeated before the replica leads.
-///
-/// # Errors
-/// The log cannot be written.
-pub(super) async fn review<H: Host>(
-    host: &Rc<H>,
-    hosted: &Hosted<H::Disk>,
-    state: &PartitionState,
-) -> Result<(), ReadError> {
-    let Some(aside) = hosted.log.aside() else { return Ok(()) };
+pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, state: &PartitionState) {
+    let Some(aside) = hosted.log.aside().filter(|_| is_current(host, hosted)) else { return };
     let me = hosted.replica.borrow().config().me;
-    let is_obsolete = match state.last_unclean_epoch > aside.leader_epoch {
-        true if state.leader == me && aside.end > hosted.log.offsets().log_end_offset => {
-            // Nothing of the copy may be acknowledged any more.
-            hosted.reset();
-            restore(host, hosted).await?;
-            hosted.reset();
-            true
+    let was_unclean = state.last_unclean_epoch > aside.leader_epoch;
+    // An older release may have led the partition since, and ignored the former log.
+    let has_new_records = hosted.log.latest_leader_epoch() >= Some(state.last_unclean_epoch);
+    if was_unclean
+        && state.leader == me
+        && !has_new_records
+        && aside.end > hosted.log.offsets().log_end_offset
+    {
+        broker_log::warn!(partition = %hosted.id, "restoring the former log after an unclean election");
+        // Nothing of the copy may be acknowledged any more.
+        hosted.reset();
+        let restored =
+            retry_while_full(host, hosted, async || host.store().restore_aside(&hosted.id).await).await;
+        hosted.reset();
+        if let Err(error) = restored {
+            return broker_log::error!(partition = %hosted.id, %error, "cannot restore the former log");
         }
-        true => state.leader.is_some(),
-        false => state.is_eligible(me),
-    };
+    }
+    let is_obsolete = if was_unclean { state.leader.is_some() } else { state.is_eligible(me) };
     if is_obsolete {
-        discard(hosted).await;
+        discard(&hosted.log).await;
     }
-    Ok(())
 }
 
-/// Replaces the log with the former one, as far as that can be read. Appending rebuilds the state of producers and transactions.
-async fn restore<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> Result<(), ReadError> {
-    let unreadable = |error: &dyn std::fmt::Display| {
-        broker_log::error!(partition = %hosted.id, %error, "cannot read the former log; the rest of it is lost");
-    };
-    let reader = hosted.log.read_aside().await.inspect_err(|error| unreadable(error));
-    let Ok(Some(mut reader)) = reader else { return Ok(()) };
-    broker_log::warn!(partition = %hosted.id, "restoring the former log after an unclean election");
-    let (log_start, first) = (hosted.log.offsets().log_start_offset, reader.next_offset());
-    retry_while_full(host, hosted, async || host.store().restart_at(&hosted.id, first).await).await?;
-    host.witness(hosted, Seen::Cut { restart_at: Some(first), truncate_to: None });
-    while let Ok(Some(bytes)) = reader.next().await.inspect_err(|error| unreadable(error)) {
-        let Some((_, batches)) = whole_batches(&bytes) else {
-            unreadable(&"corrupt record batch");
-            break;
-        };
-        host.store().wait_for_room().await;
-        for batch in &batches {
-            append_one(host, hosted, batch).await?;
-            host.witness(hosted, Seen::Stored(batch.bytes()));
-        }
-    }
-    host.store().all_durable().await?;
-    if let Err(error) = hosted.log.advance_log_start(log_start) {
-        broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
-    }
-    Ok(())
-}
-
-async fn discard<D: Disk>(hosted: &Hosted<D>) {
-    if let Err(error) = hosted.log.discard_aside().await {
-        broker_log::debug!(partition = %hosted.id, %error, "cannot delete the former log");
+async fn discard<D: Disk>(log: &PartitionLog<D>) {
+    if let Err(error) = log.discard_aside().await {
+        broker_log::debug!(partition = %log.id(), %error, "cannot delete the former log");
     }
 }

@@ -59,10 +59,7 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
         match work {
             None => break,
             Some(Work::State(state)) => {
-                if let Err(error) = aside::review(host, hosted, &state).await {
-                    give_up(host, hosted, error);
-                    continue;
-                }
+                aside::review(host, hosted, &state).await;
                 #[cfg(feature = "planted-bugs")]
                 let known_epoch = hosted.leader_epoch();
                 input(host, hosted, |replica, now_ms, effects| {
@@ -83,7 +80,7 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
 }
 
 /// The batches, and where they lie in the log; `None` if they are none.
-pub(super) fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)> {
+fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)> {
     let mut at = 0;
     let (mut spans, mut batches) = (Vec::new(), Vec::new());
     for batch in records::iter_batches(bytes) {
@@ -151,7 +148,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
             if was_suspect && restart_at.is_some() {
-                aside::keep(hosted).await;
+                aside::keep(hosted, *consumers_from).await;
             }
             if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
                 return give_up(host, hosted, error);
@@ -266,7 +263,7 @@ pub(super) async fn retry_while_full<H: Host, T>(
 }
 
 /// Appends one batch, however long it takes until there is room.
-pub(super) async fn append_one<H: Host>(
+async fn append_one<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     batch: &CheckedBatch<'_>,
@@ -311,6 +308,6 @@ fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
 }
 
 /// False once the replica was removed, even if the shard hosts its partition again.
-fn is_current<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> bool {
+pub(super) fn is_current<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> bool {
     host.replicas().get(&hosted.id).is_some_and(|current| std::ptr::eq(&*current, hosted))
 }

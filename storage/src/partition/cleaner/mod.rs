@@ -27,7 +27,7 @@ pub mod offset_map;
 pub mod outcomes;
 mod output;
 mod pass;
-pub(crate) mod pieces;
+mod pieces;
 pub(crate) mod swap;
 
 pub use filter::CleanStats;

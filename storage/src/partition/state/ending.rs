@@ -2,7 +2,11 @@
 
 use super::{Availability, LogFields, LogState};
 use crate::{
-    partition::{aside::Aside, index::SegmentIndex, truncate::Truncation},
+    partition::{
+        aside::{Aside, FormerLog},
+        index::SegmentIndex,
+        truncate::Truncation,
+    },
     store::checkpoint::PartitionCheckpoint,
 };
 use std::rc::Rc;
@@ -55,6 +59,17 @@ impl LogState {
         log.truncations += 1;
         log.waiters.wake_all();
         log.check();
+    }
+
+    /// The log, which was truncated to nothing, is the one that was set aside again.
+    pub(in crate::partition) fn restored_from(&mut self, former: FormerLog) {
+        let FormerLog { checkpoint, mut segments } = former;
+        self.restored(&PartitionCheckpoint { journal_from: self.log.journal_from, ..checkpoint.clone() });
+        let (active, file) =
+            checkpoint.active.zip(segments.pop()).expect("it was checked when it was loaded");
+        self.segments_restored(segments, active, &file);
+        self.log.committed_end = self.log.high_watermark;
+        self.leaders_log_start_taken_over();
     }
 
     /// The truncation is over, whether it has succeeded or not.

@@ -32,7 +32,9 @@ impl LogState {
     }
 
     /// The segment files that the checkpoint knows are there. Of the active one that much is known which the checkpoint says.
-    pub fn segments_restored(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta) {
+    pub fn segments_restored(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta, file: &SegmentMeta) {
+        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, .. } = *file;
+        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, ..active };
         let log = &mut self.log;
         log.segments = closed;
         log.segments.push(active);

@@ -24,6 +24,11 @@ fn append(cluster: &mut Cluster, leader: usize, key: usize) {
 
 /// `ADDED` has dropped its log for the start of a new copy. Also returns what the log held.
 fn cluster_during_copy() -> (Cluster, Vec<u8>) {
+    cluster_during_copy_from(Offset::ZERO)
+}
+
+/// The same, after the leader has deleted the records below `start`.
+fn cluster_during_copy_from(start: Offset) -> (Cluster, Vec<u8>) {
     let sizes = FrameSizes { partition: 4 << 10, ..FrameSizes::default() };
     let mut cluster = Cluster::with_sizes(1, "1", sizes);
     (0..BATCHES).for_each(|key| append(&mut cluster, 0, key));
@@ -34,6 +39,8 @@ fn cluster_during_copy() -> (Cluster, Vec<u8>) {
     }
     cluster.start(0);
     append(&mut cluster, 0, BATCHES);
+    let leaders = log(&cluster, 0);
+    cluster.nodes[0].life.as_mut().unwrap().pool.run_until(leaders.delete_records(start)).unwrap();
     cluster.adding_compacted = Some(BrokerId(ADDED as i32));
     cluster.start(ADDED);
     for _ in 0..3 {
@@ -103,4 +110,36 @@ fn the_former_log_is_deleted_when_the_copy_is_complete() {
     cluster.settle();
     assert!(cluster.content(ADDED, 0) == cluster.content(0, 0));
     assert_eq!(files(&mut cluster), 0);
+}
+
+#[test]
+fn the_former_log_keeps_its_log_start_offset_and_high_watermark() {
+    let (mut cluster, _) = cluster_during_copy_from(Offset(40));
+    let (id, life) = (cluster.id(0), cluster.nodes[ADDED].life.as_mut().unwrap());
+    life.pool.run_until(life.host.store.restore_aside(&id)).unwrap();
+    let offsets = log(&cluster, ADDED).offsets();
+    assert_eq!(offsets.log_start_offset, Offset(40));
+    assert!(offsets.high_watermark > Offset(40), "{offsets:?}");
+}
+
+#[test]
+fn records_that_an_older_release_has_written_since_the_election_are_kept() {
+    let (mut cluster, _) = cluster_during_copy();
+    elect_uncleanly(&mut cluster);
+    let leader_epoch = cluster.image.topic("orders").unwrap().partitions[0].leader_epoch;
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(NOW_MS, Some(b"key"), Some(b"value"), &[]);
+    let batch = builder.build().unwrap();
+    let validated = validate(&batch, &ValidationLimits::default(), NOW_MS).unwrap();
+    let context = AppendContext {
+        leader_epoch,
+        now_ms: WallClockMs(NOW_MS),
+        origin: Origin::Client,
+        transaction_version: 0,
+    };
+    let end = log(&cluster, ADDED).append(&batch, &validated, context).unwrap().last_offset.next();
+    cluster.nodes[ADDED].life.as_mut().unwrap().run(false);
+    cluster.crash(ADDED, Survival::Everything, 1);
+    cluster.start(ADDED);
+    assert_eq!((log_end(&cluster, ADDED), log(&cluster, ADDED).aside()), (end, None));
 }
