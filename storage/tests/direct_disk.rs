@@ -107,6 +107,18 @@ fn a_file_tells_when_it_was_modified_and_whether_it_has_another_name() {
 }
 
 #[test]
+fn a_rename_onto_a_link_to_the_same_file_removes_the_old_name() {
+    on_disk(|disk, dir| async move {
+        let [from, to] = ["from", "to"].map(|name| dir.join(name));
+        std::fs::write(&from, "content").expect("written");
+        disk.hard_link(&from, &to).await.expect("linked");
+        disk.rename(&from, &to).await.expect("renamed");
+        assert!(!from.exists());
+        assert_eq!(std::fs::read(&to).expect("read"), b"content");
+    });
+}
+
+#[test]
 fn what_is_written_is_read_back_at_any_position_and_length() {
     on_disk(|disk, dir| async move {
         let file = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect("created");

@@ -235,6 +235,16 @@ fn survey_one(dir: &Path, file: &str) -> DiskResult<Surveyed> {
     Ok(Surveyed { files, content })
 }
 
+/// `rename(2)` does nothing if both names are links to one file.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    use std::os::unix::fs::MetadataExt;
+    let inode = |path| std::fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    match inode(to) {
+        Some(existing) if from != to && inode(from) == Some(existing) => std::fs::remove_file(from),
+        _ => std::fs::rename(from, to),
+    }
+}
+
 impl Disk for DirectDisk {
     type File = DirectFile;
 
@@ -313,7 +323,7 @@ impl Disk for DirectDisk {
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         let _operation = self.observed.begin();
         let to = to.to_owned();
-        blocking("rename", from, move |from| std::fs::rename(from, to)).await
+        blocking("rename", from, move |from| rename(from.as_ref(), &to)).await
     }
 
     async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()> {

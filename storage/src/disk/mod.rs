@@ -135,7 +135,8 @@ pub trait Disk: Clone + 'static {
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()>;
     /// Sets the modification time of a file. Milliseconds since the epoch.
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()>;
-    /// Renames a file or directory, replacing a file at `to`. Durable after [`Disk::sync_dir`] of both directories.
+    /// Renames a file or directory, replacing a file at `to`, even a hard link to the same one. Durable after [`Disk::sync_dir`] of both
+    /// directories.
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()>;
     /// Gives a file a second name, which must be free. Durable after [`Disk::sync_dir`].
     async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()>;
