@@ -377,3 +377,40 @@ fn a_running_out_of_sync_replica_is_elected_once_unclean_elections_are_enabled()
     wait_until(|| count("offline_partitions") == 0.0);
     wait_until(|| leader(&cluster) == 3);
 }
+
+#[test]
+fn the_former_log_is_restored_on_a_broker_that_missed_becoming_the_only_replica() {
+    let settings = [&SETTINGS[1..], &["broker_session_timeout_ms=60000"]].concat();
+    let cluster = RunningCluster::start(3, &settings);
+    let run = |command: &str, input: &str| brokerctl(cluster.node(1), command, input);
+    let records = |keys: std::ops::Range<u32>| -> String {
+        keys.map(|key| format!("{key}:{}\n", "v".repeat(10_000))).collect()
+    };
+    let (leader, follower) = (cluster.join(4, &[]), cluster.join(5, &[]));
+    run("topic create t --partitions 1 --config cleanup.policy=compact", "");
+    run("partition move t --to 4,5", "");
+    run("produce t -K :", &records(0..300));
+    let (_, dir) = follower.terminate_keeping_data();
+    run("partition move t --to 4", "");
+    run("produce t -K :", &records(300..310));
+    run("partition move t --to 4,5 --throttle 10000 --no-wait", "");
+    let log_dir = dir.path().join("data/topics/t-0");
+    let follower = cluster.join_in(dir, 5, &[]);
+    wait_until(|| {
+        let mut files = std::fs::read_dir(&log_dir).unwrap().flatten();
+        files.any(|file| file.file_name().to_string_lossy().ends_with(".log.aside"))
+            && follower.metric("kafka_server_brokertopicmetrics_replicationbytesin_total") > 0.0
+    });
+    assert_eq!(leader.terminate(), Some(0));
+
+    let dir = follower.kill();
+    run("partition elect t --unclean", "");
+    run("partition move t --to 5 --no-wait", "");
+    let _follower = cluster.join_in(dir, 5, &[]);
+    wait_until(|| {
+        let described = try_brokerctl(cluster.node(1), "--json topic describe t", "");
+        described.is_ok_and(|text| {
+            serde_json::from_str::<Value>(&text).unwrap()["partitions"][0]["log_end_offset"] == 300
+        })
+    });
+}

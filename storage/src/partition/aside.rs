@@ -41,6 +41,11 @@ impl Aside {
     }
 }
 
+/// A link, the marker, or a marker that was being written.
+fn is_aside_file(name: &str) -> bool {
+    name.strip_suffix(".tmp").unwrap_or(name).ends_with(ENDING)
+}
+
 /// What a log that was set aside consists of.
 pub(super) struct FormerLog {
     pub checkpoint: PartitionCheckpoint,
@@ -158,7 +163,7 @@ impl<D: Disk> LogInner<D> {
             .await?
             .into_iter()
             .map(|entry| entry.name)
-            .filter(|name| name.ends_with(ENDING));
+            .filter(|name| is_aside_file(name));
         let (markers, links): (Vec<_>, Vec<_>) =
             names.partition(|name| Aside::from_marker_name(name).is_some());
         for marker in markers {
@@ -177,7 +182,7 @@ impl<D: Disk> LogInner<D> {
         mut names: impl Iterator<Item = &str> + Clone,
     ) -> Result<(), StorageError> {
         match names.clone().find_map(Aside::from_marker_name) {
-            None if names.any(|name| name.ends_with(ENDING)) => self.remove_aside().await?,
+            None if names.any(is_aside_file) => self.remove_aside().await?,
             aside => self.state.borrow_mut().aside_changed(aside),
         }
         Ok(())

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use coord::replica::PartitionState;
 use futures::FutureExt;
+use storage::store::HighWatermarkMode;
 use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
 use crate::coordinators::kinds::Change;
 use crate::metadata::MetadataHost;
-use crate::metadata::table::high_watermark_mode;
 use crate::replication::host::LinkedHost;
-use crate::replication::{aside, links, replicas};
+use crate::replication::{links, replicas};
 
 /// How the shard came by the state that it tells its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,17 +121,16 @@ fn tell_partition<H: MetadataHost>(
         return replicas.remove(&id);
     }
     let Some(log) = host.store().partition(&id) else { return };
-    let mode = high_watermark_mode(found);
-    if !is_replicated(found) {
+    // A former log is restored or deleted by the replica, before it leads: so even the only replica is one while it has such a log.
+    if !is_replicated(found) && log.aside().is_none() {
         replicas.remove(&id);
-        aside::discard_later(host, &log);
-        log.set_high_watermark_mode(mode);
+        log.set_high_watermark_mode(HighWatermarkMode::FollowsDurableEnd);
         return host.tell_coordinators(Change::SoleReplica(topic, partition, found));
     }
     if !log.is_replicated() {
         // What its coordinator appends from now on has to reach the others: one begins when the replica leads.
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
-        log.set_high_watermark_mode(mode);
+        log.set_high_watermark_mode(HighWatermarkMode::Replicated);
     }
     let min_insync_replicas = host.replication_config(&topic.configs).min_insync_replicas;
     let state = PartitionState::new(found, min_insync_replicas, |id| {

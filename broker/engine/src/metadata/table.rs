@@ -137,7 +137,7 @@ impl<'a> NewLogs<'a> {
 }
 
 /// Who says what is committed: the log itself where it is the only one.
-pub fn high_watermark_mode(partition: &PartitionImage) -> HighWatermarkMode {
+fn high_watermark_mode(partition: &PartitionImage) -> HighWatermarkMode {
     match partition.replicas.len() {
         0 | 1 => HighWatermarkMode::FollowsDurableEnd,
         _ => HighWatermarkMode::Replicated,

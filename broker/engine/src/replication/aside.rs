@@ -5,8 +5,9 @@
 
 use std::rc::Rc;
 
-use coord::replica::PartitionState;
+use coord::replica::{Append, PartitionState};
 use storage::disk::Disk;
+use storage::partition::Aside;
 use storage::{Offset, PartitionLog};
 
 use super::host::Host;
@@ -35,22 +36,24 @@ pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &Hosted<H::Di
     }
 }
 
-/// The log is the partition's only replica now, so nothing will restore or overtake its former one.
-pub fn discard_later<H: Host>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
-    if log.aside().is_some() {
-        let log = log.clone();
-        host.spawn(Box::pin(async move { discard(&log).await }));
+/// Deletes the former log before the copy, which will end at `copy_end`, can join the ISR of another replica that was elected uncleanly.
+/// From then on this replica may be elected cleanly, which [`review`] could not tell from the unclean election.
+pub(super) async fn discard_if_catching_up<D: Disk>(hosted: &Hosted<D>, copy_end: Offset, append: &Append) {
+    let was_unclean = |aside: Aside| hosted.last_unclean_epoch.get() > aside.leader_epoch;
+    if copy_end >= append.high_watermark && hosted.log.aside().is_some_and(was_unclean) {
+        discard(&hosted.log).await;
     }
 }
 
 /// Restores or deletes the former log if `state` calls for it. Runs before the replica takes the state, so a restore that a crash
 /// interrupts is repeated before the replica leads.
 pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, state: &PartitionState) {
+    hosted.last_unclean_epoch.set(state.last_unclean_epoch);
     let Some(aside) = hosted.log.aside().filter(|_| is_current(host, hosted)) else { return };
     let me = hosted.replica.borrow().config().me;
     let was_unclean = state.last_unclean_epoch > aside.leader_epoch;
-    // An older release may have led the partition since, and ignored the former log.
-    let has_new_records = hosted.log.latest_leader_epoch() >= Some(state.last_unclean_epoch);
+    // From a later leader, or from an older release that has led the partition here and ignored the former log.
+    let has_new_records = hosted.log.latest_leader_epoch() > Some(aside.leader_epoch);
     if was_unclean
         && state.leader == me
         && !has_new_records
@@ -66,8 +69,8 @@ pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, stat
             return broker_log::error!(partition = %hosted.id, %error, "cannot restore the former log");
         }
     }
-    let is_obsolete = if was_unclean { state.leader.is_some() } else { state.is_eligible(me) };
-    if is_obsolete {
+    // Without a leader, the restore may still be due.
+    if state.is_eligible(me) && (!was_unclean || state.leader.is_some()) {
         discard(&hosted.log).await;
     }
 }

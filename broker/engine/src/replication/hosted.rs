@@ -70,6 +70,8 @@ pub struct Hosted<D: Disk> {
     pub(super) is_stale_leader: Cell<bool>,
     /// The latest leader epoch that somebody else knows of.
     pub(super) later_epoch: Cell<LeaderEpoch>,
+    /// The leader epoch of the partition's latest unclean election.
+    pub(super) last_unclean_epoch: Cell<LeaderEpoch>,
     /// By offset.
     waiters: RefCell<VecDeque<Waiter>>,
     /// DeleteRecords requests, which wait until the followers have deleted everything below `end`.
@@ -97,6 +99,7 @@ impl<D: Disk> Hosted<D> {
             is_watched: Cell::new(false),
             is_stale_leader: Cell::new(false),
             later_epoch: Cell::new(LeaderEpoch::UNKNOWN),
+            last_unclean_epoch: Cell::new(LeaderEpoch::UNKNOWN),
             waiters: RefCell::default(),
             deletions: RefCell::default(),
             planted: config.planted,

@@ -21,7 +21,7 @@
 //! A message that cannot be stored at present (no space, say) ends the link instead: with the next one everything that was under way is said again. What is wrong
 //! with one partition, such as a batch that its follower does not take or cannot read, concerns that partition alone: it falls out of sync, and the link goes on.
 
-pub(crate) mod aside;
+mod aside;
 mod frame_limit;
 pub(crate) mod host;
 mod hosted;

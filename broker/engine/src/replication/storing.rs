@@ -147,6 +147,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             return host.replicas().remove(&hosted.id);
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
+            let match_end = spans.last().map_or(append.previous_end, |last| last.end_offset);
+            aside::discard_if_catching_up(hosted, match_end, append).await;
             if was_suspect && restart_at.is_some() {
                 aside::keep(hosted, *consumers_from).await;
             }
@@ -160,7 +162,6 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
                 host.witness(hosted, Seen::Stored(batch.bytes()));
                 host.replicas().counters.bytes_in.add(batch.size() as u64);
             }
-            let match_end = spans.last().map_or(append.previous_end, |last| last.end_offset);
             let start = log_start_offset.unwrap_or(Offset::ZERO).max(match_end.min(*consumers_from));
             if let Err(error) = hosted.log.advance_log_start(start) {
                 broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");

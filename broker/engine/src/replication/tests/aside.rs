@@ -5,6 +5,7 @@ use coord::metadata::decide::{ElectionType, elect_replica_leader};
 use super::*;
 
 const ADDED: usize = 1;
+const OTHER: usize = 2;
 const BATCHES: usize = 60;
 
 fn log_end(cluster: &Cluster, node: usize) -> Offset {
@@ -52,7 +53,9 @@ fn cluster_during_copy_from(start: Offset) -> (Cluster, Vec<u8>) {
 }
 
 fn elect_uncleanly(cluster: &mut Cluster) {
-    cluster.crash(0, Survival::Everything, 1);
+    if cluster.nodes[0].life.is_some() {
+        cluster.crash(0, Survival::Everything, 1);
+    }
     let elected = elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap();
     cluster.replay(elected.records);
 }
@@ -142,4 +145,40 @@ fn records_that_an_older_release_has_written_since_the_election_are_kept() {
     cluster.crash(ADDED, Survival::Everything, 1);
     cluster.start(ADDED);
     assert_eq!((log_end(&cluster, ADDED), log(&cluster, ADDED).aside()), (end, None));
+}
+
+/// `OTHER`, which has the first `BATCHES` batches, is elected uncleanly while `ADDED` has not heard of it.
+fn elect_the_other_uncleanly(cluster: &mut Cluster) {
+    cluster.crash(ADDED, Survival::Everything, 1);
+    cluster.start(OTHER);
+    elect_uncleanly(cluster);
+    cluster.start(ADDED);
+    assert_eq!(cluster.leader(0), Some(OTHER));
+}
+
+#[test]
+fn the_former_log_outlasts_the_unclean_election_of_another_replica() {
+    let (mut cluster, former) = cluster_during_copy();
+    elect_the_other_uncleanly(&mut cluster);
+    cluster.crash(OTHER, Survival::Everything, 1);
+    elect_uncleanly(&mut cluster);
+    cluster.publish();
+    assert!(cluster.content(ADDED, 0) == former);
+}
+
+#[test]
+fn the_former_log_is_deleted_before_the_copy_joins_the_isr_of_a_shorter_log() {
+    let (mut cluster, _) = cluster_during_copy();
+    let id = cluster.id(0);
+    cluster.start(OTHER);
+    let life = cluster.nodes[OTHER].life.as_mut().unwrap();
+    life.pool.run_until(life.host.store.truncate_to(&id, Offset(30))).unwrap();
+    cluster.crash(OTHER, Survival::Everything, 1);
+    elect_the_other_uncleanly(&mut cluster);
+    while log_end(&cluster, ADDED) < Offset(30) {
+        assert!(log(&cluster, ADDED).aside().is_some());
+        cluster.carry(OTHER, ADDED, false);
+        cluster.grant(false);
+    }
+    assert_eq!(log(&cluster, ADDED).aside(), None);
 }
