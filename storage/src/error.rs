@@ -58,6 +58,13 @@ impl DiskError {
         self.kind() == io::ErrorKind::NotFound
     }
 
+    /// Whether the device could not read the data.
+    pub fn is_unreadable(&self) -> bool {
+        // XFS and Btrfs report a failed checksum as one of the last two.
+        let codes = [libc::EIO, libc::EBADMSG, libc::EUCLEAN].map(Some);
+        matches!(self.op, DiskOperation::Other("read")) && codes.contains(&self.source.raw_os_error())
+    }
+
     /// Whether it means that the file system is full: a state that passes, not a failure of the disk. A failed sync, of whatever, is always one: who tries
     /// it again may hear of a success that does not cover what the first one should have.
     pub fn is_out_of_space(&self) -> bool {

@@ -323,7 +323,7 @@ impl Disk for DirectDisk {
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         let _operation = self.observed.begin();
         let to = to.to_owned();
-        blocking("rename", from, move |from| rename(from.as_ref(), &to)).await
+        blocking("rename", from, move |from| rename(from, &to)).await
     }
 
     async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()> {

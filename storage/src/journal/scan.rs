@@ -49,7 +49,7 @@ pub struct Damage {
     pub path: PathBuf,
     /// Where in the file the first of them is, or should be.
     pub position: u64,
-    /// The partitions that are known to be hit. [`Scan::next`] gives no entries of theirs from here on.
+    /// The partitions that are known to be hit. [`Scan::next`] sets their entries apart from here on.
     pub partitions: Vec<TopicIdPartition>,
     /// Whether there can be no others. If not, a gap in a partition's offsets tells, except where its last entry was hit.
     pub is_complete: bool,
@@ -64,6 +64,8 @@ pub struct ScannedCommit {
     pub file_seq: FileSeq,
     /// Its entries in the order in which they were added.
     pub entries: Vec<ScannedEntry>,
+    /// The intact entries of partitions that have lost an earlier one. They can only be salvaged.
+    pub after_damage: Vec<ScannedEntry>,
     /// All of it: the entries' locations count from its start. A slice of a larger piece of the file, which it keeps in memory.
     pub bytes: Bytes,
 }
@@ -177,9 +179,9 @@ impl<D: Disk> Scan<D> {
             });
         }
         let seq = place.header.seq;
-        let entries = entries
+        let (after_damage, entries) = entries
             .iter()
-            .filter(|entry| entry.is_intact && !self.is_hit(&entry.partition, seq))
+            .filter(|entry| entry.is_intact)
             .filter_map(|entry| {
                 let location =
                     Location { start: entry.payload_start as u32, len: entry.payload_bytes as u32 };
@@ -189,12 +191,12 @@ impl<D: Disk> Scan<D> {
                     location,
                 })
             })
-            .collect();
+            .partition(|entry| self.is_hit(&entry.header.partition, seq));
         let next_file = self.pending.front().map(|next| next.file);
         if next_file != Some(place.file) {
             self.readers[place.file].forget();
         }
-        Ok(Some(ScannedCommit { seq, file_seq: place.header.file_seq, entries, bytes: commit }))
+        Ok(Some(ScannedCommit { seq, file_seq: place.header.file_seq, entries, after_damage, bytes: commit }))
     }
 
     /// The large batches that the commits to come name, in order, each by the offset behind it.

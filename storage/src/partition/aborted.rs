@@ -15,16 +15,17 @@ use crate::{
     partition::{
         directory::write_file,
         error::ReadError,
+        intact::{IntactBatches, Stretch},
         log::{LogInner, PartitionLog},
         producer_state::{BatchKind, ProducerBatch, ProducerStates},
-        scan::{ScanEnd, scan_batches},
         segment::SegmentMeta,
         transactions::Transactions,
     },
     planted::PlantedBug,
     types::{Offset, ProducerId},
 };
-use std::{ops::ControlFlow, rc::Rc};
+use protocol::records::iter_batches;
+use std::rc::Rc;
 
 /// The ending of the files' names.
 pub(crate) const SUFFIX: &str = "txnindex";
@@ -84,6 +85,11 @@ pub(crate) fn encode(entries: &[Aborted]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
     entries.iter().for_each(|entry| entry.encode(&mut bytes));
     bytes
+}
+
+/// The CRC-32C of a segment's file; without entries there is no file.
+pub(crate) fn checksum(entries: &[Aborted]) -> Option<u32> {
+    (!entries.is_empty()).then(|| crc32c::crc32c(&encode(entries)))
 }
 
 /// What a file says of a segment that ends at `end`. `None`: it is damaged.
@@ -194,7 +200,7 @@ impl<D: Disk> LogInner<D> {
         let swaps = self.state.borrow().swaps;
         let entries: Rc<[Aborted]> = match self.read_aborted(segment, end).await? {
             Some(entries) => entries.into(),
-            None => self.rebuild_aborted(segment).await?.into(),
+            None => self.rebuild_aborted(segment, end).await?.into(),
         };
         if self.has_segment(segment) && !self.was_disturbed(swaps) {
             shared.files.put_aborted(key, entries.clone());
@@ -202,7 +208,8 @@ impl<D: Disk> LogInner<D> {
         Ok(entries)
     }
 
-    async fn read_aborted(
+    /// The entries in a closed segment's file; `None` if that is gone or damaged.
+    pub(super) async fn read_aborted(
         &self,
         segment: &SegmentMeta,
         end: Offset,
@@ -214,38 +221,54 @@ impl<D: Disk> LogInner<D> {
         };
         let bytes = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
         file.close().await?;
-        Ok(decode(&bytes, end))
+        Ok(decode(&bytes, end)
+            .filter(|_| segment.aborted_crc.is_none_or(|crc| crc == crc32c::crc32c(&bytes))))
     }
 
     /// Finds out again which transactions were aborted in a segment, by a walk from the log's beginning: only so it is known where each of them began. Writes them
     /// down, unless somebody is changing the log's files; then the next start may have to do it again.
-    async fn rebuild_aborted(&self, segment: &SegmentMeta) -> Result<Vec<Aborted>, ReadError> {
+    async fn rebuild_aborted(&self, segment: &SegmentMeta, end: Offset) -> Result<Vec<Aborted>, ReadError> {
         let path = self.segment_file(segment.base_offset, SUFFIX);
-        tracing::warn!(path = %path.display(), "aborted transaction index is corrupt or missing; rebuilding it");
-        let segments = self.state.borrow().segments.clone();
+        let swaps = self.state.borrow().swaps;
+        let segments: Vec<_> = {
+            let state = self.state.borrow();
+            state.check_not_missing(state.log_start..end)?;
+            state.segment_ranges().take_while(|(s, _)| s.base_offset <= segment.base_offset).collect()
+        };
         let (mut producers, mut transactions) = (ProducerStates::default(), Transactions::default());
-        for segment in segments.iter().take_while(|s| s.base_offset <= segment.base_offset) {
-            let file = self.open_segment(segment).await?;
-            let scanned = scan_batches(&*file, 0, segment.size, |_, batch| {
-                if let Some(batch) = ProducerBatch::of(batch).filter(|batch| batch.kind != BatchKind::Plain) {
+        for (segment, offsets) in segments {
+            let mut batches = IntactBatches::open(self, &segment, offsets).await?;
+            loop {
+                let bytes = match batches.next().await? {
+                    Stretch::Batches(bytes) => bytes,
+                    Stretch::Damage(position, what) => {
+                        return Err(self.damaged(&segment, position, what).into());
+                    }
+                    Stretch::End => break,
+                };
+                let batches = iter_batches(&bytes).flatten().filter_map(|batch| ProducerBatch::of(&batch));
+                for batch in batches.filter(|batch| batch.kind != BatchKind::Plain) {
                     let before = producers.get(batch.producer_id).cloned();
                     producers.apply(&batch);
                     transactions.appended(&batch, before, Offset(i64::MAX), batch.timestamp_ms);
                 }
-                ControlFlow::Continue(())
-            })
-            .await?;
-            if scanned.end != ScanEnd::Complete {
-                return Err(self.damaged(segment, scanned.position, "not a record batch").into());
             }
         }
+        tracing::warn!(path = %path.display(), "rebuilt a corrupt or missing aborted transaction index");
         let mut entries = transactions.aborted().to_vec();
         entries.retain(|entry| entry.marker >= segment.base_offset);
         if let Some(_lock) = self.shared.maintenance.try_lock()
             && self.has_segment(segment)
-            && let Err(error) = self.write_aborted(segment.base_offset, &entries).await
+            && !self.was_disturbed(swaps)
         {
-            tracing::warn!(path = %path.display(), %error, "cannot write the aborted transaction index");
+            match self.write_aborted(segment.base_offset, &entries).await {
+                Ok(()) => self.state.borrow_mut().segment_flagged(segment.base_offset, |segment| {
+                    (segment.has_aborted, segment.aborted_crc) = (!entries.is_empty(), checksum(&entries));
+                }),
+                Err(error) => {
+                    tracing::warn!(path = %path.display(), %error, "cannot write the aborted transaction index")
+                }
+            }
         }
         Ok(entries)
     }
@@ -260,7 +283,7 @@ impl<D: Disk> LogInner<D> {
             return Ok(());
         }
         self.write_aborted(active.base_offset, &entries).await?;
-        self.state.borrow_mut().aborted_indexed(!entries.is_empty());
+        self.state.borrow_mut().aborted_indexed(checksum(&entries));
         self.shared.files.put_aborted(self.segment_key(active), entries);
         Ok(())
     }

@@ -139,6 +139,9 @@ impl<D: Disk> PartitionLog<D> {
         context: AppendContext,
     ) -> Result<(), AppendError> {
         state.check_appendable()?;
+        if let Some(why) = state.incompleteness() {
+            return Err(AppendError::Offline(why));
+        }
         if state.config.is_mirror && context.origin == Origin::Client {
             return Err(AppendError::Mirror);
         }

@@ -161,6 +161,16 @@ pub enum ReadError {
     /// The partition's data is damaged.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
+    /// This replica has lost these records.
+    #[error(
+        "the records at offsets {first} to {last} are missing from this replica; see 'brokerctl log repair'"
+    )]
+    Missing {
+        /// The first of them.
+        first: Offset,
+        /// The last of them.
+        last: Offset,
+    },
     /// A file could not be read, or does not hold what it should.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -173,12 +183,17 @@ impl From<crate::error::DiskError> for ReadError {
 }
 
 impl ReadError {
+    /// Whether the cause is damage that a repair may remove.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Storage(StorageError::Corrupt { .. }))
+    }
+
     /// Kafka's error code for it.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            Self::Offline(_) | Self::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+            Self::Offline(_) | Self::Missing { .. } | Self::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
         }
     }
 }

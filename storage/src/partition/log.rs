@@ -1,6 +1,7 @@
 //! [`PartitionLog`]: the handle through which the broker appends to, reads from and asks about one partition; what can be told without a read is here.
 
 use crate::{
+    data_dir::FormatVersion,
     disk::Disk,
     partition::{
         config::LogConfig,
@@ -54,12 +55,14 @@ impl<D: Disk> fmt::Debug for PartitionLog<D> {
 impl<D: Disk> LogInner<D> {
     /// An empty log, which has this number in the shard's table.
     pub fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
+        let mut state = LogState::new(spec.config.clone(), spec.high_watermark);
+        state.format_changed(shared.format_version.get() >= FormatVersion::V2);
         Self {
             id: spec.id(),
             topic: spec.topic.clone(),
             index,
             shared: shared.clone(),
-            state: RefCell::new(LogState::new(spec.config.clone(), spec.high_watermark)),
+            state: RefCell::new(state),
             is_being_written: Cell::default(),
             findings: RefCell::default(),
         }
@@ -85,6 +88,7 @@ impl<D: Disk> LogInner<D> {
         let why = why.into();
         tracing::error!(partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {why}");
         self.state.borrow_mut().taken_offline(why);
+        self.shared.damage_changed();
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     error::StorageError,
     journal::{CommitSeq, EntryHeader, EntryKind},
     partition::{
+        config::LogConfig,
         error::ReadError,
         log::{LogInner, PartitionLog},
         retention::{RetentionDecision, RetentionFacts, decide},
@@ -83,6 +84,15 @@ impl<D: Disk> LogInner<D> {
             high_watermark: state.high_watermark,
             now_ms,
         };
+        // The age of a damaged segment is unknown, and deleting it would move the log start of the intact replicas too.
+        if first.is_corrupt || state.check_not_missing(first.base_offset..facts.first_end).is_err() {
+            let config = LogConfig {
+                retention_ms: -1,
+                cleanup_delete: state.config.cleanup_delete && first.size > 0,
+                ..(*state.config).clone()
+            };
+            return decide(facts, &config);
+        }
         decide(facts, &state.config)
     }
 }

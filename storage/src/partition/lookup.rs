@@ -34,7 +34,15 @@ impl<D: Disk> PartitionLog<D> {
     /// See [`ReadError`].
     pub async fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let at_least = |t| t >= timestamp;
-        self.inner.undisturbed(async || self.first_record(at_least, at_least, Some(timestamp)).await).await
+        let found = self
+            .inner
+            .undisturbed(async || self.first_record(at_least, at_least, Some(timestamp)).await)
+            .await?;
+        // A missing record could be the one.
+        let state = self.inner.state.borrow();
+        state
+            .check_not_missing(state.log_start..found.map_or(state.log_end, |found| found.offset))
+            .map(|()| found)
     }
 
     /// The first record with the largest timestamp of the log; `None` if no record has one.

@@ -12,6 +12,8 @@
 //! | `large_batch`, `write_large` | large batches, which go straight to the segment |
 //! | `recycle` | segments that are written over the files of deleted ones |
 //! | `recover` | a partition's segments at a start |
+//! | `damage`, `damaged_files`, `recover_damage` | what is known to be damaged; the files that this leaves; damage found at a start |
+//! | `intact`, `scrub`, `repair` | the intact batches of a segment; verifying it; rewriting it with other replicas' records |
 //! | `truncate` | a follower's log gives up its end, or all of it |
 //! | `aside` | a dropped log's records, kept while it is copied again |
 //! | [`cleaner`] | log compaction |
@@ -33,9 +35,12 @@ mod append;
 mod aside;
 pub mod cleaner;
 pub mod config;
+pub(crate) mod damage;
+pub(crate) mod damaged_files;
 pub(crate) mod directory;
 pub mod error;
 pub mod index;
+mod intact;
 pub(crate) mod large_batch;
 pub mod leader_epoch;
 mod load_index;
@@ -46,10 +51,13 @@ pub mod producer_state;
 mod read;
 pub(crate) mod read_cold;
 pub(crate) mod recover;
+mod recover_damage;
 pub(crate) mod recycle;
+mod repair;
 mod replica;
 pub mod retention;
 pub(crate) mod scan;
+mod scrub;
 pub mod segment;
 mod segments_ahead;
 pub(crate) mod state;
@@ -64,10 +72,12 @@ pub use aborted::AbortedTransaction;
 pub use append::{AppendContext, AppendOutcome};
 pub use aside::Aside;
 pub use config::{LogConfig, TimestampType, TopicCompression};
+pub use damage::LogDamage;
 pub use error::{AppendError, ReadError};
 pub use log::{ActiveProducer, PartitionLog};
 pub use lookup::TimestampedOffset;
 pub use read::ReadOutcome;
+pub use repair::{Fetched, RecordSource};
 pub use replica::ReplicaAppend;
 pub use state::LogOffsets;
 pub use transactions::OpenTransaction;

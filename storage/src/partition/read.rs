@@ -59,6 +59,9 @@ impl LogState {
     /// Whether reads are served, and `offset` is within the log.
     pub(crate) fn check_read(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
+        if let Some(why) = self.incompleteness() {
+            return Err(ReadError::Offline(why));
+        }
         if offset < self.log_start || offset > self.log_end {
             return Err(ReadError::OffsetOutOfRange {
                 offset,
@@ -150,19 +153,29 @@ impl<D: Disk> PartitionLog<D> {
                 }
                 Step::Cold { segment, end, is_active } => (segment, end, is_active),
             };
-            let swaps = self.inner.state.borrow().swaps;
+            let (swaps, upper) = {
+                let state = self.inner.state.borrow();
+                state.check_not_missing(wanted.from..wanted.from.next())?;
+                let next_missing = state.damage.within(wanted.from..wanted.upper).next();
+                (state.swaps, next_missing.map_or(wanted.upper, |missing| missing.start))
+            };
             // In a box: this future has kilobytes, which every read from memory would move about.
-            let read = Box::pin(self.inner.read_cold(&segment, is_active, swaps, wanted)).await;
+            let read =
+                Box::pin(self.inner.read_cold(&segment, end, is_active, swaps, Wanted { upper, ..wanted }))
+                    .await;
             if self.inner.was_disturbed(swaps) {
                 continue;
             }
             match read {
                 Ok(Some(outcome)) => return Ok(outcome),
                 // The rest of the segment holds nothing at or after `from`: go on behind it.
-                Ok(None) => wanted.from = end.max(wanted.from.next()),
+                Ok(None) => wanted.from = end.min(upper).max(wanted.from.next()),
                 // Retention or the partition's deletion was faster, which the next plan reports.
                 Err(_) if !self.inner.has_segment(&segment) || !self.inner.state.borrow().is_online() => {}
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.inner.note_read_error(&error);
+                    return Err(error);
+                }
             }
         }
     }
@@ -281,7 +294,7 @@ impl<D: Disk> LogInner<D> {
                 self.state.borrow().check_available()?;
             }
             if !self.was_disturbed(swaps) && (found.is_ok() || first == first_segment()) {
-                return found;
+                return found.inspect_err(|error| self.note_read_error(error));
             }
         }
     }

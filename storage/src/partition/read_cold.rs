@@ -31,7 +31,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 use protocol::records::BatchView;
-use std::{pin::pin, rc::Rc};
+use std::{ops::Range, pin::pin, rc::Rc};
 
 /// Most bytes that one read of a stranger takes from a segment, unless a single batch is larger.
 const STRANGER_BYTES_MAX: usize = 2 << 20;
@@ -63,29 +63,53 @@ struct Taken {
     next_offset: Offset,
     /// The next batch is more than the reader wants or may see.
     is_full: bool,
+    /// What is wrong with the batch at `end`, if it is damaged.
+    problem: Option<&'static str>,
+}
+
+/// Verifies the batches of one read, in order.
+struct Verifier<'a, D: Disk> {
+    log: &'a LogInner<D>,
+    /// The segment's offsets.
+    offsets: Range<Offset>,
+    /// Where the batch before the next one ended, if that is known.
+    previous_end: Option<Offset>,
 }
 
 /// Takes what `wanted` asks for from `bytes`, from `at` on, when `have` bytes were taken before.
-fn take_batches(bytes: &[u8], at: usize, wanted: Wanted, have: usize) -> Taken {
-    let mut taken = Taken { start: at, end: at, next_offset: wanted.from, is_full: false };
+fn take_batches<D: Disk>(
+    bytes: &[u8],
+    at: usize,
+    wanted: Wanted,
+    have: usize,
+    verifier: &mut Verifier<'_, D>,
+) -> Taken {
+    let state = verifier.log.state.borrow();
+    let mut taken = Taken { start: at, end: at, next_offset: wanted.from, is_full: false, problem: None };
     while taken.end < bytes.len()
         && let Ok(batch) = BatchView::parse(&bytes[taken.end..])
     {
-        let last_offset = Offset(batch.last_offset());
-        if last_offset < wanted.from {
-            taken.end += batch.size();
-            taken.start = taken.end;
-            continue;
-        }
+        let last_offset = Offset(batch.base_offset().saturating_add(batch.last_offset_delta().into()));
+        let is_skipped = last_offset < wanted.from;
         let bytes_before = have + taken.end - taken.start;
         let fits =
             bytes_before + batch.size() <= wanted.max_bytes || (bytes_before == 0 && wanted.at_least_one);
-        if !fits || last_offset >= wanted.upper {
-            taken.is_full = true;
+        taken.is_full = !is_skipped && (!fits || last_offset >= wanted.upper);
+        // Damaged offsets could make a batch look skipped or out of reach, and a reader would never get past it.
+        if !taken.is_full || bytes_before == 0 && fits {
+            let following = &bytes[taken.end + batch.size()..];
+            taken.problem =
+                state.check_batch(&batch, verifier.previous_end, &verifier.offsets, following).err();
+        }
+        if taken.is_full || taken.problem.is_some() {
             break;
         }
         taken.end += batch.size();
-        taken.next_offset = last_offset.next();
+        verifier.previous_end = Some(last_offset.next());
+        match is_skipped {
+            true => taken.start = taken.end,
+            false => taken.next_offset = last_offset.next(),
+        }
     }
     taken
 }
@@ -110,6 +134,7 @@ impl<D: Disk> LogInner<D> {
     pub(super) async fn read_cold(
         &self,
         segment: &SegmentMeta,
+        end: Offset,
         is_active: bool,
         swaps: u64,
         wanted: Wanted,
@@ -152,10 +177,13 @@ impl<D: Disk> LogInner<D> {
             }
         };
 
+        let previous_end = if position == 0 { Some(segment.base_offset) } else { known.map(|_| wanted.from) };
+        let mut verifier = Verifier { log: self, offsets: segment.base_offset..end, previous_end };
         let mut outcome = ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() };
         loop {
             let wanted = Wanted { from: outcome.next_offset, ..wanted };
-            let taken = take_batches(&chunk.bytes, chunk.place(position), wanted, outcome.bytes);
+            let taken =
+                take_batches(&chunk.bytes, chunk.place(position), wanted, outcome.bytes, &mut verifier);
             position = chunk.start + taken.end as u64;
             let has_taken = taken.start < taken.end;
             if has_taken {
@@ -164,7 +192,10 @@ impl<D: Disk> LogInner<D> {
                 outcome.next_offset = taken.next_offset;
                 shared.read_ahead.borrow_mut().note_read(read.key, chunk.start, position, read.now_ms);
             }
-            if taken.is_full || position >= segment.size {
+            if let Some(problem) = taken.problem.filter(|_| outcome.slices.is_empty()) {
+                return Err(read.damaged(position, problem));
+            }
+            if taken.is_full || taken.problem.is_some() || position >= segment.size {
                 break;
             }
             if outcome.slices.is_empty() {
@@ -178,7 +209,8 @@ impl<D: Disk> LogInner<D> {
         if outcome.slices.is_empty() && position >= segment.size {
             return Ok(None);
         }
-        if !read.is_outdated() {
+        // The next read relies on the batch before `position` ending where it begins.
+        if !read.is_outdated() && verifier.previous_end == Some(outcome.next_offset) {
             let reader = Reader { segment: read.key, next_offset: outcome.next_offset, position, window };
             shared.read_ahead.borrow_mut().put_reader(reader, read.now_ms);
         }

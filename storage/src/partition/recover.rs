@@ -7,7 +7,8 @@ use crate::{
     partition::{
         aborted,
         cleaner::swap,
-        directory::{METADATA_FILE, metadata_in, remove_directory, remove_index},
+        damaged_files::{DAMAGED_ENDING, is_salvaged},
+        directory::{METADATA_FILE, metadata_in, remove_directory, remove_index, remove_segment},
         log::LogInner,
         recycle::MARK_FILE,
         scan::{ScanEnd, scan_batches},
@@ -63,14 +64,23 @@ impl<D: Disk> LogInner<D> {
         proven_end: Option<Offset>,
         is_clean: bool,
     ) -> Result<u64, LogFault> {
-        let is_recycled = directory.iter().flat_map(|found| &found.files).any(|file| file.name == MARK_FILE);
+        let names = || directory.iter().flat_map(|found| &found.files).map(|file| file.name.as_str());
+        // The log was offline during an earlier start, whose journal is gone: neither that nor a clean shutdown says where the log ends.
+        let has_salvaged = names().any(is_salvaged);
+        let (is_recycled, is_clean) =
+            (names().any(|name| name == MARK_FILE) && !has_salvaged, is_clean && !has_salvaged);
+        self.state.borrow_mut().damaged_files_changed(names().any(|name| name.ends_with(DAMAGED_ENDING)));
         let mut segments = match directory {
-            Some(found) => self.list_segments(found).await?,
+            Some(found) => self.list_segments(found, checkpoint).await?,
             None => Vec::new(),
         };
         let is_trusted = checkpoint.is_some();
         if let Some(checkpoint) = checkpoint.filter(|c| c.is_truncated) {
             self.truncate_files(&mut segments, checkpoint.active.as_ref()).await?;
+        }
+        let records_integrity = self.state.borrow().records_integrity;
+        if let Some(checkpoint) = checkpoint.filter(|_| records_integrity) {
+            self.compare_segments(&mut segments, checkpoint).await?;
         }
         // The others were cut to their size before the next one was begun.
         let last = segments.last().map(|last| last.base_offset).filter(|_| is_recycled);
@@ -129,7 +139,7 @@ impl<D: Disk> LogInner<D> {
             if !is_next {
                 if is_trusted || segment.size == 0 {
                     // All that it may hold is in the journal as well, which is released only behind a checkpoint, or named there, and then it is missed.
-                    self.note_findings(|findings| findings.strays.push(segment.base_offset));
+                    self.note_stray(segment.base_offset);
                     continue;
                 }
                 let name = self.segment_file(segment.base_offset, "log");
@@ -144,20 +154,33 @@ impl<D: Disk> LogInner<D> {
             scanned_bytes += bytes;
             is_complete = complete;
         }
+        if has_salvaged && let Some(problem) = self.replay_salvaged().await? {
+            match records_integrity {
+                true => self.mark_incomplete(&problem),
+                false => return Err(LogFault::Damaged(problem)),
+            }
+        }
         self.state.borrow_mut().segments_recovered();
         Ok(scanned_bytes)
     }
 
     /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted topic out of the way.
-    async fn list_segments(&self, found: Surveyed) -> Result<Vec<SegmentMeta>, LogFault> {
+    async fn list_segments(
+        &self,
+        found: Surveyed,
+        checkpoint: Option<&PartitionCheckpoint>,
+    ) -> Result<Vec<SegmentMeta>, LogFault> {
         let disk = &self.shared.disk;
         let directory = self.directory();
-        match found.content.map(|bytes| metadata_in(&directory, &bytes)).transpose()? {
+        // The checkpoint says whose segments these are.
+        let is_known = checkpoint.is_some_and(|checkpoint| checkpoint.active.is_some());
+        match found.content.and_then(|bytes| metadata_in(&directory, &bytes).ok()) {
             Some(id) if id == self.id.topic_id => {}
-            Some(other) if (self.shared.config.topic_status)(other) == TopicStatus::Gone => {
+            Some(other) if !is_known && (self.shared.config.topic_status)(other) == TopicStatus::Gone => {
                 remove_directory(disk, &directory, other).await?;
                 return Ok(Vec::new());
             }
+            _ if is_known => self.restore_directory().await?,
             Some(other) => {
                 let what = format!("{} belongs to topic id {}", directory.display(), uuid_text(other));
                 return Err(LogFault::Damaged(what));
@@ -165,7 +188,8 @@ impl<D: Disk> LogInner<D> {
             None => {
                 let mut names = found.files.iter().map(|file| &file.name);
                 if names.any(|name| parse_file_name(name).is_some_and(|(_, suffix)| suffix == "log")) {
-                    let what = format!("{} has segments but no partition.metadata", directory.display());
+                    let what =
+                        format!("{} has segments but no valid partition.metadata", directory.display());
                     return Err(LogFault::Damaged(what));
                 }
                 return Ok(Vec::new());
@@ -195,7 +219,7 @@ impl<D: Disk> LogInner<D> {
     /// bytes, and whether that was all of the file.
     ///
     /// `is_dense` says that the batches must continue the log without a gap, as all do that were not compacted. None is taken from `limit` on.
-    async fn extend_from(
+    pub(super) async fn extend_from(
         &self,
         file_bytes: u64,
         limit: Option<Offset>,
@@ -262,6 +286,11 @@ impl<D: Disk> LogInner<D> {
         note(self.findings.borrow_mut().get_or_insert_default());
     }
 
+    /// A segment's file is not part of the log.
+    pub(super) fn note_stray(&self, base_offset: Offset) {
+        self.note_findings(|findings| findings.strays.push(base_offset));
+    }
+
     /// What the segments have of a large batch that the journal only names, if it was found behind the checkpoint.
     pub(crate) fn found_large_batch(&self, base_offset: Offset) -> Option<[u8; 8]> {
         self.findings.borrow().as_ref()?.large.get(&base_offset).copied()
@@ -297,13 +326,22 @@ impl<D: Disk> LogInner<D> {
             None => return Ok(()),
         };
         let active = self.state.borrow().segments.last().copied();
-        if let Some(active) = active.filter(|_| is_untrimmed) {
-            let file = self.segment_for_writing(active.base_offset).await?;
-            self.trim(&file, &active).await?;
-            file.sync_data().await?;
+        // What follows an incomplete log may be records that nobody else has.
+        let is_kept = self.state.borrow().damage.is_incomplete;
+        match active.filter(|active| is_untrimmed && !active.is_corrupt) {
+            Some(active) if is_kept => self.part_from_untrimmed(active.base_offset, active.size).await?,
+            Some(active) => {
+                let file = self.segment_for_writing(active.base_offset).await?;
+                self.trim(&file, &active).await?;
+                file.sync_data().await?;
+            }
+            None => {}
         }
         for stray in strays {
-            self.shared.disk.remove(&self.segment_file(stray, "log")).await?;
+            if is_kept {
+                self.keep_as(stray, DAMAGED_ENDING).await;
+            }
+            remove_segment(&self.shared.disk, &self.directory(), stray).await?;
         }
         Ok(())
     }

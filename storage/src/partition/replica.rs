@@ -131,6 +131,16 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().first_batch_offset()
     }
 
+    /// Changes whenever records that were read may have been replaced.
+    pub fn truncations(&self) -> u64 {
+        self.inner.state.borrow().truncations
+    }
+
+    /// The leader epoch of the record at `offset`, as far as the log knows.
+    pub fn epoch_of_record(&self, offset: Offset) -> Option<crate::types::LeaderEpoch> {
+        self.inner.state.borrow().leader_epochs.epoch_for_offset(offset)
+    }
+
     /// Where each leader epoch of the log began.
     pub fn leader_epochs(&self) -> Vec<EpochEntry> {
         self.inner.state.borrow().leader_epochs.entries().to_vec()

@@ -37,6 +37,12 @@ pub struct SegmentMeta {
     pub is_shared: bool,
     /// There is a file beside it that tells of aborted transactions. What it says of the active segment does not count.
     pub has_aborted: bool,
+    /// The CRC-32C of that file, if it is known.
+    pub aborted_crc: Option<u32>,
+    /// Its file does not hold what it should. Nothing is appended to it.
+    pub is_corrupt: bool,
+    /// Another file is about to take its place, so a start cannot rely on its presence or size.
+    pub is_being_replaced: bool,
     /// Tells the file from others that had the same name in the life of this process: compaction puts new files in the place of old ones.
     pub revision: u64,
 }
@@ -53,6 +59,9 @@ impl SegmentMeta {
             modified_ms: 0,
             is_shared: false,
             has_aborted: false,
+            aborted_crc: None,
+            is_corrupt: false,
+            is_being_replaced: false,
             revision: 0,
         }
     }
@@ -120,6 +129,9 @@ pub fn should_roll(
     }
     if active.size == 0 {
         return false;
+    }
+    if active.is_corrupt {
+        return true;
     }
     // Positions in the index are 32 bits wide.
     let segment_bytes = config.segment_bytes.min(i32::MAX as u64);

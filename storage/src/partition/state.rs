@@ -3,6 +3,7 @@
 //! Everybody may read it; it changes here only. [`LogState`] gives its fields out for reading, and its methods that change something are named by what has happened. After
 //! each of them `check` looks whether all fits together, in debug builds and in the simulator.
 
+mod damage;
 mod ending;
 mod opening;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use crate::{
         aborted::Aborted,
         aside::Aside,
         config::LogConfig,
+        damage::Damage,
         index::{IndexedBatch, SegmentIndex},
         large_batch::{LargeBatchEnd, LargeBatches},
         leader_epoch::LeaderEpochCache,
@@ -138,6 +140,15 @@ pub(crate) struct LogFields {
     pub waiters: WakeList,
     /// Large batches that go straight to the segment, if there have been any.
     pub large_batches: Option<Box<LargeBatches>>,
+    /// From here on every offset has a record, unless that is missing.
+    pub gaps_below: Offset,
+    pub damage: Damage,
+    /// How many of `segments` are corrupt.
+    pub corrupt_segments: usize,
+    /// Its directory may have files that were set aside for a repair.
+    pub has_damaged_files: bool,
+    /// Its checkpoints list its segments and its damage: format version 2.
+    pub records_integrity: bool,
     /// Records that are set aside while the log is copied again.
     pub aside: Option<Aside>,
     /// Of a log that is offline: what was known of it before.
@@ -331,7 +342,9 @@ impl LogState {
     pub fn appended(&mut self, batch: &PlacedBatch) {
         let log = &mut self.log;
         assert!(batch.tail.base_offset >= log.log_end, "batches are appended in order");
-        log.has_gaps |= batch.tail.base_offset > log.log_end;
+        if batch.tail.base_offset > log.log_end {
+            (log.has_gaps, log.gaps_below) = (true, batch.tail.base_offset);
+        }
         log.leader_epochs.assign(batch.leader_epoch, batch.tail.base_offset);
         if let Some(producer) = &batch.producer {
             log.written_producers.keep(producer.producer_id, &log.producers);
@@ -477,9 +490,10 @@ impl LogState {
         log.check();
     }
 
-    /// The active segment is about to be closed. Whether it has aborted transactions, and a file beside it tells of them.
-    pub fn aborted_indexed(&mut self, has_some: bool) {
-        self.log.segments.last_mut().expect("it is the active one").has_aborted = has_some;
+    /// The active segment is about to be closed. If it has aborted transactions, a file with this checksum tells of them.
+    pub fn aborted_indexed(&mut self, crc: Option<u32>) {
+        let active = self.log.segments.last_mut().expect("it is the active one");
+        (active.has_aborted, active.aborted_crc) = (crc.is_some(), crc);
     }
 
     /// The active segment's file reaches to this position at least.
@@ -553,6 +567,7 @@ impl LogState {
     pub fn first_segment_deleted(&mut self) -> SegmentMeta {
         let segment = self.log.segments.remove(0);
         self.log.deleted_segments += 1;
+        self.segments_changed();
         let first = self.first_batch_offset();
         self.log.leader_epochs.truncate_front(first);
         self.log.check();
@@ -586,6 +601,7 @@ impl LogState {
         // What is cached of these offsets is as it was before.
         log.tail.forget_below(end);
         log.check();
+        self.segments_changed();
         new
     }
 

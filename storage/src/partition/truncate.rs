@@ -23,7 +23,7 @@ use crate::{
     planted::PlantedBug,
     store::{
         ShardStore,
-        checkpoint::{PartitionCheckpoint, RecordBuilder},
+        checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder},
     },
     types::{Offset, ProducerId, TopicIdPartition},
 };
@@ -150,14 +150,16 @@ impl<D: Disk> ShardStore<D> {
             !log.state.borrow().has_pending_large_batch(),
             "large batches are written before their commits"
         );
-        let mut former = None;
+        let (mut former, note) = (None, |error: &ReadError| log.note_read_error(error));
         let truncation = match new_end {
-            NewEnd::At(to) => log.plan_truncation(to).await?,
+            NewEnd::At(to) => log.plan_truncation(to).await.inspect_err(note)?,
             // Under the lock, so that the cleaner cannot remove the batch that was found.
-            NewEnd::LastBatch { floor, limit } => match log.last_batch_end(limit).await?.max(floor) {
-                to if to > limit => return Ok(log.state.borrow().log_end),
-                to => log.plan_truncation(to).await?,
-            },
+            NewEnd::LastBatch { floor, limit } => {
+                match log.last_batch_end(limit).await.inspect_err(note)?.max(floor) {
+                    to if to > limit => return Ok(log.state.borrow().log_end),
+                    to => log.plan_truncation(to).await.inspect_err(note)?,
+                }
+            }
             NewEnd::RestartAt(at) => Truncation::empty(at),
             NewEnd::Aside => match log.load_aside().await? {
                 Some(found) => Truncation::empty(former.insert(found).segments[0].base_offset),
@@ -199,6 +201,14 @@ impl<D: Disk> ShardStore<D> {
                 aborted: left.transactions.as_ref().map_or(Vec::new(), |known| known.aborted().to_vec()),
                 journal_from: self.shared.durable.get(),
                 is_truncated: true,
+                integrity: state.records_integrity.then(|| {
+                    let start = left.segments.first().map_or(left.end, |first| first.base_offset);
+                    Integrity::new(
+                        &left.segments,
+                        state.gaps_below.min(left.end),
+                        state.damage.keeping(start..left.end),
+                    )
+                }),
             };
             state.truncation_announced(checkpoint.clone());
             checkpoint
@@ -297,6 +307,13 @@ impl<D: Disk> LogInner<D> {
     async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         let (mut segments, log_start, mut epochs) = {
             let state = self.state.borrow();
+            // Its batches cannot be told from garbage before it is rewritten.
+            if let Some((segment, _)) = state
+                .segment_ranges()
+                .find(|(s, offsets)| s.is_corrupt && offsets.start < to && to < offsets.end)
+            {
+                return Err(self.damaged(&segment, 0, "the segment awaits repair").into());
+            }
             (state.segments.clone(), state.log_start, state.leader_epochs.clone())
         };
         let active = segments.last().map(|active| active.base_offset);
@@ -310,7 +327,7 @@ impl<D: Disk> LogInner<D> {
             is_last_shorter = size < last.size;
             let last = segments.last_mut().expect("looked at above");
             // A segment that compaction has made is the active one now, which is known by its first revision.
-            *last = SegmentMeta { size, max_timestamp: None, revision: 0, ..*last };
+            *last = SegmentMeta { size, max_timestamp: None, revision: 0, aborted_crc: None, ..*last };
         }
         epochs.truncate_back(to);
         let (producers, undo) = self.producers_at(to, &segments).await?;
@@ -372,7 +389,11 @@ impl<D: Disk> LogInner<D> {
             match scanned.end {
                 ScanEnd::Stopped if is_amid => {
                     let what = format!("cannot truncate to offset {to}, which is inside a batch");
-                    return Err(self.damaged(segment, scanned.position, &what).into());
+                    // The directory, because this says nothing about the segment's integrity.
+                    let (path, position) = (self.directory(), scanned.position);
+                    return Err(
+                        StorageError::Corrupt { path, position, what, partitions: vec![self.id] }.into()
+                    );
                 }
                 ScanEnd::Stopped | ScanEnd::Complete => return Ok(scanned.position),
                 // The index is wrong: from the start.

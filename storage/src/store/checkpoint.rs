@@ -10,13 +10,17 @@
 //!            segment base i64 (-1 none), segment size u64, first timestamp i64, largest timestamp i64 (i64::MIN not known),
 //!            epochs u32 × {epoch i32, start offset i64},
 //!            producers u32 × producer,
-//!            [transactions]
+//!            [transactions], [integrity]
 //! producer = id i64, epoch i16, batches u8 × {last sequence i32, offset delta i32, last offset i64, timestamp i64}
 //! ```
 //! `transactions` follows if flag 16 is set, which is so only in logs that have some: see [`transactions`].
+//! `integrity` follows if flag 32 is set, which is so from format version 2 on: see [`integrity`].
 //! Integers are little-endian. The record log adds length and CRC.
 
+mod integrity;
 mod transactions;
+
+pub(crate) use integrity::Integrity;
 
 use crate::{
     partition::{
@@ -42,8 +46,9 @@ const FLAG_CLEAN_END: u8 = 2;
 const FLAG_JOURNAL_FROM: u8 = 4;
 const FLAG_TRUNCATED: u8 = 8;
 const FLAG_TRANSACTIONS: u8 = 16;
+const FLAG_INTEGRITY: u8 = 32;
 const KNOWN_FLAGS: u8 =
-    FLAG_DELETED | FLAG_CLEAN_END | FLAG_JOURNAL_FROM | FLAG_TRUNCATED | FLAG_TRANSACTIONS;
+    FLAG_DELETED | FLAG_CLEAN_END | FLAG_JOURNAL_FROM | FLAG_TRUNCATED | FLAG_TRANSACTIONS | FLAG_INTEGRITY;
 const UNKNOWN_TIME: i64 = i64::MIN;
 
 /// What is known to be safely in segments of one partition.
@@ -66,6 +71,8 @@ pub(crate) struct PartitionCheckpoint {
     pub journal_from: u64,
     /// What the segments hold behind this is to be removed: the log was truncated here, and a crash may have come between.
     pub is_truncated: bool,
+    /// Its closed segments and its damage.
+    pub integrity: Option<Integrity>,
 }
 
 impl PartitionCheckpoint {
@@ -89,6 +96,9 @@ impl PartitionCheckpoint {
             aborted: state.aborted_below(state.written_end),
             journal_from: state.journal_from,
             is_truncated: false,
+            integrity: state
+                .records_integrity
+                .then(|| Integrity::new(&state.segments, state.gaps_below, state.damage.clone())),
         }
     }
 }
@@ -135,7 +145,8 @@ impl RecordBuilder {
         let flags = flag(is_compacted, FLAG_CLEAN_END)
             | flag(c.journal_from > 0, FLAG_JOURNAL_FROM)
             | flag(c.is_truncated, FLAG_TRUNCATED)
-            | flag(c.has_transactions(), FLAG_TRANSACTIONS);
+            | flag(c.has_transactions(), FLAG_TRANSACTIONS)
+            | flag(c.integrity.is_some(), FLAG_INTEGRITY);
         self.begin(id, flags);
         let out = &mut self.bytes;
         let mut i64s = |values: &[i64]| values.iter().for_each(|v| out.extend_from_slice(&v.to_le_bytes()));
@@ -166,6 +177,9 @@ impl RecordBuilder {
         }
         if c.has_transactions() {
             c.put_transactions(out);
+        }
+        if let Some(integrity) = &c.integrity {
+            integrity.put(out);
         }
     }
 
@@ -277,9 +291,13 @@ impl Checkpoints {
             aborted: Vec::new(),
             journal_from,
             is_truncated: flags & FLAG_TRUNCATED != 0,
+            integrity: None,
         };
         if flags & FLAG_TRANSACTIONS != 0 {
             entry.read_transactions(r)?;
+        }
+        if flags & FLAG_INTEGRITY != 0 {
+            entry.integrity = Some(Integrity::read(r)?);
         }
         self.partitions.insert(id, entry);
         Ok(())
@@ -363,6 +381,20 @@ mod tests {
             aborted: Vec::new(),
             journal_from: 0,
             is_truncated: false,
+            integrity: (end % 2 == 1).then(|| {
+                let missing = vec![Offset(3)..Offset(5), Offset(7)..Offset(8)];
+                let closed = SegmentMeta { size: 9, max_timestamp: None, ..SegmentMeta::new(Offset(0)) };
+                Integrity {
+                    gaps_below: Offset(2),
+                    damage: crate::partition::damage::Damage {
+                        missing,
+                        mixed_below: Offset(1),
+                        is_incomplete: true,
+                    },
+                    is_active_corrupt: true,
+                    closed: vec![SegmentMeta { has_aborted: true, aborted_crc: Some(7), ..closed }],
+                }
+            }),
         }
     }
 

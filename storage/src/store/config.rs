@@ -224,6 +224,12 @@ pub struct StoreStats {
     pub read_ahead_hits: u64,
     /// Bytes that were read ahead and dropped before anybody wanted them.
     pub read_ahead_wasted_bytes: u64,
+    /// Logs that lack records or have a corrupt segment.
+    pub damaged_partitions: usize,
+    /// Verified by scrubbing. Bytes.
+    pub scrubbed_bytes: u64,
+    /// Segments that repair has rewritten.
+    pub repaired_segments: u64,
     /// Passes of compaction completed.
     pub cleaner_runs: u64,
     /// Bytes of batches that compaction has read.

@@ -10,7 +10,11 @@ impl<D: Disk> ShardStore<D> {
 
     /// The data directory has this format version now.
     pub fn set_format_version(&self, version: FormatVersion) {
-        self.shared.format_version.set(version);
+        if self.shared.format_version.replace(version) != version {
+            for log in self.shared.logs.borrow().iter().flatten() {
+                log.state.borrow_mut().format_changed(version >= FormatVersion::V2);
+            }
+        }
     }
 
     /// Keeps release 0.1.0 from opening the store, which is about to get transactions or recycled segments.

@@ -11,15 +11,16 @@
 //! The work is bounded by the size of the journal's ring, not by the data.
 
 use crate::{
+    data_dir::FormatVersion,
     disk::{Disk, Surveyed},
     error::StorageError,
     journal::{CommitSeq, EntryKind, Scan, ScannedEntry},
     partition::{
-        directory::{METADATA_FILE, metadata_in, remove_directory},
+        damaged_files::{SALVAGED_SUFFIX, is_salvaged},
+        directory::{METADATA_FILE, metadata_in, remove_directory, write_file},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
         recover::LogFault,
-        segment,
         state::{Availability, PlacedBatch},
         tail::{TailBatch, whole_seconds},
     },
@@ -38,20 +39,21 @@ use ahash::AHashSet;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use protocol::records::BatchView;
-use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
+use std::{collections::BTreeMap, rc::Rc};
 
 /// Partitions that are opened at the same time.
 const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
 
-/// Opens all logs of the table with what checkpoints and segments hold.
+/// Opens all logs of the table with what checkpoints and segments hold. Returns those that have files of salvaged batches.
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &Checkpoints,
     journal: &JournalSummary,
     report: &mut RecoveryReport,
-) -> Result<(), StorageError> {
+) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
+    let mut with_salvaged = Vec::new();
     let names = match shared.disk.list(&shared.topics_dir()).await {
         Ok(entries) => entries.into_iter().filter(|e| e.is_dir).map(|e| e.name).collect(),
         Err(error) if error.is_not_found() => AHashSet::new(),
@@ -59,13 +61,13 @@ pub(crate) async fn recover_logs<D: Disk>(
     };
     let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
     for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
-        recover_some(shared, logs, &names, checkpoints, journal, report).await?;
+        with_salvaged.extend(recover_some(shared, logs, &names, checkpoints, journal, report).await?);
     }
     if journal.has_deletions() {
         // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint relies on its absence.
         shared.disk.sync_dir(&shared.topics_dir()).await?;
     }
-    Ok(())
+    Ok(with_salvaged)
 }
 
 async fn recover_some<D: Disk>(
@@ -75,12 +77,17 @@ async fn recover_some<D: Disk>(
     checkpoints: &Checkpoints,
     journal: &JournalSummary,
     report: &mut RecoveryReport,
-) -> Result<(), StorageError> {
+) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
     let directories = logs.iter().filter(|log| has_directory(log)).map(|log| log.directory()).collect();
     let mut found = shared.disk.survey(directories, METADATA_FILE).await?.into_iter();
     let looked_into: Vec<(_, Option<Surveyed>)> =
         logs.iter().map(|log| (log.clone(), if has_directory(log) { found.next() } else { None })).collect();
+    let has_salvaged = |found: &Option<Surveyed>| {
+        found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
+    };
+    let mut with_salvaged: Vec<_> =
+        looked_into.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
     let is_clean = report.was_clean;
     let mut opening = stream::iter(looked_into)
         .map(|(log, directory)| async move {
@@ -111,13 +118,22 @@ async fn recover_some<D: Disk>(
                 }
             }
             Err(LogFault::Storage(error)) => return Err(error),
+            // Another replica may have all of it.
+            Err(LogFault::Damaged(why)) if log.state.borrow().can_start_over() => {
+                log.start_over(&why).await?
+            }
             Err(LogFault::Damaged(why)) => {
+                // Even if the journal has nothing of it, the next start has to look behind its checkpoint.
+                if !is_clean && names.contains(&directory_name(&log.topic, log.id.partition)) {
+                    write_salvage_file(&log, Offset(i64::MAX), &[]).await?;
+                }
                 log.state.borrow_mut().last_known(checkpoint.cloned());
                 log.take_offline(why);
             }
         }
     }
-    together::sync_recovered(shared, &unsynced).await
+    with_salvaged.retain(|log| log.state.borrow().has_directory);
+    together::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
 }
 
 /// Removes the directory of a deleted log. Returns it instead if it does not belong to that log.
@@ -127,7 +143,7 @@ async fn discard<D: Disk>(
 ) -> Result<Option<Surveyed>, StorageError> {
     let directory = log.directory();
     let metadata = found.as_ref().and_then(|found| found.content.as_deref());
-    if metadata.map(|bytes| metadata_in(&directory, bytes)).transpose()? != Some(log.id.topic_id) {
+    if metadata.and_then(|bytes| metadata_in(&directory, bytes).ok()) != Some(log.id.topic_id) {
         return Ok(found);
     }
     remove_directory(&log.shared.disk, &directory, log.id.topic_id).await?;
@@ -177,6 +193,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             for entry in commit.entries {
                 self.apply_entry(entry)?;
             }
+            commit.after_damage.into_iter().for_each(|entry| self.salvage_entry(entry));
             // A copy: a slice would keep a larger piece of the file in memory.
             let data = Bytes::copy_from_slice(&commit.bytes);
             self.unflushed_bytes += data.len() as u64;
@@ -206,6 +223,13 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// none. `last` is the last commit of the shard's own journal.
     pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let waits = self.may_wait();
+        if self.shared.format_version.get() >= FormatVersion::V2 {
+            for (index, why) in std::mem::take(&mut self.faults) {
+                if let Some(log) = self.shared.log(index).filter(|log| log.state.borrow().is_online()) {
+                    log.mark_incomplete(&why);
+                }
+            }
+        }
         if !waits {
             self.flush().await?;
         }
@@ -266,6 +290,14 @@ impl<'a, D: Disk> Replay<'a, D> {
         self.unflushed_bytes = 0;
         self.flushed = Some(self.sequence);
         Ok(())
+    }
+
+    fn salvage_entry(&mut self, entry: ScannedEntry) {
+        let is_batch = matches!(entry.header.kind, EntryKind::Batch | EntryKind::BatchAfterGap);
+        let log = self.shared.log_by_id(&entry.header.partition);
+        if let Some(log) = log.filter(|log| is_batch && self.commit > log.state.borrow().journal_from) {
+            self.salvage.entry(log.index).or_default().push((entry.header.base_offset, entry.payload));
+        }
     }
 
     fn apply_entry(&mut self, entry: ScannedEntry) -> Result<(), StorageError> {
@@ -395,11 +427,18 @@ async fn write_salvage<D: Disk>(
     batches: Vec<(Offset, Bytes)>,
 ) -> Result<(), StorageError> {
     let Some((first, _)) = batches.first() else { return Ok(()) };
+    let bytes: Vec<u8> = batches.iter().flat_map(|(_, b)| b.iter().copied()).collect();
+    write_salvage_file(log, *first, &bytes).await
+}
+
+async fn write_salvage_file<D: Disk>(
+    log: &LogInner<D>,
+    first: Offset,
+    bytes: &[u8],
+) -> Result<(), StorageError> {
     let disk = &log.shared.disk;
     disk.create_dir_all(&log.directory()).await?;
-    let path: PathBuf = log.directory().join(segment::file_name(*first, "salvaged"));
-    let bytes: Vec<u8> = batches.iter().flat_map(|(_, b)| b.iter().copied()).collect();
-    crate::partition::directory::write_file(disk, &path, &bytes).await
+    write_file(disk, &log.segment_file(first, SALVAGED_SUFFIX), bytes).await
 }
 
 /// Everything up to `last` is durable, and up to `flushed` in synced segments.

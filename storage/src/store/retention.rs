@@ -71,7 +71,9 @@ impl<D: Disk> ShardStore<D> {
                     });
                     match found.await {
                         Ok(_) => {}
-                        Err(ReadError::Storage(error)) => return Err(error),
+                        Err(ReadError::Storage(error)) if !log.state.borrow().is_damaged() => {
+                            return Err(error);
+                        }
                         Err(_) => break,
                     }
                 }

@@ -114,7 +114,7 @@ impl<D: Disk> ShardStore<D> {
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;
         let summary = JournalSummary::of(old_scans.iter().chain([&scan]));
-        recover_logs(&shared, &checkpoints, &summary, &mut report).await?;
+        let with_salvaged = recover_logs(&shared, &checkpoints, &summary, &mut report).await?;
         let mut replay = Replay::new(&shared, &mut report);
         for old_scan in &mut old_scans {
             replay.apply(old_scan).await?;
@@ -125,6 +125,10 @@ impl<D: Disk> ShardStore<D> {
 
         checkpoint_log.rewrite(&shared, false).await?;
         release(&shared, last, flushed);
+        // A migration that a crash interrupts begins again from the old checkpoints.
+        for log in with_salvaged.iter().filter(|_| !is_migrating) {
+            log.remove_salvaged().await?;
+        }
         for log in shared.logs.borrow().iter().flatten() {
             let state = log.state.borrow();
             match &state.availability {
@@ -432,6 +436,16 @@ impl<D: Disk> ShardStore<D> {
         Ok(())
     }
 
+    /// Counts the changes of the logs' damage.
+    pub fn damage_changes(&self) -> u64 {
+        self.shared.damage_changes.get()
+    }
+
+    /// Waits until [`damage_changes`](Self::damage_changes) is not `known` any more.
+    pub async fn damage_changed(&self, known: u64) {
+        self.shared.damage_news.wait_until(|| self.damage_changes() != known).await;
+    }
+
     /// How many batches were appended since the store was opened.
     pub fn appended_batches(&self) -> u64 {
         self.shared.counters.appended_batches.get()
@@ -477,6 +491,8 @@ impl<D: Disk> ShardStore<D> {
             read_ahead_bytes: read_ahead.bytes,
             read_ahead_hits: counters.read_ahead_hits.get(),
             read_ahead_wasted_bytes: read_ahead.wasted_bytes,
+            scrubbed_bytes: counters.scrubbed_bytes.get(),
+            repaired_segments: counters.repaired_segments.get(),
             cleaner_runs: counters.cleaner_runs.get(),
             cleaner_read_bytes: counters.cleaner_read_bytes.get(),
             cleaner_written_bytes: counters.cleaner_written_bytes.get(),
@@ -490,6 +506,7 @@ impl<D: Disk> ShardStore<D> {
             let state = log.state.borrow();
             stats.partitions += 1;
             stats.offline_partitions += usize::from(matches!(state.availability, Availability::Offline(_)));
+            stats.damaged_partitions += usize::from(state.is_damaged());
             stats.producers += state.producers.len();
             stats.log_bytes += state.size_bytes();
             stats.uncleanable_partitions += usize::from(state.uncleanable.is_some());

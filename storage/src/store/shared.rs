@@ -50,6 +50,8 @@ pub(crate) struct Counters {
     pub cold_read_bytes: Cell<u64>,
     pub read_ahead_hits: Cell<u64>,
     pub cleaner_runs: Cell<u64>,
+    pub scrubbed_bytes: Cell<u64>,
+    pub repaired_segments: Cell<u64>,
     pub cleaner_read_bytes: Cell<u64>,
     pub cleaner_written_bytes: Cell<u64>,
     pub refused_producer_batches: Cell<u64>,
@@ -93,6 +95,9 @@ pub(crate) struct Shared<D: Disk> {
     pub piece_wanted: Notify,
     pub gates: DiskGates,
     pub switches: Switches,
+    /// Counts the changes of the logs' damage, and tells of them.
+    pub damage_changes: Cell<u64>,
+    pub damage_news: Notify,
     /// What may be written.
     pub format_version: Cell<FormatVersion>,
     pub counters: Counters,
@@ -158,6 +163,8 @@ impl<D: Disk> Shared<D> {
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
             external_bytes: Cell::new(0),
+            damage_changes: Cell::new(0),
+            damage_news: Notify::default(),
             format_version: Cell::new(config.format_version),
             disk,
             config,
@@ -218,6 +225,23 @@ impl<D: Disk> Shared<D> {
             return Err(StorageError::Closing);
         }
         Ok(())
+    }
+
+    /// A copy of a segment must not be what makes the disk run low, nor be begun when there is no room for it.
+    pub fn check_space_for_copy(&self, bytes: u64) -> Result<(), StorageError> {
+        let (free_bytes, low_space_bytes) = (self.free_bytes.get(), self.config.low_space_bytes);
+        let is_low = self.switches.low_space.get().is_some();
+        let needed = if is_low { bytes } else { bytes + low_space_bytes };
+        match free_bytes < needed {
+            true => Err(StorageError::LowSpace { free_bytes, low_space_bytes }),
+            false => Ok(()),
+        }
+    }
+
+    /// Some log's damage may have changed.
+    pub fn damage_changed(&self) {
+        add(&self.damage_changes, 1);
+        self.damage_news.notify_all();
     }
 
     /// Whether no failure has been final so far.

@@ -50,7 +50,11 @@ fn a_log_that_was_offline_while_the_shard_count_changed_replays_the_new_journal(
     let directory = Path::new(DATA).join("topics/orders-0");
     let (segment, aside) = (directory.join("00000000000000000000.log"), directory.join("aside"));
     futures::executor::block_on(disk.rename(&segment, &aside)).unwrap();
-    let mut run = Run::open(&disk, small_store_config(0, 2), vec![partition()]).unwrap();
+    let config = storage::StoreConfig {
+        format_version: storage::data_dir::FormatVersion::V1,
+        ..small_store_config(0, 2)
+    };
+    let mut run = Run::open(&disk, config, vec![partition()]).unwrap();
     assert_eq!(run.report.offline.len(), 1);
     run.pool.run_until(run.store.finish_migration()).unwrap();
     drop(run);

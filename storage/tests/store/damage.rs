@@ -32,13 +32,17 @@ fn segments(disk: &SimDisk, partition: i32, suffix: &str) -> Vec<std::path::Path
 }
 
 #[test]
-fn a_partition_without_its_active_segment_goes_offline_and_the_other_works() {
+fn in_format_1_a_partition_without_its_active_segment_goes_offline_and_the_other_works() {
     let disk = SimDisk::new(1);
     let (specs, bytes) = two_partitions(&disk);
     let active = segments(&disk, 0, "log").pop().unwrap();
     futures::executor::block_on(storage::disk::Disk::remove(&disk, &active)).unwrap();
     for _ in 0..2 {
-        let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();
+        let config = storage::StoreConfig {
+            format_version: storage::data_dir::FormatVersion::V1,
+            ..small_store_config(0, 1)
+        };
+        let mut run = Run::open(&disk, config, specs.clone()).unwrap();
         assert_eq!(run.report.offline.len(), 1);
         assert!(run.report.offline[0].1.contains("is missing"), "{:?}", run.report.offline);
         let damaged = run.log(&specs[0]);

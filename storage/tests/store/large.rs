@@ -116,7 +116,7 @@ fn large_and_small_batches_of_many_partitions_stay_in_order() {
 }
 
 #[test]
-fn a_damaged_large_batch_that_was_acknowledged_takes_its_partition_offline() {
+fn a_damaged_large_batch_that_was_acknowledged_keeps_its_partition_from_serving() {
     let disk = SimDisk::new(4);
     let specs = specs(2);
     // Room enough that nothing is put behind a checkpoint.
@@ -134,8 +134,12 @@ fn a_damaged_large_batch_that_was_acknowledged_takes_its_partition_offline() {
     disk.corrupt(&path, expected[1].len() as u64 - 3 * VALUE_BYTES as u64, 0x55);
     let before = disk.content(&path).unwrap();
     let mut run = Run::open(&disk, config, specs.clone()).unwrap();
-    assert!(run.log(&specs[1]).offline_reason().unwrap().contains("is missing from its segment"));
-    assert_eq!(disk.content(&path).unwrap(), before, "nothing of it is touched");
+    let damaged = run.log(&specs[1]);
+    assert!(damaged.damage().is_incomplete && run.try_read_all(&damaged, Offset(0), 1 << 20).is_err());
+    assert!(
+        disk.content(&path.with_extension("log.damaged")).unwrap() == before,
+        "nothing of it is discarded"
+    );
     let log = run.log(&specs[0]);
     assert_eq!(run.read_all(&log, Offset(0), 1 << 20), expected[0]);
 }

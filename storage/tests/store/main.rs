@@ -23,6 +23,7 @@ mod moved;
 mod producer_limit;
 mod recreated;
 mod recycled;
+mod repair;
 mod replica;
 mod shards;
 mod slowing;

@@ -33,5 +33,6 @@ pub(crate) mod swap;
 pub use filter::CleanStats;
 pub use host::{CleanerConfig, CleanerHost};
 pub use offset_map::OffsetMap;
+pub(crate) use output::Output;
 pub use pass::CleanReport;
 pub(crate) use pass::{clean, is_of_this_log};

@@ -10,6 +10,7 @@ use crate::{
     types::Offset,
     wake::ByteGate,
 };
+use protocol::records::BatchView;
 use std::path::Path;
 
 /// A cleaned segment that is being written.
@@ -56,13 +57,22 @@ impl<D: Disk> Output<D> {
 
     /// Adds batches. `gate` bounds what is on its way to the disk.
     pub async fn add(&mut self, filtered: &Filtered, gate: &ByteGate) -> DiskResult<()> {
-        for batch in &filtered.batches {
+        self.add_bytes(&filtered.batches, &filtered.bytes, gate).await
+    }
+
+    /// Adds one batch as it is.
+    pub async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &ByteGate) -> DiskResult<()> {
+        self.add_bytes(&[IndexedBatch::of(0, batch)], batch.bytes(), gate).await
+    }
+
+    async fn add_bytes(&mut self, batches: &[IndexedBatch], bytes: &[u8], gate: &ByteGate) -> DiskResult<()> {
+        for batch in batches {
             let placed = IndexedBatch { position: self.segment.size, ..*batch };
             self.index.note(self.segment.base_offset, placed, self.index_interval_bytes);
             // The times of appends are those of the segments that it is made from.
             self.segment.note(batch.size, batch.max_timestamp, 0);
         }
-        self.pending.extend_from_slice(&filtered.bytes);
+        self.pending.extend_from_slice(bytes);
         while self.pending.len() >= self.piece_bytes {
             self.write(self.piece_bytes, gate).await?;
         }

@@ -14,7 +14,11 @@ use crate::{
     disk::{Disk, DiskFile, OpenMode},
     error::StorageError,
     partition::{
-        aborted::Aborted, config::LogConfig, error::ReadError, log::LogInner, segment::SegmentMeta,
+        aborted::Aborted,
+        config::LogConfig,
+        error::ReadError,
+        log::{LogInner, PartitionLog},
+        segment::SegmentMeta,
         state::LogState,
     },
     store::{
@@ -66,6 +70,8 @@ pub struct CleanReport {
 enum Stop {
     /// The log was deleted, retention has taken a segment away, or the store is being closed.
     Abandoned,
+    /// The segment with this base offset has a batch that cannot be read.
+    BadBatch(Offset, String),
     /// The log holds bytes that cannot be cleaned.
     Uncleanable(String),
     Storage(StorageError),
@@ -103,8 +109,18 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
         Ok(report) => Ok(Some(report)),
         Err(Stop::Abandoned) => Ok(None),
         // It has come upon the place where the log was truncated, or upon a deleted segment. Real damage stops the next pass too.
-        Err(Stop::Uncleanable(_)) if has_lost_files() => Ok(None),
+        Err(Stop::Uncleanable(_) | Stop::BadBatch(..)) if has_lost_files() => Ok(None),
         Err(Stop::Storage(error)) if has_lost_files() && is_of_this_log(&error) => Ok(None),
+        Err(Stop::BadBatch(base_offset, why)) => {
+            log.give_up(why);
+            // If it is damage, the repair lets compaction resume.
+            drop(
+                PartitionLog { inner: log.clone() }
+                    .verify_segment(base_offset, async |bytes| host.pace(bytes).await)
+                    .await,
+            );
+            Ok(None)
+        }
         Err(Stop::Uncleanable(why)) => {
             log.give_up(why);
             Ok(None)
@@ -129,7 +145,7 @@ pub(crate) fn is_of_this_log(error: &StorageError) -> bool {
 impl LogState {
     /// Whether compaction looks after this log.
     pub(crate) fn is_compacted(&self) -> bool {
-        self.config.cleanup_compact && self.uncleanable.is_none() && self.is_online()
+        self.config.cleanup_compact && self.uncleanable.is_none() && self.is_online() && !self.is_damaged()
     }
 
     fn facts(&self, now_ms: i64) -> LogFacts<'_> {
@@ -218,9 +234,10 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Makes durable what recovery must know before closed segments may change: which segment is the active one.
-    async fn settle_checkpoint(&self, store: &ShardStore<D>) -> Result<(), StorageError> {
+    pub(crate) async fn settle_checkpoint(&self, store: &ShardStore<D>) -> Result<(), StorageError> {
         let active = self.state.borrow().segments.last().copied();
-        if let Some(active) = active {
+        // A corrupt one takes no writes, and its file may be gone.
+        if let Some(active) = active.filter(|active| !active.is_corrupt) {
             self.segment_for_writing(active.base_offset).await?.sync_data().await?;
         }
         checkpoint_logs(&self.shared, &store.checkpoints, &[self.index]).await
@@ -319,7 +336,9 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
 
     /// Whether the pass still makes sense.
     fn go_on(&self) -> Result<(), Stop> {
-        let is_there = self.log.state.borrow().is_online() && !self.is_outdated();
+        let is_there = self.log.state.borrow().is_online()
+            && !self.log.state.borrow().is_damaged()
+            && !self.is_outdated();
         let switches = &self.shared().switches;
         match is_there && !switches.closing.get() && switches.failed.borrow().is_none() {
             true => Ok(()),
@@ -394,7 +413,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     ) -> Result<usize, Stop> {
         let (base, base_offset) = (&rest[0], rest[0].base_offset);
         let path = self.log.directory().join(cleaned_name(base_offset));
-        self.check_space(rest.iter().map(|s| s.size).sum::<u64>().min(config.segment_bytes))?;
+        self.shared()
+            .check_space_for_copy(rest.iter().map(|s| s.size).sum::<u64>().min(config.segment_bytes))?;
         let mut output = {
             // Deletion of the partition looks at the directory under this lock.
             let _lock = self.shared().maintenance.lock().await;
@@ -425,8 +445,18 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             // Those of which nothing was left are not told of any more, while their markers are still there.
             let had_batches = self.progress.borrow_mut().take_aborted_with_batches();
             let aborted = aborted.iter().filter(|entry| had_batches.binary_search(&entry.marker).is_ok());
-            let content = NewSegment { segment: new, index, aborted: aborted.copied().collect() };
-            match self.log.replace_segments(&rest[..taken], end, self.truncations, content).await? {
+            let content = NewSegment {
+                path: path.clone(),
+                segment: new,
+                index,
+                aborted: aborted.copied().collect(),
+                repair: None,
+            };
+            match self
+                .log
+                .replace_segments(self.store, &rest[..taken], end, self.truncations, content)
+                .await?
+            {
                 true => Ok((taken, Some(new.size))),
                 false => Err(Stop::Abandoned),
             }
@@ -540,18 +570,9 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
 
     fn bad(&self, segment: &SegmentMeta, position: u64, bad: BadBatch) -> Stop {
         let path = self.log.segment_file(segment.base_offset, "log");
-        Stop::Uncleanable(format!("{} at byte {}: {}", path.display(), position + bad.at as u64, bad.error))
-    }
-
-    /// A copy must not be what makes the disk run low, nor be begun when there is no room for it.
-    fn check_space(&self, bytes: u64) -> Result<(), StorageError> {
-        let shared = self.shared();
-        let (free_bytes, low_space_bytes) = (shared.free_bytes.get(), shared.config.low_space_bytes);
-        let is_low = shared.switches.low_space.get().is_some();
-        let needed = if is_low { bytes } else { bytes + low_space_bytes };
-        match free_bytes < needed {
-            true => Err(StorageError::LowSpace { free_bytes, low_space_bytes }),
-            false => Ok(()),
-        }
+        Stop::BadBatch(
+            segment.base_offset,
+            format!("{} at byte {}: {}", path.display(), position + bad.at as u64, bad.error),
+        )
     }
 }

@@ -20,18 +20,27 @@ use crate::{
         directory::{remove_segment, write_file},
         index::SegmentIndex,
         log::LogInner,
+        repair::RepairOutcome,
         segment::{SegmentMeta, file_name, parse_file_name},
     },
+    store::ShardStore,
     types::Offset,
 };
-use std::{path::Path, rc::Rc};
+use std::{
+    path::{Path, PathBuf},
+    rc::Rc,
+};
 
 const CLEANED_SUFFIX: &str = "log.cleaned";
 const SWAP_SUFFIX: &str = "swap";
 const CLEANED_ABORTED_SUFFIX: &str = "txnindex.cleaned";
 
-/// A segment that was made by compaction.
+/// A segment that was made by compaction or repair.
 pub(crate) struct NewSegment {
+    /// Its finished file.
+    pub path: PathBuf,
+    /// What it changes about the log's damage, if repair has made it.
+    pub repair: Option<RepairOutcome>,
     pub segment: SegmentMeta,
     pub index: SegmentIndex,
     pub aborted: Vec<Aborted>,
@@ -122,6 +131,18 @@ async fn complete<D: Disk>(
     Ok(())
 }
 
+/// Ends what [`LogInner::announce_swap`] has begun, whether or not the segments were replaced.
+struct Announced<'a, D: Disk>(&'a LogInner<D>, &'a [SegmentMeta]);
+
+impl<D: Disk> Drop for Announced<'_, D> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.borrow_mut();
+        self.1.iter().for_each(|old| {
+            state.segment_flagged(old.base_offset, |segment| segment.is_being_replaced = false)
+        });
+    }
+}
+
 impl<D: Disk> LogInner<D> {
     /// Puts the finished `.cleaned` file of `content`, which was made from `old`, in their place; they end at `end`, and the log had been truncated `truncations`
     /// times before they were looked at. False: they are not there any more as they were, nothing has happened.
@@ -130,28 +151,37 @@ impl<D: Disk> LogInner<D> {
     /// A disk that fails when there is no way back is final: the log goes offline and the store fails. The next start completes the exchange.
     pub(crate) async fn replace_segments(
         self: &Rc<Self>,
+        store: &ShardStore<D>,
         old: &[SegmentMeta],
         end: Offset,
         truncations: u64,
         content: NewSegment,
     ) -> Result<bool, StorageError> {
-        let NewSegment { segment, index, aborted } = content;
+        let NewSegment { path, repair, segment, index, aborted } = content;
         let has_aborted = !aborted.is_empty();
-        let new = SegmentMeta { has_aborted, ..segment };
+        let new = SegmentMeta {
+            has_aborted: has_aborted || segment.has_aborted,
+            aborted_crc: aborted::checksum(&aborted),
+            ..segment
+        };
         let shared = &self.shared;
         let _lock = shared.maintenance.lock().await;
         let Some(at) = self.find_closed(old, end, truncations) else { return Ok(false) };
         let (disk, directory, base) = (&shared.disk, self.directory(), new.base_offset);
         let swap = directory.join(swap_name(base, end));
+        let is_prepared = self.announce_swap(store, old, &new, end, repair.as_ref()).await;
+        // Later checkpoints list whichever files are there by then.
+        let _announced = Announced(self, old);
+        is_prepared?;
         if has_aborted {
             let path = directory.join(file_name(base, CLEANED_ABORTED_SUFFIX));
             write_file(disk, &path, &aborted::encode(&aborted)).await?;
         }
-        disk.rename(&directory.join(cleaned_name(base)), &swap).await?;
+        disk.rename(&path, &swap).await?;
 
         self.state.borrow_mut().swap_began();
         let doomed: Vec<Offset> = old.iter().map(|s| s.base_offset).collect();
-        let goes_too = new.size == 0 && at > 0;
+        let goes_too = new.size == 0 && at > 0 && repair.is_none();
         let exchanged = async {
             disk.sync_dir(&directory).await?;
             complete(disk, &directory, (base, end), &doomed, has_aborted, goes_too).await
@@ -172,6 +202,9 @@ impl<D: Disk> LogInner<D> {
             return Err(error);
         }
         let new = self.state.borrow_mut().swapped(at..at + old.len(), new, !goes_too, end);
+        if let Some(outcome) = &repair {
+            self.state.borrow_mut().repaired(outcome, base..end);
+        }
         if !goes_too {
             let index = Rc::new(index);
             shared.files.put_index(self.segment_key(&new), index.clone());
@@ -183,11 +216,39 @@ impl<D: Disk> LogInner<D> {
         Ok(true)
     }
 
+    /// Makes durable that a start may find either `old` or `new`, and the gaps and damage that go with them.
+    async fn announce_swap(
+        &self,
+        store: &ShardStore<D>,
+        old: &[SegmentMeta],
+        new: &SegmentMeta,
+        end: Offset,
+        repair: Option<&RepairOutcome>,
+    ) -> Result<(), StorageError> {
+        {
+            let mut state = self.state.borrow_mut();
+            match repair {
+                Some(outcome) => state.repair_announced(outcome, end),
+                None => state.gaps_allowed(end),
+            }
+            if !state.records_integrity {
+                return Ok(());
+            }
+            for segment in old {
+                state.segment_flagged(segment.base_offset, |segment| {
+                    segment.is_being_replaced = true;
+                    segment.has_aborted |= new.has_aborted && repair.is_some();
+                });
+            }
+        }
+        self.settle_checkpoint(store).await
+    }
+
     /// The place of these neighbours among the log's closed segments, if they are all there and end at `end`. Where the log was truncated others of the same size
     /// may have grown.
     fn find_closed(&self, old: &[SegmentMeta], end: Offset, truncations: u64) -> Option<usize> {
         let state = self.state.borrow();
-        if !state.is_online() || state.truncations != truncations {
+        if !state.is_online() || self.shared.switches.closing.get() || state.truncations != truncations {
             return None;
         }
         let at = state.segments.iter().position(|s| s.base_offset == old[0].base_offset)?;

@@ -47,6 +47,8 @@ impl LogState {
         log.set_high_watermark(log.high_watermark.clamp(log_start, end));
         log.committed_end = log.high_watermark;
         log.clean_end = log.clean_end.min(end);
+        log.gaps_below = log.gaps_below.min(end);
+        log.damage = log.damage.keeping(segments.first().map_or(end, |first| first.base_offset)..end);
         log.preallocated = segments.last().map_or(0, |active| active.size);
         log.active_index = SegmentIndex::starting_at(log.preallocated);
         (log.segments, log.leader_epochs) = (segments, epochs);
@@ -59,6 +61,7 @@ impl LogState {
         log.truncations += 1;
         log.waiters.wake_all();
         log.check();
+        self.segments_changed();
     }
 
     /// The log, which was truncated to nothing, is the one that was set aside again.

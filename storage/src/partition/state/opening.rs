@@ -3,6 +3,7 @@
 use super::LogState;
 use crate::{
     partition::{
+        damage::Damage,
         index::{IndexedBatch, SegmentIndex},
         leader_epoch::LeaderEpochCache,
         producer_state::{ProducerBatch, ProducerStates},
@@ -24,6 +25,10 @@ impl LogState {
         log.high_watermark = checkpoint.high_watermark;
         log.clean_end = checkpoint.clean_end;
         log.journal_from = checkpoint.journal_from;
+        // Format version 1 does not say where a log has gaps.
+        let integrity = checkpoint.integrity.as_ref();
+        (log.gaps_below, log.damage) =
+            integrity.map_or((end, Damage::default()), |it| (it.gaps_below, it.damage.clone()));
         log.leader_epochs = LeaderEpochCache::from_entries(checkpoint.epochs.iter().copied());
         log.producers = ProducerStates::from_entries(checkpoint.producers.iter().cloned());
         let undo = checkpoint.undo.iter().cloned().collect();
@@ -33,14 +38,15 @@ impl LogState {
 
     /// The segment files that the checkpoint knows are there. Of the active one that much is known which the checkpoint says.
     pub fn segments_restored(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta, file: &SegmentMeta) {
-        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, .. } = *file;
-        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, ..active };
+        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
+        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
         let log = &mut self.log;
         log.segments = closed;
         log.segments.push(active);
         log.active_index = SegmentIndex::starting_at(active.size);
         log.log_start = log.log_start.max(log.segments[0].base_offset);
         log.check();
+        self.segments_changed();
     }
 
     /// A segment file that no checkpoint knows continues the log. What it holds is yet to be looked at.
@@ -49,7 +55,9 @@ impl LogState {
         if log.segments.is_empty() {
             log.log_start = log.log_start.max(segment.base_offset);
         }
-        log.written_end = log.written_end.max(segment.base_offset);
+        if segment.base_offset > log.written_end {
+            (log.written_end, log.gaps_below) = (segment.base_offset, segment.base_offset);
+        }
         log.log_end = log.written_end;
         self.segment_opened();
         let active = self.log.segments.last_mut().expect("just opened");
@@ -61,6 +69,9 @@ impl LogState {
         let log = &mut self.log;
         let base_offset = Offset(batch.base_offset());
         assert!(base_offset >= log.written_end, "batches are found in order");
+        if base_offset > log.written_end {
+            log.gaps_below = base_offset;
+        }
         log.leader_epochs.assign(LeaderEpoch(batch.leader_epoch()), base_offset);
         if let Some(producer) = ProducerBatch::of(batch) {
             log.producer_appended(&producer, producer.timestamp_ms);

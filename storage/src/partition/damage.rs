@@ -1,0 +1,240 @@
+//! What is known about the damage of a log, and what makes a stored batch intact.
+//!
+//! A segment in which a read or a startup finds something wrong is marked *corrupt*. [Repair](super::repair) rewrites it from its
+//! intact batches and those of other replicas, and notes as *missing* the offsets that nobody had. The log keeps its end, epochs and
+//! producers throughout, so it still replicates. A log whose journal entries cannot be replayed is *incomplete* instead: nobody knows
+//! where it ended.
+
+use crate::{
+    disk::Disk,
+    error::StorageError,
+    partition::{
+        error::ReadError,
+        log::{LogInner, PartitionLog},
+        segment::{SegmentMeta, parse_file_name},
+        state::LogFields,
+    },
+    store::HighWatermarkMode,
+    types::{LeaderEpoch, Offset},
+};
+use protocol::records::BatchView;
+use std::{ops::Range, rc::Rc};
+
+/// The part of a log's damage that does not belong to one segment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Damage {
+    /// Offsets whose records this replica has lost. Sorted, disjoint and not adjacent.
+    pub missing: Vec<Range<Offset>>,
+    /// The log is compacted and has taken records from another replica, which may have kept or removed other tombstones. The segments
+    /// below this offset are to be replaced with the leader's.
+    pub mixed_below: Offset,
+    /// Acknowledged records may have followed the end of the log.
+    pub is_incomplete: bool,
+}
+
+impl Damage {
+    /// Adds offsets to the missing ones.
+    pub fn add(&mut self, range: Range<Offset>) {
+        let first = self.missing.partition_point(|known| known.end < range.start);
+        let last = self.missing.partition_point(|known| known.start <= range.end);
+        let merged = self.missing[first..last].iter();
+        let merged = merged.fold(range, |all, known| all.start.min(known.start)..all.end.max(known.end));
+        self.missing.splice(first..last, (!merged.is_empty()).then_some(merged));
+    }
+
+    /// Removes offsets from the missing ones.
+    pub fn remove(&mut self, range: Range<Offset>) {
+        let rest = |known: &Range<Offset>| {
+            [known.start..known.end.min(range.start), known.start.max(range.end)..known.end]
+        };
+        if !range.is_empty() {
+            self.missing = self.missing.iter().flat_map(rest).filter(|rest| !rest.is_empty()).collect();
+        }
+    }
+
+    /// The missing offsets within `range`.
+    pub fn within(&self, range: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+        let overlaps =
+            self.missing.iter().map(move |known| known.start.max(range.start)..known.end.min(range.end));
+        overlaps.filter(|overlap| !overlap.is_empty())
+    }
+
+    /// What is left of it when the log keeps only these offsets.
+    pub fn keeping(&self, range: Range<Offset>) -> Damage {
+        let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
+        Damage { missing: self.within(range).collect(), mixed_below, ..*self }
+    }
+}
+
+/// How a log is damaged, for replication and for operators.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LogDamage {
+    /// Offsets whose records this replica has lost.
+    pub missing: Vec<Range<Offset>>,
+    /// The offsets of segments with damage whose extent is not known yet.
+    pub corrupt: Vec<Range<Offset>>,
+    /// Acknowledged records may have followed the end of the log.
+    pub is_incomplete: bool,
+    /// A compacted log has all records, but has yet to be aligned with its leader's.
+    pub is_mixed: bool,
+}
+
+impl LogFields {
+    pub fn is_damaged(&self) -> bool {
+        let Damage { missing, mixed_below, is_incomplete } = &self.damage;
+        *is_incomplete || !missing.is_empty() || *mixed_below > Offset::ZERO || self.corrupt_segments > 0
+    }
+
+    /// Whether a log that cannot be opened may be set aside and replicated again.
+    pub fn can_start_over(&self) -> bool {
+        self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
+    }
+
+    /// Each segment with the offsets that belong to it.
+    pub fn segment_ranges(&self) -> impl Iterator<Item = (SegmentMeta, Range<Offset>)> {
+        let ends = self.segments.iter().skip(1).map(|next| next.base_offset).chain([self.written_end]);
+        self.segments.iter().zip(ends).map(|(segment, end)| (*segment, segment.base_offset..end))
+    }
+
+    /// Fails if records within `range` are missing.
+    pub fn check_not_missing(&self, range: Range<Offset>) -> Result<(), ReadError> {
+        match self.damage.missing.iter().find(|known| known.start < range.end && range.start < known.end) {
+            Some(missing) => {
+                Err(ReadError::Missing { first: missing.start, last: Offset(missing.end.0 - 1) })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Why clients can neither read nor append, if the log is incomplete.
+    pub fn incompleteness(&self) -> Option<Rc<str>> {
+        let why = || {
+            format!("records from offset {} on may be lost; see 'brokerctl log repair'", self.log_end).into()
+        };
+        self.damage.is_incomplete.then(why)
+    }
+
+    /// Whether the log may have no batch between these offsets.
+    pub fn allows_gap(&self, gap: Range<Offset>) -> bool {
+        gap.is_empty()
+            || gap.end <= self.gaps_below
+            || self.damage.within(gap.start.max(self.gaps_below)..gap.end).next()
+                == Some(gap.start.max(self.gaps_below)..gap.end)
+    }
+
+    /// Checks a batch of a segment, including the header fields that its checksum does not cover. `previous_end` is where the batch
+    /// before it ended, if known, and `following` is what comes after it in the file, as far as that was read.
+    pub fn check_batch(
+        &self,
+        batch: &BatchView<'_>,
+        previous_end: Option<Offset>,
+        segment: &Range<Offset>,
+        following: &[u8],
+    ) -> Result<(), &'static str> {
+        let base = Offset(batch.base_offset());
+        let end =
+            base.0.checked_add(batch.last_offset_delta().into()).map(|last| Offset(last.saturating_add(1)));
+        let previous_end = previous_end.unwrap_or(base);
+        let end =
+            end.filter(|end| segment.start.max(previous_end) <= base && base < *end && *end <= segment.end);
+        let Some(end) = end.filter(|_| self.allows_gap(previous_end..base)) else {
+            return Err("the batch has wrong offsets");
+        };
+        if base < self.gaps_below {
+            // Here only the next batch can show that this one's offset has grown.
+            let next = following.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+            if next.is_some_and(|next| next >= previous_end.0 && next < end.0) {
+                return Err("the batch overlaps the next one");
+            }
+        } else if self
+            .leader_epochs
+            .epoch_for_offset(base)
+            .is_some_and(|epoch| epoch != LeaderEpoch(batch.leader_epoch()))
+        {
+            return Err("the batch has a wrong leader epoch");
+        }
+        batch.check_crc().map_err(|_| "the batch fails its checksum")
+    }
+}
+
+impl<D: Disk> PartitionLog<D> {
+    /// Whether [`damage`](Self::damage) has anything to tell.
+    pub fn is_damaged(&self) -> bool {
+        self.inner.state.borrow().is_damaged()
+    }
+
+    /// How the log is damaged.
+    pub fn damage(&self) -> LogDamage {
+        let state = self.inner.state.borrow();
+        LogDamage {
+            missing: state.damage.missing.clone(),
+            corrupt: state
+                .segment_ranges()
+                .filter(|(segment, _)| segment.is_corrupt)
+                .map(|(_, range)| range)
+                .collect(),
+            is_incomplete: state.damage.is_incomplete,
+            is_mixed: state.damage.mixed_below > Offset::ZERO,
+        }
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    /// Marks the segment as corrupt that `error` says is damaged, unreadable or gone. The caller knows that the log still has that file.
+    pub(crate) fn note_read_error(&self, error: &ReadError) {
+        let path = match error {
+            ReadError::Storage(StorageError::Corrupt { path, .. }) => path,
+            ReadError::Storage(StorageError::Disk(error))
+                if error.is_not_found() || error.is_unreadable() =>
+            {
+                &error.path
+            }
+            _ => return,
+        };
+        if let Some((base_offset, "log")) = path.file_name().and_then(|name| parse_file_name(name.to_str()?))
+        {
+            self.mark_corrupt(base_offset, error);
+        }
+    }
+
+    /// Marks a segment as corrupt, and has it repaired.
+    pub(crate) fn mark_corrupt(&self, base_offset: Offset, why: &dyn std::fmt::Display) {
+        let mut state = self.state.borrow_mut();
+        let found = state.segment_ranges().find(|(segment, _)| segment.base_offset == base_offset);
+        let Some((_, offsets)) =
+            found.filter(|(segment, offsets)| !segment.is_corrupt && !offsets.is_empty())
+        else {
+            return;
+        };
+        tracing::error!(
+            partition = %format_args!("{}-{}", self.topic, self.id.partition),
+            first_offset = offsets.start.0, last_offset = offsets.end.0 - 1, "a segment is damaged: {why}"
+        );
+        state.segment_flagged(base_offset, |segment| segment.is_corrupt = true);
+        self.shared.damage_changed();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_ranges_behave_like_a_set_of_offsets() {
+        let (mut damage, mut model, mut bits) = (Damage::default(), [false; 24], 1u64);
+        for _ in 0..5_000 {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let (start, length, adds) = ((bits >> 20) % 20, (bits >> 30) % 5, bits >> 63 == 1);
+            let range = Offset(start as i64)..Offset((start + length) as i64);
+            if adds {
+                damage.add(range)
+            } else {
+                damage.remove(range)
+            }
+            model[start as usize..(start + length) as usize].fill(adds);
+            let found = (0..24).map(|at| damage.missing.iter().any(|range| range.contains(&Offset(at))));
+            assert_eq!(found.collect::<Vec<_>>(), model);
+            assert!(damage.missing.is_sorted_by(|a, b| a.end < b.start), "{damage:?}");
+        }
+    }
+}

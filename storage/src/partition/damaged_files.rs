@@ -1,0 +1,224 @@
+//! The files that damage leaves in a partition's directory, and how a replica gives up on lost records.
+//!
+//! | name | contents | removed |
+//! |---|---|---|
+//! | `<offset>.salvaged` | batches from the journal that the log could not take | when a start has replayed them |
+//! | `*.damaged` | a file as it was before a repair | when the replica is whole and in sync again |
+//! | `*.lost` | the same, after the loss of records was accepted | by the operator |
+
+use crate::{
+    clock::WallClockMs,
+    disk::{Disk, DiskFile, OpenMode, remove_slowly},
+    error::StorageError,
+    partition::{
+        directory::{METADATA_FILE, copy_segment, write_metadata},
+        error::{AppendError, ReadError},
+        log::{LogInner, PartitionLog},
+        segment::parse_file_name,
+        state::LogState,
+    },
+    store::ShardStore,
+    types::Offset,
+};
+use bytes::Bytes;
+use protocol::records::iter_batches;
+use std::{ops::Range, path::PathBuf, rc::Rc};
+
+pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
+pub(crate) const DAMAGED_ENDING: &str = ".damaged";
+const LOST_ENDING: &str = ".lost";
+
+/// Whether a file holds batches from the journal.
+pub(crate) fn is_salvaged(name: &str) -> bool {
+    parse_file_name(name).is_some_and(|(_, suffix)| suffix == SALVAGED_SUFFIX)
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// Changes what is known about a log's damage, durably.
+    pub(crate) async fn checkpoint_log(
+        &self,
+        log: &Rc<LogInner<D>>,
+        change: impl FnOnce(&mut LogState),
+    ) -> Result<(), ReadError> {
+        let _lock = self.shared.maintenance.lock().await;
+        self.shared.check_writable(true)?;
+        log.state.borrow().check_available()?;
+        change(&mut log.state.borrow_mut());
+        self.shared.damage_changed();
+        Ok(log.settle_checkpoint(self).await?)
+    }
+
+    /// The controller no longer counts on an incomplete log, so it can catch up like any replica that is behind.
+    ///
+    /// # Errors
+    /// The log is not available, or the disk is full.
+    pub async fn resume_incomplete(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
+        log.inner.add_ending(is_salvaged, DAMAGED_ENDING).await?;
+        self.checkpoint_log(&log.inner, |state| state.damage_changed(|damage| damage.is_incomplete = false))
+            .await
+    }
+
+    /// Gives up on the missing records within `lost`, which become a gap in the log.
+    ///
+    /// # Errors
+    /// As [`resume_incomplete`](Self::resume_incomplete).
+    pub async fn accept_missing(&self, log: &PartitionLog<D>, lost: Range<Offset>) -> Result<(), ReadError> {
+        log.inner.add_ending(|name| name.ends_with(DAMAGED_ENDING), LOST_ENDING).await?;
+        self.checkpoint_log(&log.inner, |state| state.loss_accepted(lost)).await
+    }
+
+    /// Gives up on what an incomplete log lacks, and appends the later batches that were salvaged. For a partition's only replica.
+    ///
+    /// # Errors
+    /// As [`resume_incomplete`](Self::resume_incomplete).
+    pub async fn accept_incomplete(
+        &self,
+        log: &PartitionLog<D>,
+        now_ms: WallClockMs,
+    ) -> Result<(), ReadError> {
+        for (_, bytes) in log.inner.read_salvaged().await? {
+            for batch in iter_batches(&bytes).map_while(|batch| batch.ok()?.checked().ok()) {
+                self.wait_for_room().await;
+                match log.append_replica(&batch, now_ms) {
+                    Ok(_) | Err(AppendError::Unfit(_)) => {}
+                    Err(AppendError::NotWritable(error)) => return Err(error.into()),
+                    Err(error) => return Err(ReadError::Offline(error.to_string().into())),
+                }
+            }
+        }
+        self.all_durable().await?;
+        log.inner.add_ending(|name| is_salvaged(name) || name.ends_with(DAMAGED_ENDING), LOST_ENDING).await?;
+        self.resume_incomplete(log).await
+    }
+}
+
+impl<D: Disk> PartitionLog<D> {
+    /// Whether there may be files for [`remove_damaged_files`](Self::remove_damaged_files).
+    pub fn has_damaged_files(&self) -> bool {
+        self.inner.state.borrow().has_damaged_files
+    }
+
+    /// The offset of the first batch that was salvaged from the journal beyond the end of an incomplete log.
+    ///
+    /// # Errors
+    /// The files cannot be read.
+    pub async fn first_salvaged_offset(&self) -> Result<Option<Offset>, ReadError> {
+        let (files, end) = (self.inner.read_salvaged().await?, self.offsets().log_end_offset);
+        let batches = files.iter().flat_map(|(_, bytes)| iter_batches(bytes).map_while(Result::ok));
+        Ok(batches.map(|batch| Offset(batch.base_offset())).find(|base| *base >= end))
+    }
+
+    /// Deletes the files that were set aside for a repair.
+    ///
+    /// # Errors
+    /// The log is not available, or the disk fails.
+    pub async fn remove_damaged_files(&self) -> Result<(), ReadError> {
+        let log = &self.inner;
+        let _lock = log.shared.maintenance.lock().await;
+        log.state.borrow().check_available()?;
+        for path in log.files_named(|name| name.ends_with(DAMAGED_ENDING)).await? {
+            remove_slowly(&log.shared.disk, &path).await?;
+        }
+        log.state.borrow_mut().damaged_files_changed(false);
+        Ok(())
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    pub(super) async fn files_named(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<PathBuf>, StorageError> {
+        let directory = self.directory();
+        let entries = match self.shared.disk.list(&directory).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            entries => entries?,
+        };
+        Ok(entries
+            .iter()
+            .filter(|entry| is_wanted(&entry.name))
+            .map(|entry| directory.join(&entry.name))
+            .collect())
+    }
+
+    /// Renames files, durably.
+    pub(crate) async fn add_ending(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+        ending: &str,
+    ) -> Result<(), StorageError> {
+        let paths = self.files_named(is_wanted).await?;
+        for path in &paths {
+            let mut name = path.clone().into_os_string();
+            name.push(ending);
+            self.shared.disk.rename(path, &PathBuf::from(name)).await?;
+        }
+        if !paths.is_empty() {
+            self.state.borrow_mut().damaged_files_changed(true);
+            self.shared.disk.sync_dir(&self.directory()).await?;
+        }
+        Ok(())
+    }
+
+    /// The files of batches from the journal, in order, with their contents.
+    pub(crate) async fn read_salvaged(&self) -> Result<Vec<(PathBuf, Bytes)>, StorageError> {
+        let mut files = Vec::new();
+        for path in self.files_named(is_salvaged).await? {
+            let file = self.shared.disk.open(&path, OpenMode::READ).await?;
+            files.push((
+                path,
+                file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?,
+            ));
+        }
+        Ok(files)
+    }
+
+    /// Gives a segment's file a second name, so that it outlives its replacement. An earlier file of that name stays.
+    pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) {
+        let (path, second) =
+            (self.segment_file(base_offset, "log"), self.segment_file(base_offset, &format!("log{ending}")));
+        self.state.borrow_mut().damaged_files_changed(true);
+        match self.shared.disk.hard_link(&path, &second).await {
+            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+                tracing::warn!(%error, "cannot keep a damaged file");
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps the active segment's file as it is, and gives the log a copy of the part that it knows.
+    pub(super) async fn part_from_untrimmed(
+        &self,
+        base_offset: Offset,
+        size: u64,
+    ) -> Result<(), StorageError> {
+        self.keep_as(base_offset, DAMAGED_ENDING).await;
+        copy_segment(&self.shared.disk, &self.directory(), base_offset, size).await?;
+        self.shared.files.remove_log(self.index);
+        Ok(())
+    }
+
+    /// Creates the partition's directory and its metadata file, durably, whatever is left of them.
+    pub(crate) async fn restore_directory(&self) -> Result<(), StorageError> {
+        let (disk, directory) = (&self.shared.disk, self.directory());
+        tracing::warn!(path = %directory.join(METADATA_FILE).display(), "the file is missing or invalid; writing it again");
+        disk.create_dir_all(&directory).await?;
+        write_metadata(disk, &directory, self.id.topic_id).await?;
+        self.state.borrow_mut().directory_created();
+        Ok(disk.sync_dir(&directory).await?)
+    }
+
+    /// Creates an empty file for a segment whose file is gone, durably.
+    pub(super) async fn restore_file(&self, base_offset: Offset) -> Result<(), StorageError> {
+        let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
+        match disk.open(&path, OpenMode::READ).await {
+            Err(error) if error.is_not_found() => {}
+            opened => return Ok(opened.map(drop)?),
+        }
+        if self.files_named(|name| name == METADATA_FILE).await?.is_empty() {
+            self.restore_directory().await?;
+        }
+        disk.open(&path, OpenMode::CREATE).await?.close().await?;
+        Ok(disk.sync_dir(&self.directory()).await?)
+    }
+}

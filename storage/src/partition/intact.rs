@@ -1,0 +1,201 @@
+//! Reads the intact batches of a segment that may be damaged, and finds the next one after any damage.
+
+use crate::{
+    disk::{BLOCK, Disk, DiskFile, OpenMode},
+    error::StorageError,
+    partition::{log::LogInner, scan::batch_size_at, segment::SegmentMeta},
+    types::Offset,
+};
+use bytes::Bytes;
+use protocol::records::{BATCH_HEADER_BYTES, BatchHeader, BatchView};
+use std::ops::Range;
+use zerocopy::FromBytes;
+
+/// How much is read at once, unless a batch is larger. Small, so that a commit does not wait long behind it.
+const READ_BYTES: usize = 256 << 10;
+
+/// What comes next in a segment.
+pub(super) enum Stretch {
+    /// Intact batches. Only the first of them can follow damage.
+    Batches(Bytes),
+    /// Bytes that are no intact batch, or records that are absent. Holds the position and the cause.
+    Damage(u64, &'static str),
+    End,
+}
+
+/// See the module.
+pub(super) struct IntactBatches<'a, D: Disk> {
+    log: &'a LogInner<D>,
+    /// `None` if the file is gone.
+    file: Option<D::File>,
+    size: u64,
+    offsets: Range<Offset>,
+    position: u64,
+    /// The end of the last intact batch.
+    next_offset: Offset,
+    /// What stands at `position` is damaged.
+    is_at_damage: bool,
+    /// Damage lies between `next_offset` and `position`.
+    follows_damage: bool,
+}
+
+impl<'a, D: Disk> IntactBatches<'a, D> {
+    /// Opens a segment to which these offsets belong.
+    pub async fn open(
+        log: &'a LogInner<D>,
+        segment: &SegmentMeta,
+        offsets: Range<Offset>,
+    ) -> Result<Self, StorageError> {
+        // Not through the cache of open files, which may hold a file that was deleted since.
+        let file =
+            match log.shared.disk.open(&log.segment_file(segment.base_offset, "log"), OpenMode::READ).await {
+                Err(error) if error.is_not_found() => None,
+                opened => Some(opened?),
+            };
+        let (size, next_offset) = (segment.size, offsets.start);
+        Ok(Self {
+            log,
+            file,
+            size,
+            offsets,
+            position: 0,
+            next_offset,
+            is_at_damage: false,
+            follows_damage: false,
+        })
+    }
+
+    /// Whether the segment has a file.
+    pub fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    pub async fn next(&mut self) -> Result<Stretch, StorageError> {
+        if std::mem::take(&mut self.is_at_damage) {
+            self.position = self.find_next_batch().await?;
+            self.follows_damage = true;
+        }
+        if self.position >= self.size {
+            let is_whole =
+                self.follows_damage || self.log.state.borrow().allows_gap(self.next_offset..self.offsets.end);
+            self.follows_damage = true;
+            return Ok(if is_whole {
+                Stretch::End
+            } else {
+                Stretch::Damage(self.size, "its last records are absent")
+            });
+        }
+        let chunk = self.read_batches(self.position).await?;
+        let (mut at, mut problem) = (0, "no record batch is readable here");
+        let state = self.log.state.borrow();
+        while let Ok(batch) = BatchView::parse(&chunk[at..]) {
+            let previous_end = (!self.follows_damage).then_some(self.next_offset);
+            if let Err(found) =
+                state.check_batch(&batch, previous_end, &self.offsets, &chunk[at + batch.size()..])
+            {
+                problem = found;
+                break;
+            }
+            (at, self.next_offset, self.follows_damage) =
+                (at + batch.size(), Offset(batch.next_offset()), false);
+        }
+        self.position += at as u64;
+        self.is_at_damage = at == 0;
+        Ok(if at == 0 {
+            Stretch::Damage(self.position, problem)
+        } else {
+            Stretch::Batches(chunk.slice(..at))
+        })
+    }
+
+    /// Up to `len` bytes of the segment. What is gone or unreadable is left out.
+    async fn read(&self, position: u64, len: usize) -> Result<Bytes, StorageError> {
+        let len = usize::try_from(self.size.saturating_sub(position)).map_or(len, |rest| rest.min(len));
+        let Some(file) = self.file.as_ref().filter(|_| len > 0) else { return Ok(Bytes::new()) };
+        let _pass = self.log.shared.gates.reads.enter(len).await;
+        match file.read_at(position, len).await {
+            Err(error) if error.is_unreadable() => {}
+            read => return Ok(read?),
+        }
+        // Everything before the first bad block.
+        let mut bytes = Vec::new();
+        while bytes.len() < len
+            && let at = position + bytes.len() as u64
+            && let Ok(block) = file.read_at(at, (BLOCK - at as usize % BLOCK).min(len - bytes.len())).await
+            && !block.is_empty()
+        {
+            bytes.extend_from_slice(&block);
+        }
+        Ok(bytes.into())
+    }
+
+    /// Bytes from `position` on that hold the whole batch there, if there is one, and the next header.
+    async fn read_batches(&self, position: u64) -> Result<Bytes, StorageError> {
+        let chunk = self.read(position, READ_BYTES).await?;
+        match batch_size_at(&chunk).filter(|size| *size > chunk.len() && position + *size as u64 <= self.size)
+        {
+            Some(size) => self.read(position, size + BATCH_HEADER_BYTES).await,
+            None => Ok(chunk),
+        }
+    }
+
+    /// The position of the first intact batch after the damage at the current one; the segment's size if there is none.
+    async fn find_next_batch(&self) -> Result<u64, StorageError> {
+        // Records can hold anything, even batches. The damaged batch's own length is therefore tried before a search.
+        let header = self.read(self.position, BATCH_HEADER_BYTES).await?;
+        if let Some(next) = batch_size_at(&header).map(|size| self.position + size as u64)
+            && self.is_batch_at(next).await?
+            && self.follows_directly(&header, next).await?
+        {
+            return Ok(next);
+        }
+        let file_end = match &self.file {
+            Some(file) => file.len().await?.min(self.size),
+            None => 0,
+        };
+        let mut from = self.position + 1;
+        while from < file_end {
+            let chunk = self.read(from, READ_BYTES).await?;
+            let starts = chunk.len().saturating_sub(BATCH_HEADER_BYTES - 1);
+            for at in (0..starts).filter(|at| self.may_begin_batch(&chunk[*at..])) {
+                if self.is_batch_at(from + at as u64).await? {
+                    return Ok(from + at as u64);
+                }
+            }
+            from = if starts > 0 { from + starts as u64 } else { (from + 1).next_multiple_of(BLOCK as u64) };
+        }
+        Ok(self.size)
+    }
+
+    /// Whether the batch at `next` continues the offsets of the damaged one with this header. If not, its length may be what is damaged.
+    async fn follows_directly(&self, header: &[u8], next: u64) -> Result<bool, StorageError> {
+        let damaged = BatchHeader::ref_from_prefix(header).map(|(header, _)| header.last_offset_delta.get());
+        let expected = damaged.ok().map(|delta| self.next_offset.0 + i64::from(delta) + 1);
+        Ok(base_offset_in(&self.read(next, BATCH_HEADER_BYTES).await?) == expected)
+    }
+
+    fn may_begin_batch(&self, bytes: &[u8]) -> bool {
+        let is_within = |base| (self.next_offset..self.offsets.end).contains(&Offset(base));
+        base_offset_in(bytes).is_some_and(is_within) && batch_size_at(&bytes[..BATCH_HEADER_BYTES]).is_some()
+    }
+
+    async fn is_batch_at(&self, position: u64) -> Result<bool, StorageError> {
+        let header = self.read(position, BATCH_HEADER_BYTES).await?;
+        let size = batch_size_at(&header).filter(|size| position + *size as u64 <= self.size);
+        let Some(size) = size.filter(|_| self.may_begin_batch(&header)) else { return Ok(false) };
+        let bytes = self.read(position, size + BATCH_HEADER_BYTES).await?;
+        let Ok(batch) = BatchView::parse(&bytes) else { return Ok(false) };
+        let (state, following) = (self.log.state.borrow(), &bytes[size..]);
+        if state.check_batch(&batch, None, &self.offsets, following).is_err() {
+            return Ok(false);
+        }
+        // No predecessor vouches for its base offset, so its successor has to.
+        let end = Offset(batch.next_offset());
+        let next = base_offset_in(following).map_or(self.offsets.end, Offset);
+        Ok(end <= next && state.allows_gap(end..next))
+    }
+}
+
+fn base_offset_in(header: &[u8]) -> Option<i64> {
+    header.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
+}

@@ -1,0 +1,191 @@
+//! The part of opening a partition that deals with damage: files that the checkpoint lists, and batches salvaged by an earlier start.
+
+use crate::{
+    disk::{Disk, remove_slowly},
+    error::StorageError,
+    partition::{
+        damaged_files::{DAMAGED_ENDING, is_salvaged},
+        directory::write_file,
+        log::LogInner,
+        recover::LogFault,
+        segment::{SegmentMeta, parse_file_name},
+        state::LogState,
+    },
+    store::checkpoint::PartitionCheckpoint,
+    types::{LeaderEpoch, Offset},
+};
+use protocol::records::iter_batches;
+
+impl<D: Disk> LogInner<D> {
+    /// Makes `segments`, the files that were found, agree with the checkpoint. One that is absent or has another size is corrupt.
+    pub(super) async fn compare_segments(
+        &self,
+        segments: &mut Vec<SegmentMeta>,
+        checkpoint: &PartitionCheckpoint,
+    ) -> Result<(), StorageError> {
+        let Some(active) = checkpoint.active else { return Ok(()) };
+        let later =
+            segments.split_off(segments.partition_point(|found| found.base_offset < active.base_offset));
+        if let Some(integrity) = &checkpoint.integrity {
+            let found = std::mem::take(segments);
+            let find = |among: &[SegmentMeta], base| {
+                among.binary_search_by_key(&base, |s| s.base_offset).ok().map(|at| among[at])
+            };
+            for listed in &integrity.closed {
+                let file = find(&found, listed.base_offset);
+                let (is_corrupt, has_aborted) = (listed.is_corrupt, listed.has_aborted);
+                if listed.is_being_replaced {
+                    segments.extend(file.map(|file| SegmentMeta {
+                        is_corrupt,
+                        has_aborted: has_aborted || file.has_aborted,
+                        ..file
+                    }));
+                    continue;
+                }
+                let file = self.file_or_empty(file, listed).await?;
+                let is_corrupt = is_corrupt || file.size != listed.size;
+                self.note_size(&file, listed, listed.is_corrupt || !is_corrupt);
+                segments.push(SegmentMeta {
+                    size: listed.size,
+                    is_corrupt,
+                    has_aborted,
+                    aborted_crc: listed.aborted_crc,
+                    ..file
+                });
+            }
+            // Retention was removing them.
+            for unlisted in found.iter().filter(|file| find(&integrity.closed, file.base_offset).is_none()) {
+                self.note_stray(unlisted.base_offset);
+            }
+        }
+        let mut later = later.into_iter().peekable();
+        let file =
+            self.file_or_empty(later.next_if(|file| file.base_offset == active.base_offset), &active).await?;
+        let was_corrupt = checkpoint.integrity.as_ref().is_some_and(|integrity| integrity.is_active_corrupt);
+        self.note_size(&file, &active, was_corrupt || file.size >= active.size);
+        segments.push(SegmentMeta {
+            size: file.size.max(active.size),
+            is_corrupt: was_corrupt || file.size < active.size,
+            ..file
+        });
+        segments.extend(later);
+        Ok(())
+    }
+
+    async fn file_or_empty(
+        &self,
+        file: Option<SegmentMeta>,
+        listed: &SegmentMeta,
+    ) -> Result<SegmentMeta, StorageError> {
+        if let Some(file) = file {
+            return Ok(file);
+        }
+        self.restore_file(listed.base_offset).await?;
+        let now_ms = self.shared.config.opened.0;
+        Ok(SegmentMeta {
+            max_timestamp: None,
+            created_ms: now_ms,
+            modified_ms: now_ms,
+            ..SegmentMeta::new(listed.base_offset)
+        })
+    }
+
+    fn note_size(&self, file: &SegmentMeta, listed: &SegmentMeta, is_as_expected: bool) {
+        if !is_as_expected {
+            let path = self.segment_file(listed.base_offset, "log");
+            tracing::error!(path = %path.display(), bytes = file.size, expected_bytes = listed.size, "a segment is missing or has the wrong size");
+        }
+    }
+
+    /// Appends the batches that an earlier start could not replay, as far as they continue the log. Returns why some do not.
+    pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, LogFault> {
+        for (path, bytes) in self.read_salvaged().await? {
+            let (mut end, mut epoch, is_compacted) = {
+                let state = self.state.borrow();
+                (state.log_end, state.leader_epochs.latest(), state.config.cleanup_compact)
+            };
+            let (mut continuing, mut problem) = (Vec::new(), None);
+            for batch in iter_batches(&bytes) {
+                let Ok(batch) = batch.and_then(|batch| batch.checked()) else {
+                    problem = Some(format!("{} is corrupt", path.display()));
+                    break;
+                };
+                let (base, batch_epoch) =
+                    (Offset(batch.base_offset()), Some(LeaderEpoch(batch.leader_epoch())));
+                // An older release ignores these files, and may have gone on without them.
+                if base < end || batch_epoch < epoch {
+                    continue;
+                }
+                if base > end && (!is_compacted || self.state.borrow().damage.is_incomplete) {
+                    problem = Some(format!(
+                        "{} continues at offset {base}, but the log ends at {end}",
+                        path.display()
+                    ));
+                    break;
+                }
+                continuing.extend_from_slice(batch.bytes());
+                (end, epoch) = (Offset(batch.next_offset()), batch_epoch);
+            }
+            if !continuing.is_empty() {
+                self.append_as_segment(&continuing).await?;
+                tracing::warn!(path = %path.display(), log_end_offset = end.0, "restored records that were salvaged from the journal");
+            }
+            if problem.is_some() {
+                return Ok(problem);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn append_as_segment(&self, batches: &[u8]) -> Result<(), LogFault> {
+        self.trim_findings().await?;
+        let end = self.state.borrow().written_end;
+        if !self.state.borrow().is_active(end) {
+            self.roll().await?;
+        }
+        write_file(&self.shared.disk, &self.segment_file(end, "log"), batches).await?;
+        self.shared.files.remove_log(self.index);
+        self.extend_from(batches.len() as u64, None, false).await.map(drop)
+    }
+
+    /// Removes the salvaged batches of a log that has taken them all. Its checkpoint must be durable.
+    pub(crate) async fn remove_salvaged(&self) -> Result<(), StorageError> {
+        if !self.state.borrow().is_online() || self.state.borrow().damage.is_incomplete {
+            return Ok(());
+        }
+        for path in self.files_named(is_salvaged).await? {
+            remove_slowly(&self.shared.disk, &path).await?;
+        }
+        Ok(self.shared.disk.sync_dir(&self.directory()).await?)
+    }
+
+    /// Sets aside all segments of a replica that cannot be opened, and starts it again as an empty log that is incomplete.
+    pub(crate) async fn start_over(&self, why: &str) -> Result<(), StorageError> {
+        self.findings.take();
+        self.shared.files.remove_log(self.index);
+        let fresh = {
+            let state = self.state.borrow();
+            let mut fresh = LogState::new(state.config.clone(), state.high_watermark_mode);
+            fresh.format_changed(true);
+            // The journal's entries belong to the log that is given up.
+            fresh.recreated_after(u64::MAX);
+            fresh
+        };
+        self.state.replace(fresh);
+        let is_of_segment =
+            |name: &str| parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'));
+        self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
+        self.mark_incomplete(why);
+        Ok(())
+    }
+
+    /// Records may have followed the end of the log.
+    pub(crate) fn mark_incomplete(&self, why: &str) {
+        let mut state = self.state.borrow_mut();
+        tracing::error!(
+            partition = %format_args!("{}-{}", self.topic, self.id.partition),
+            log_end_offset = state.log_end.0, "the end of the log is lost: {why}"
+        );
+        state.damage_changed(|damage| damage.is_incomplete = true);
+    }
+}

@@ -1,0 +1,377 @@
+//! Rewrites a damaged segment from its own intact batches and those of other replicas. See [`damage`](super::damage) for the terms.
+//!
+//! The new file replaces the old one as a compacted segment does. A corrupt file keeps a hard link, `<base offset>.log.damaged`, until the
+//! replica is whole again.
+
+use crate::{
+    data_dir::FormatVersion,
+    disk::{DELETED_ENDING, Disk},
+    error::StorageError,
+    partition::{
+        cleaner::{Output, swap::NewSegment},
+        damaged_files::DAMAGED_ENDING,
+        error::ReadError,
+        intact::{IntactBatches, Stretch},
+        log::{LogInner, PartitionLog},
+        producer_state::{BatchKind, ProducerBatch},
+        segment::SegmentMeta,
+    },
+    store::{ShardStore, shared::add},
+    types::Offset,
+};
+use bytes::Bytes;
+use protocol::records::{BatchView, iter_batches};
+use std::{ops::Range, rc::Rc};
+
+const WRITE_BYTES: usize = 256 << 10;
+
+/// What other replicas have at an offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fetched {
+    /// All batches that there are below `next_offset`; none where compaction or retention has removed them.
+    Records {
+        /// Whole batches.
+        batches: Bytes,
+        /// Where to go on.
+        next_offset: Offset,
+    },
+    /// No reachable replica has the records below `until`.
+    Unavailable {
+        /// Where to go on.
+        until: Offset,
+    },
+}
+
+/// The other replicas of a partition. The source makes sure that they have this log's history.
+#[allow(async_fn_in_trait, reason = "sources belong to one executor; no caller wants a Send bound")]
+pub trait RecordSource {
+    /// The first records of `offsets`, from any replica.
+    async fn fetch(&self, offsets: Range<Offset>) -> Fetched;
+
+    /// The same, from a leader that is not damaged.
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched;
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// Repairs as much of a log as `source` allows at present. Does nothing before format version 2, which records what is missing.
+    ///
+    /// # Errors
+    /// The log is not available, or there is no space for a new segment. What was repaired stays so.
+    pub async fn repair(&self, log: &PartitionLog<D>, source: &impl RecordSource) -> Result<(), ReadError> {
+        if self.format_version() < FormatVersion::V2 {
+            return Ok(());
+        }
+        let log = &log.inner;
+        if log.state.borrow().corrupt_segments > 0 {
+            // A restart must not forget it.
+            self.checkpoint_log(log, |_| {}).await?;
+        }
+        let mut from = Offset::ZERO;
+        while let Some((segment, offsets)) = log.next_damaged(from) {
+            from = offsets.end.max(offsets.start.next());
+            if segment.is_corrupt || log.has_source_for(offsets, source).await {
+                self.rewrite(log, segment.base_offset, source, false).await?;
+            }
+        }
+        self.align(log, source).await
+    }
+
+    /// Replaces the segments of a mixed log with the leader's records, in order, once nothing else is wrong with it.
+    async fn align(&self, log: &Rc<LogInner<D>>, source: &impl RecordSource) -> Result<(), ReadError> {
+        let mixed_below = log.state.borrow().damage.mixed_below;
+        if mixed_below == Offset::ZERO || log.next_damaged(Offset::ZERO).is_some() {
+            return Ok(());
+        }
+        let mut from = Offset::ZERO;
+        loop {
+            let next = log
+                .state
+                .borrow()
+                .segment_ranges()
+                .find(|(segment, _)| (from..mixed_below).contains(&segment.base_offset));
+            let Some((segment, offsets)) = next.filter(|(_, offsets)| !offsets.is_empty()) else { break };
+            from = offsets.end;
+            let is_available = matches!(source.fetch_from_leader(offsets).await, Fetched::Records { .. });
+            if !is_available || !self.rewrite(log, segment.base_offset, source, true).await? {
+                return Ok(());
+            }
+        }
+        self.keep_mixed(&PartitionLog { inner: log.clone() }).await
+    }
+
+    /// Accepts a mixed log as it is, because it has become the one that the other replicas follow.
+    ///
+    /// # Errors
+    /// The checkpoint cannot be written.
+    pub async fn keep_mixed(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
+        self.checkpoint_log(&log.inner, |state| {
+            state.damage_changed(|damage| damage.mixed_below = Offset::ZERO)
+        })
+        .await
+    }
+
+    /// Rewrites one segment: its missing parts from `source`, or with `is_replaced` all of it from the leader. False: nothing has changed.
+    async fn rewrite(
+        &self,
+        log: &Rc<LogInner<D>>,
+        base_offset: Offset,
+        source: &impl RecordSource,
+        is_replaced: bool,
+    ) -> Result<bool, ReadError> {
+        let path = log.segment_file(base_offset, &format!("log.repair{DELETED_ENDING}"));
+        let (mut rewrite, segment, offsets, truncations) = {
+            let _lock = self.shared.maintenance.lock().await;
+            log.close_if_active(base_offset).await?;
+            let (found, truncations, interval) = {
+                let state = log.state.borrow();
+                let found = state.segment_ranges().find(|(segment, _)| segment.base_offset == base_offset);
+                (found, state.truncations, state.config.index_interval_bytes)
+            };
+            let Some((segment, offsets)) = found else { return Ok(false) };
+            self.shared.check_space_for_copy(segment.size)?;
+            let output = Output::create(&self.shared.disk, &path, base_offset, interval, WRITE_BYTES).await?;
+            (Rewrite::new(log, output, offsets.clone()), segment, offsets, truncations)
+        };
+        let swapped = async {
+            let is_complete = match is_replaced {
+                true => rewrite.copy_leader(source).await?,
+                false => rewrite.merge(&segment, source).await?,
+            };
+            if !is_complete {
+                return Ok(false);
+            }
+            let Rewrite { output, outcome, has_abort_marker, .. } = rewrite;
+            let (new, index) = output.finish(&self.shared.gates.writes).await?;
+            let mut new =
+                SegmentMeta { created_ms: segment.created_ms, modified_ms: segment.modified_ms, ..new };
+            if new.needs_modification_time() {
+                self.shared.disk.set_modified(&path, new.modified_ms).await?;
+            }
+            // A transaction index that is left out is rebuilt when it is needed.
+            let keeps_index = segment.has_aborted && !is_replaced && !outcome.is_mixed;
+            let aborted = if keeps_index { log.read_aborted(&segment, offsets.end).await? } else { None };
+            new.has_aborted = has_abort_marker || segment.has_aborted && !outcome.missing.is_empty();
+            let content = NewSegment {
+                path: path.clone(),
+                segment: new,
+                index,
+                aborted: aborted.unwrap_or_default(),
+                repair: Some(outcome),
+            };
+            Ok::<_, ReadError>(
+                log.replace_segments(self, &[segment], offsets.end, truncations, content).await?,
+            )
+        };
+        let swapped = swapped.await;
+        if !matches!(swapped, Ok(true)) {
+            // What stays after a failure goes with the next start.
+            let _ = self.shared.disk.remove(&path).await;
+            return swapped;
+        }
+        add(&self.shared.counters.repaired_segments, 1);
+        let missing: Vec<_> =
+            log.state.borrow().damage.within(offsets).map(|range| range.start.0..=range.end.0 - 1).collect();
+        let partition = format!("{}-{}", log.topic, log.id.partition);
+        match missing.is_empty() {
+            true => tracing::info!(partition, base_offset = base_offset.0, "segment repaired"),
+            false => {
+                tracing::error!(partition, offsets = ?missing, "records are missing, and no reachable replica has them; see 'brokerctl log repair'")
+            }
+        }
+        self.checkpoint_log(log, |_| {}).await.map(|()| true)
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    /// The first segment from `from` on that is corrupt or has missing records.
+    fn next_damaged(&self, from: Offset) -> Option<(SegmentMeta, Range<Offset>)> {
+        let state = self.state.borrow();
+        let mut later = state.segment_ranges().filter(|(segment, _)| segment.base_offset >= from);
+        later.find(|(segment, offsets)| {
+            segment.is_corrupt || state.damage.within(offsets.clone()).next().is_some()
+        })
+    }
+
+    /// Whether `source` has any of the records that are missing within `offsets`.
+    async fn has_source_for(&self, offsets: Range<Offset>, source: &impl RecordSource) -> bool {
+        let missing: Vec<_> = self.state.borrow().damage.within(offsets).collect();
+        for mut range in missing {
+            range.start = range.start.max(self.state.borrow().log_start);
+            if range.is_empty() {
+                return true;
+            }
+            while !range.is_empty() {
+                match source.fetch(range.clone()).await {
+                    Fetched::Records { .. } => return true,
+                    Fetched::Unavailable { until } => range.start = until.max(range.start.next()),
+                }
+            }
+        }
+        false
+    }
+
+    /// Closes the segment if it is the active one. The caller holds the maintenance lock.
+    async fn close_if_active(&self, base_offset: Offset) -> Result<(), ReadError> {
+        let _writing = self.writing().await;
+        self.shared.check_writable(true)?;
+        self.state.borrow().check_available()?;
+        self.restore_file(base_offset).await?;
+        if self.state.borrow().is_active(base_offset) && self.state.borrow().written_end > base_offset {
+            self.roll().await.inspect_err(|error| self.shared.note_flush_error(error))?;
+        }
+        Ok(())
+    }
+}
+
+/// What a rewritten segment changes about the log's damage.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RepairOutcome {
+    /// What the old file lacks of the segment's offsets.
+    pub lacked: Vec<Range<Offset>>,
+    /// What the new one lacks.
+    pub missing: Vec<Range<Offset>>,
+    /// The end of the last gap that is not damage.
+    pub gaps_below: Offset,
+    /// It has records of another replica, and either may have been compacted.
+    pub is_mixed: bool,
+}
+
+/// A segment that is being rewritten.
+struct Rewrite<'a, D: Disk> {
+    log: &'a LogInner<D>,
+    output: Output<D>,
+    /// The segment's offsets that are still to be dealt with.
+    rest: Range<Offset>,
+    outcome: RepairOutcome,
+    has_abort_marker: bool,
+}
+
+impl<'a, D: Disk> Rewrite<'a, D> {
+    fn new(log: &'a LogInner<D>, output: Output<D>, offsets: Range<Offset>) -> Self {
+        Rewrite { log, output, rest: offsets, outcome: RepairOutcome::default(), has_abort_marker: false }
+    }
+
+    /// Copies the intact batches, and fetches what lies between them. False: the log has changed meanwhile.
+    async fn merge(&mut self, segment: &SegmentMeta, source: &impl RecordSource) -> Result<bool, ReadError> {
+        let log = self.log;
+        let mut local = IntactBatches::open(log, segment, self.rest.clone()).await?;
+        let (mut follows_damage, mut has_damage) = (false, false);
+        loop {
+            if !log.has_segment(segment) || log.shared.switches.closing.get() {
+                return Ok(false);
+            }
+            match local.next().await? {
+                Stretch::Batches(bytes) => {
+                    for batch in iter_batches(&bytes).flatten() {
+                        self.fill(Offset(batch.base_offset()), std::mem::take(&mut follows_damage), source)
+                            .await?;
+                        self.add(&batch).await?;
+                    }
+                }
+                Stretch::Damage(..) => (follows_damage, has_damage) = (true, true),
+                Stretch::End => break,
+            }
+        }
+        self.fill(self.rest.end, follows_damage, source).await?;
+        if has_damage && local.has_file() {
+            log.keep_as(segment.base_offset, DAMAGED_ENDING).await;
+        }
+        Ok(true)
+    }
+
+    /// Fetches what the segment lacks below `end`: everything if damage precedes, and otherwise what was missing before.
+    async fn fill(
+        &mut self,
+        end: Offset,
+        follows_damage: bool,
+        source: &impl RecordSource,
+    ) -> Result<(), ReadError> {
+        let gap = self.rest.start..end;
+        if gap.is_empty() {
+            return Ok(());
+        }
+        let (wanted, log_start, is_compacted) = {
+            let state = self.log.state.borrow();
+            let wanted: Vec<_> =
+                if follows_damage { vec![gap.clone()] } else { state.damage.within(gap.clone()).collect() };
+            (wanted, state.log_start, state.config.cleanup_compact)
+        };
+        for range in wanted {
+            self.outcome.lacked.push(range.clone());
+            // Deleted records need no repair, and other replicas may not have them any more.
+            let mut from = range.start.max(log_start).min(range.end);
+            self.skip_to(range.start);
+            while from < range.end {
+                let fetched = source.fetch(from..range.end).await;
+                let until = match self.add_fetched(&fetched, from..range.end).await? {
+                    true => {
+                        self.outcome.is_mixed |= is_compacted;
+                        from = self.rest.start;
+                        continue;
+                    }
+                    false => match fetched {
+                        Fetched::Unavailable { until } => until.clamp(from.next(), range.end),
+                        Fetched::Records { .. } => range.end,
+                    },
+                };
+                self.outcome.missing.push(self.rest.start..until);
+                (self.rest.start, from) = (until, until);
+            }
+        }
+        self.skip_to(end);
+        Ok(())
+    }
+
+    /// Fetches all of the segment's offsets from the leader. False: it does not have them at present.
+    async fn copy_leader(&mut self, source: &impl RecordSource) -> Result<bool, ReadError> {
+        while !self.rest.is_empty() {
+            let fetched = source.fetch_from_leader(self.rest.clone()).await;
+            if !self.add_fetched(&fetched, self.rest.clone()).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds what was fetched for `asked`. False: there is nothing, or it does not fit.
+    async fn add_fetched(&mut self, fetched: &Fetched, asked: Range<Offset>) -> Result<bool, ReadError> {
+        let Fetched::Records { batches, next_offset } = fetched else { return Ok(false) };
+        let Ok(batches) = iter_batches(batches).collect::<Result<Vec<_>, _>>() else { return Ok(false) };
+        let mut end = self.rest.start;
+        let fit = batches.iter().all(|batch| {
+            let follows = Offset(batch.base_offset()) >= end && batch.last_offset_delta() >= 0;
+            end = Offset(batch.next_offset());
+            follows && batch.check_crc().is_ok()
+        });
+        if !fit || *next_offset <= asked.start || !(end..=asked.end).contains(next_offset) {
+            return Ok(false);
+        }
+        for batch in &batches {
+            self.add(batch).await?;
+        }
+        self.skip_to(*next_offset);
+        Ok(true)
+    }
+
+    /// Leaves a gap that is not damage.
+    fn skip_to(&mut self, offset: Offset) {
+        if offset > self.rest.start {
+            (self.rest.start, self.outcome.gaps_below) = (offset, offset);
+        }
+    }
+
+    async fn add(&mut self, batch: &BatchView<'_>) -> Result<(), ReadError> {
+        if self.output.size() + batch.size() as u64 > i32::MAX as u64 {
+            let path = self.log.directory();
+            let what = "the repaired segment would exceed 2 GiB".to_owned();
+            return Err(
+                StorageError::Corrupt { path, position: 0, what, partitions: vec![self.log.id] }.into()
+            );
+        }
+        self.skip_to(Offset(batch.base_offset()));
+        self.rest.start = Offset(batch.next_offset());
+        self.has_abort_marker |= ProducerBatch::of(batch)
+            .is_some_and(|batch| matches!(batch.kind, BatchKind::Marker(marker) if !marker.committed));
+        Ok(self.output.add_batch(batch, &self.log.shared.gates.writes).await?)
+    }
+}

@@ -1,0 +1,63 @@
+//! Verifies segments that nobody is reading.
+
+use crate::{
+    disk::Disk,
+    partition::{
+        error::ReadError,
+        intact::{IntactBatches, Stretch},
+        log::PartitionLog,
+    },
+    store::shared::add,
+    types::Offset,
+};
+
+impl<D: Disk> PartitionLog<D> {
+    /// Verifies the first segment that begins at or after `from`, with its transaction index, and marks it as corrupt if it is. `pace` is
+    /// awaited with the size of each read. Returns where to go on; `None` if there is no such segment.
+    ///
+    /// # Errors
+    /// The log is not available, or a file cannot be opened.
+    pub async fn verify_segment(
+        &self,
+        from: Offset,
+        pace: impl AsyncFn(usize),
+    ) -> Result<Option<Offset>, ReadError> {
+        let log = &*self.inner;
+        loop {
+            log.swap_over().await;
+            let (found, swaps) = {
+                let state = log.state.borrow();
+                state.check_available()?;
+                (state.segment_ranges().find(|(segment, _)| segment.base_offset >= from), state.swaps)
+            };
+            let Some((segment, offsets)) = found else { return Ok(None) };
+            let is_current =
+                || !log.was_disturbed(swaps) && log.has_segment(&segment) && log.state.borrow().is_online();
+            let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
+            let problem = loop {
+                match batches.next().await? {
+                    Stretch::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
+                        add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
+                        pace(bytes.len()).await;
+                    }
+                    Stretch::Damage(position, what) => break Some(log.damaged(&segment, position, what)),
+                    _ => break None,
+                }
+            };
+            // What looks like damage may be a truncation, or a file that was replaced or recycled meanwhile.
+            if problem.is_some() && log.was_disturbed(swaps) {
+                continue;
+            }
+            let is_closed = !log.state.borrow().is_active(segment.base_offset);
+            match problem.filter(|_| is_current()) {
+                Some(problem) => log.mark_corrupt(segment.base_offset, &problem),
+                // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its repair.
+                None if is_current() && is_closed && segment.has_aborted => {
+                    drop(log.load_aborted(&segment, offsets.end).await)
+                }
+                None => {}
+            }
+            return Ok(Some(segment.base_offset.next()));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! What changes a log's state when damage is found, repaired or accepted.
+
+use super::LogState;
+use crate::{
+    partition::{damage::Damage, repair::RepairOutcome, segment::SegmentMeta},
+    types::Offset,
+};
+use std::ops::Range;
+
+impl LogState {
+    /// From now on its checkpoints say which files it must have, or do not.
+    pub fn format_changed(&mut self, records_integrity: bool) {
+        self.log.records_integrity = records_integrity;
+    }
+
+    /// Something about a segment's integrity was found out, if the log still has it.
+    pub fn segment_flagged(&mut self, base_offset: Offset, flag: impl FnOnce(&mut SegmentMeta)) {
+        if let Ok(at) = self.log.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) {
+            flag(&mut self.log.segments[at]);
+            self.segments_changed();
+        }
+    }
+
+    /// Segments have come, gone or changed. Damage outside them is forgotten.
+    pub(super) fn segments_changed(&mut self) {
+        let log = &mut self.log;
+        log.corrupt_segments = log.segments.iter().filter(|segment| segment.is_corrupt).count();
+        if let Some(first) = log.segments.first() {
+            log.damage.remove(Offset::ZERO..first.base_offset);
+        }
+    }
+
+    /// The damage is another.
+    pub fn damage_changed(&mut self, change: impl FnOnce(&mut Damage)) {
+        change(&mut self.log.damage);
+    }
+
+    /// The directory has files that were set aside for a repair, or has none any more.
+    pub fn damaged_files_changed(&mut self, has_some: bool) {
+        self.log.has_damaged_files = has_some;
+    }
+
+    /// The log may have gaps below this offset.
+    pub fn gaps_allowed(&mut self, below: Offset) {
+        self.log.gaps_below = self.log.gaps_below.max(below);
+    }
+
+    /// A rewritten segment, which ends at `end`, is about to replace a damaged one. From now on the state is true of either.
+    pub fn repair_announced(&mut self, outcome: &RepairOutcome, end: Offset) {
+        self.gaps_allowed(outcome.gaps_below);
+        let log = &mut self.log;
+        outcome.lacked.iter().for_each(|range| log.damage.add(range.clone()));
+        if outcome.is_mixed {
+            log.damage.mixed_below = log.damage.mixed_below.max(log.gaps_below).max(end);
+            log.clean_end = Offset::ZERO;
+        }
+    }
+
+    /// It has replaced the segment with these offsets.
+    pub fn repaired(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
+        let log = &mut self.log;
+        log.damage.remove(offsets);
+        outcome.missing.iter().for_each(|range| log.damage.add(range.clone()));
+        // A compaction that began before has read the damaged log.
+        log.truncations += 1;
+        log.uncleanable = None;
+        log.waiters.wake_all();
+    }
+
+    /// The missing records within `lost` are given up.
+    pub fn loss_accepted(&mut self, lost: Range<Offset>) {
+        let end = self.log.damage.within(lost.clone()).last().map(|last| last.end);
+        self.gaps_allowed(end.unwrap_or_default());
+        self.log.damage.remove(lost);
+        self.log.waiters.wake_all();
+    }
+}

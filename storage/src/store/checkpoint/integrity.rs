@@ -1,0 +1,89 @@
+//! What a checkpoint says, from format version 2 on, about the files that a log must have and about its damage.
+//!
+//! ```text
+//! integrity = gaps below i64, mixed below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
+//!             missing u32 × {first offset i64, end offset i64},
+//!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32]}
+//! ```
+//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so neither its presence nor its size is certain)
+//! and 8 (the checksum follows).
+
+use super::{Reader, Unreadable};
+use crate::{
+    partition::{damage::Damage, segment::SegmentMeta},
+    types::Offset,
+};
+
+const INCOMPLETE: u8 = 1;
+const HAS_ABORTED: u8 = 1;
+const CORRUPT: u8 = 2;
+const BEING_REPLACED: u8 = 4;
+const HAS_CHECKSUM: u8 = 8;
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Integrity {
+    /// From here on every offset has a record, unless it is missing.
+    pub gaps_below: Offset,
+    pub damage: Damage,
+    pub is_active_corrupt: bool,
+    pub closed: Vec<SegmentMeta>,
+}
+
+impl Integrity {
+    /// Of a log with these segments.
+    pub fn new(segments: &[SegmentMeta], gaps_below: Offset, damage: Damage) -> Self {
+        let (active, closed) = segments.split_last().unzip();
+        let is_active_corrupt = active.is_some_and(|active| active.is_corrupt);
+        Integrity { gaps_below, damage, is_active_corrupt, closed: closed.unwrap_or_default().to_vec() }
+    }
+
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        out.extend(self.gaps_below.0.to_le_bytes());
+        out.extend(self.damage.mixed_below.0.to_le_bytes());
+        out.push(flag(self.damage.is_incomplete, INCOMPLETE) | flag(self.is_active_corrupt, CORRUPT));
+        out.extend((self.damage.missing.len() as u32).to_le_bytes());
+        out.extend(
+            self.damage
+                .missing
+                .iter()
+                .flat_map(|range| [range.start, range.end])
+                .flat_map(|at| at.0.to_le_bytes()),
+        );
+        out.extend((self.closed.len() as u32).to_le_bytes());
+        for segment in &self.closed {
+            out.extend(segment.base_offset.0.to_le_bytes());
+            out.extend(segment.size.to_le_bytes());
+            out.push(
+                flag(segment.has_aborted, HAS_ABORTED)
+                    | flag(segment.is_corrupt, CORRUPT)
+                    | flag(segment.is_being_replaced, BEING_REPLACED)
+                    | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM),
+            );
+            out.extend(segment.aborted_crc.into_iter().flat_map(u32::to_le_bytes));
+        }
+    }
+
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, Unreadable> {
+        let (gaps_below, mixed_below, flags) = (Offset(r.i64()?), Offset(r.i64()?), r.u8()?);
+        let mut damage = Damage { missing: Vec::new(), mixed_below, is_incomplete: flags & INCOMPLETE != 0 };
+        for _ in 0..r.u32()? {
+            damage.add(Offset(r.i64()?)..Offset(r.i64()?));
+        }
+        let mut closed = Vec::new();
+        for _ in 0..r.u32()? {
+            let (base_offset, size, flags) = (Offset(r.i64()?), r.i64()? as u64, r.u8()?);
+            closed.push(SegmentMeta {
+                size,
+                max_timestamp: None,
+                has_aborted: flags & HAS_ABORTED != 0,
+                is_corrupt: flags & CORRUPT != 0,
+                is_being_replaced: flags & BEING_REPLACED != 0,
+                aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.u32()?) } else { None },
+                ..SegmentMeta::new(base_offset)
+            });
+        }
+        Ok(Integrity { gaps_below, damage, is_active_corrupt: flags & CORRUPT != 0, closed })
+    }
+}

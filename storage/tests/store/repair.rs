@@ -1,0 +1,260 @@
+//! Damaged segments: detection, and repair from another replica.
+
+use crate::harness::*;
+use bytes::Bytes;
+use protocol::records::{BatchOptions, iter_batches};
+use std::{ops::Range, path::PathBuf, rc::Rc};
+use storage::{
+    Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
+    data_dir::FormatVersion,
+    disk::{Disk, DiskFile, OpenMode, SimDisk, sim::Survival},
+    partition::{Fetched, RecordSource},
+};
+
+const BATCHES: i64 = 40;
+
+/// Another replica, which has these batches except those within `lacking`.
+struct Peer {
+    content: Vec<u8>,
+    lacking: Range<i64>,
+}
+
+impl RecordSource for Peer {
+    async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
+        if self.lacking.contains(&offsets.start.0) {
+            return Fetched::Unavailable { until: Offset(self.lacking.end) };
+        }
+        let batch = iter_batches(&self.content)
+            .flatten()
+            .find(|batch| batch.base_offset() == offsets.start.0)
+            .unwrap();
+        Fetched::Records {
+            batches: Bytes::copy_from_slice(batch.bytes()),
+            next_offset: Offset(batch.next_offset()),
+        }
+    }
+
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched {
+        self.fetch(offsets).await
+    }
+}
+
+fn wanted() -> Vec<PartitionSpec> {
+    vec![spec(0, &Rc::new(small_log_config()))]
+}
+
+fn open(disk: &SimDisk) -> (Run, PartitionLog<SimDisk>) {
+    let run = Run::open(disk, small_store_config(0, 1), wanted()).unwrap();
+    let log = run.log(&wanted()[0]);
+    (run, log)
+}
+
+/// A stopped store with one record at each offset, and an intact peer.
+fn stopped() -> (SimDisk, Peer) {
+    let disk = SimDisk::new(1);
+    let (mut run, log) = Run::open_cold(&disk, &small_store_config(0, 1), &wanted(), BATCHES as u64);
+    let content = run.read_all(&log, Offset::ZERO, 1 << 20);
+    run.shutdown();
+    (disk, Peer { content, lacking: 0..0 })
+}
+
+fn segments(disk: &SimDisk) -> Vec<PathBuf> {
+    disk.files().into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "log")).collect()
+}
+
+fn remove(disk: &SimDisk, path: &std::path::Path) {
+    futures::executor::block_on(disk.remove(path)).unwrap();
+}
+
+fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
+    let mut from = Some(Offset::ZERO);
+    while let Some(at) = from {
+        from = run.pool.run_until(log.verify_segment(at, async |_| ())).unwrap();
+    }
+}
+
+/// Reads each offset: it is served as it was written, or not at all. Returns those that are not.
+fn unreadable(run: &mut Run, log: &PartitionLog<SimDisk>, content: &[u8]) -> Vec<i64> {
+    let mut failed = Vec::new();
+    for batch in iter_batches(content).flatten() {
+        match run.pool.run_until(log.read(Offset(batch.base_offset()), Offset(BATCHES), 1, true)) {
+            Ok(read) => assert!(read.slices.concat() == batch.bytes(), "offset {}", batch.base_offset()),
+            Err(_) => failed.push(batch.base_offset()),
+        }
+    }
+    failed
+}
+
+fn repairs_fully(disk: &SimDisk, peer: &Peer, context: &str) {
+    let (mut run, log) = open(disk);
+    assert!(!unreadable(&mut run, &log, &peer.content).is_empty() && log.is_damaged(), "{context}");
+    run.append_durably(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW));
+    scrub(&mut run, &log);
+    run.pool.run_until(run.store.repair(&log, peer)).unwrap();
+    assert_eq!(log.damage(), Default::default(), "{context}");
+    drop(run);
+    let (mut run, log) = open(&disk.crash(Survival::AnySubset, 1));
+    scrub(&mut run, &log);
+    assert_eq!((unreadable(&mut run, &log, &peer.content), log.is_damaged()), (vec![], false), "{context}");
+    assert_eq!(log.offsets().log_end_offset, Offset(BATCHES + 1));
+}
+
+#[test]
+fn a_flipped_byte_is_never_served_and_costs_only_its_batch() {
+    let (intact, peer) = stopped();
+    let size = peer.content.len() as u64 / BATCHES as u64;
+    // Every byte of a header, and some of the records: in the first, a middle and the last batch of a segment.
+    for (batch, byte) in
+        [0, 3, 6].into_iter().flat_map(|batch| (0..64).chain([size - 1]).map(move |byte| (batch, byte)))
+    {
+        let disk = intact.crash(Survival::Everything, 1);
+        disk.corrupt(&segments(&disk)[1], batch * size + byte, 1 << (byte % 8));
+        let context = format!("batch {batch}, byte {byte}");
+        repairs_fully(&disk.crash(Survival::Everything, 1), &peer, &context);
+
+        let (mut run, log) = open(&disk.crash(Survival::Everything, 1));
+        scrub(&mut run, &log);
+        run.pool
+            .run_until(run.store.repair(&log, &Peer { content: Vec::new(), lacking: 0..BATCHES }))
+            .unwrap();
+        assert_eq!(unreadable(&mut run, &log, &peer.content), [7 + batch as i64], "{context}");
+    }
+}
+
+#[test]
+fn files_that_are_gone_or_truncated_are_found_at_the_start_and_repaired() {
+    let (intact, peer) = stopped();
+    let size = peer.content.len() as u64 / BATCHES as u64;
+    for path in segments(&intact) {
+        for length in [None, Some(0), Some(size), Some(size + 100)] {
+            let disk = intact.crash(Survival::Everything, 1);
+            match length {
+                None => remove(&disk, &path),
+                Some(length) => futures::executor::block_on(async {
+                    disk.open(&path, OpenMode::WRITE).await.unwrap().truncate(length).await.unwrap();
+                }),
+            }
+            assert!(open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
+            repairs_fully(
+                &disk.crash(Survival::Everything, 1),
+                &peer,
+                &format!("{} {length:?}", path.display()),
+            );
+        }
+    }
+    let intact = intact.crash(Survival::Everything, 1);
+    intact
+        .files()
+        .iter()
+        .filter(|path| path.starts_with("/data/topics"))
+        .for_each(|path| remove(&intact, path));
+    repairs_fully(&intact, &peer, "all files");
+}
+
+#[test]
+fn records_that_no_replica_has_stay_missing_until_their_loss_is_accepted() {
+    let (disk, peer) = stopped();
+    remove(&disk, &segments(&disk)[0]);
+    let peer = Peer { lacking: 2..4, ..peer };
+    let (mut run, log) = open(&disk);
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    run.shutdown();
+    let (mut run, log) = open(&disk);
+    assert_eq!(unreadable(&mut run, &log, &peer.content), [2, 3]);
+    let error = run.try_read_all(&log, Offset::ZERO, 1 << 20).unwrap_err();
+    assert!(matches!(error, ReadError::Missing { first: Offset(2), last: Offset(3) }), "{error}");
+    run.pool.run_until(run.store.accept_missing(&log, Offset(2)..Offset(4))).unwrap();
+    scrub(&mut run, &log);
+    assert!(!log.is_damaged());
+    assert_eq!(iter_batches(&run.read_all(&log, Offset::ZERO, 3000)).count(), BATCHES as usize - 2);
+}
+
+#[test]
+fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
+    let (damaged, peer) = stopped();
+    let paths = segments(&damaged);
+    damaged.corrupt(&paths[1], 5000, 1);
+    remove(&damaged, paths.last().unwrap());
+    for operations in 1.. {
+        let disk = damaged.crash(Survival::Everything, 1);
+        let (mut run, log) = open(&disk);
+        scrub(&mut run, &log);
+        disk.crash_at(disk.operations() + operations);
+        let was_interrupted = run.pool.run_until(run.store.repair(&log, &peer)).is_err();
+        drop(run);
+        let (mut run, log) = open(&disk.crash(Survival::AnySubset, operations));
+        unreadable(&mut run, &log, &peer.content);
+        scrub(&mut run, &log);
+        run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+        assert!(run.read_all(&log, Offset::ZERO, 3000) == peer.content && !log.is_damaged(), "{operations}");
+        if !was_interrupted {
+            return assert!(operations > 20, "the repair was interrupted at many points");
+        }
+    }
+}
+
+/// A killed store with ten batches in segments and ten in the journal, and all of them.
+fn killed(config: &StoreConfig) -> (SimDisk, Vec<u8>) {
+    let disk = SimDisk::new(1);
+    let (mut run, log) = Run::open_cold(&disk, config, &wanted(), 10);
+    for value in 0..10 {
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 100, NOW));
+    }
+    let content = run.read_all(&log, Offset::ZERO, 1 << 20);
+    (disk.crash(Survival::Everything, 1), content)
+}
+
+#[test]
+fn a_start_with_a_log_offline_discards_nothing_of_it() {
+    let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
+    let (disk, content) = killed(&config);
+    let (active, elsewhere) = (segments(&disk).pop().unwrap(), PathBuf::from("/data/elsewhere"));
+    futures::executor::block_on(disk.rename(&active, &elsewhere)).unwrap();
+    let run = Run::open(&disk, config.clone(), wanted()).unwrap();
+    assert_eq!(run.report.offline.len(), 1);
+    run.shutdown();
+    futures::executor::block_on(disk.rename(&elsewhere, &active)).unwrap();
+    for _ in 0..2 {
+        let mut run = Run::open(&disk, config.clone(), wanted()).unwrap();
+        let log = run.log(&wanted()[0]);
+        assert!(run.read_all(&log, Offset::ZERO, 3000) == content);
+        run.shutdown();
+    }
+}
+
+#[test]
+fn a_lost_metadata_file_is_written_again() {
+    let (disk, content) = killed(&small_store_config(0, 1));
+    remove(&disk, &segments(&disk)[0].with_file_name("partition.metadata"));
+    let (mut run, log) = open(&disk);
+    assert!(run.read_all(&log, Offset::ZERO, 3000) == content && !log.is_damaged());
+}
+
+#[test]
+fn a_log_with_a_corrupt_journal_commit_serves_nothing_until_the_rest_is_salvaged() {
+    let mut config = StoreConfig { cache_bytes: 8 << 20, ..small_store_config(0, 1) };
+    config.journal.file_bytes = 1 << 20;
+    let (disk, content) = killed(&config);
+    let lost = iter_batches(&content).flatten().nth(13).unwrap();
+    for path in disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "journal"))
+    {
+        if let Some(at) =
+            disk.content(path).unwrap().windows(lost.size()).position(|bytes| bytes == lost.bytes())
+        {
+            disk.corrupt(path, at as u64 + 80, 1);
+        }
+    }
+    open(&disk).0.shutdown();
+    let (mut run, log) = open(&disk);
+    assert!(log.damage().is_incomplete && run.try_read_all(&log, Offset::ZERO, 3000).is_err());
+    assert!(append(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW)).is_err());
+    assert_eq!(run.pool.run_until(log.first_salvaged_offset()).unwrap(), Some(Offset(14)));
+    run.pool.run_until(run.store.accept_incomplete(&log, WallClockMs(NOW))).unwrap();
+    run.shutdown();
+    let (mut run, log) = open(&disk);
+    let offsets: Vec<i64> = iter_batches(&run.read_all(&log, Offset::ZERO, 3000))
+        .flatten()
+        .map(|batch| batch.base_offset())
+        .collect();
+    assert_eq!(offsets, (0..20).filter(|offset| *offset != 13).collect::<Vec<_>>());
+}
