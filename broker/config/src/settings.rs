@@ -186,6 +186,10 @@ settings! {
     /// Time window for segment recycling. A partition keeps as many deleted segment files as it filled within
     /// this window and reuses them for new segments, which is faster than creating files. 0 disables recycling.
     log_segment_recycle_ms: u64 = 300_000;
+    /// Rate at which the broker verifies its segments in the background, in bytes per second. 0 disables the scrub.
+    log_scrub_bytes_per_second: ByteSize = ByteSize(8 << 20);
+    /// Pause between two passes of the scrub. The first pass starts after this time or 10 minutes, whichever is shorter.
+    log_scrub_interval_ms: u64 = 86_400_000;
 
     /// Enable compaction of topics with `cleanup.policy=compact`. (Kafka: `log.cleaner.enable`)
     log_cleaner_enable as "log.cleaner.enable": bool = true;

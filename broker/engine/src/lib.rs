@@ -11,7 +11,8 @@
 //! - `transactions`, `znodes`: the transaction coordinator and the znode tree;
 //! - `metadata`: applies committed metadata to a shard's image, logs, replicas and coordinators;
 //! - `logs`: opens, maintains and compacts a shard's logs;
-//! - `controller`: the metadata quorum, the active controller and broker registration.
+//! - `controller`: the metadata quorum, the active controller and broker registration;
+//! - `repair`: reports damaged replicas and repairs them from the others.
 
 pub mod controller;
 pub mod coordinators;
@@ -21,6 +22,7 @@ pub mod logs;
 pub mod metadata;
 pub mod metrics;
 pub mod node;
+pub mod repair;
 pub mod replication;
 pub mod transactions;
 pub mod znodes;

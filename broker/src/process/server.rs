@@ -26,6 +26,7 @@ use broker_engine::links::asking::AskedNodes;
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::{BrokerInfo, Error};
+use broker_engine::repair;
 use broker_engine::transactions::config::transaction_config_within;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
@@ -481,6 +482,7 @@ impl ShardTask {
         peers::serve(&shard);
         api::operator_links::serve(&shard);
         relay::serve(&shard);
+        repair::start(&shard).await;
         replication::open(&shard);
         controller::start::follow(&shard).await;
         let mut accepting = Vec::new();

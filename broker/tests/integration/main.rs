@@ -32,6 +32,7 @@ mod process;
 mod protocol_docs;
 mod quotas;
 mod records;
+mod repair;
 mod replication;
 mod resilience;
 mod security;

@@ -445,6 +445,9 @@ fn cases() -> Vec<Case> {
             }],
             ..Default::default()
         };
+        DescribeLogDamage 0 [Cluster Describe "kafka-cluster"] describe_log_damage::DescribeLogDamageRequest::default();
+        VerifyLog 0 [Cluster Alter "kafka-cluster"] verify_log::VerifyLogRequest { topic: "t".into(), ..Default::default() };
+        AcceptLogLoss 0 [Cluster Alter "kafka-cluster"] accept_log_loss::AcceptLogLossRequest { topic: "t".into(), ..Default::default() };
     }
 }
 

@@ -30,6 +30,9 @@
 //! Version 1 of the kinds 5, 7 and 8 is written when a partition has something that version 0 has no room for:
 //! partition      := as in version 0 | list of eligible leader replica i32 | list of last known eligible leader replica i32
 //!                   | list of adding replica i32 | list of removing replica i32 | last_unclean_epoch i32 (-1 = none)
+//!
+//! Version 2 is written when a partition has damaged replicas, which needs format version 2:
+//! partition      := as in version 1 | list of damaged replica i32
 //! ```
 //!
 //! A reader refuses entry versions, kinds and record versions that it does not know: silently skipping a change would give an image
@@ -45,8 +48,10 @@ use crate::types::{BrokerId, LeaderEpoch, PartitionId};
 
 /// Version of an entry's framing that [`encode_entry`] writes.
 pub const ENTRY_VERSION: u8 = 1;
-/// Version of a record that holds partitions with all their state.
+/// Version of a record that holds partitions with eligible leaders and reassignments.
 const WHOLE_PARTITION_VERSION: u8 = 1;
+/// Version of a record that also holds their damaged replicas.
+const DAMAGED_PARTITION_VERSION: u8 = 2;
 /// kind + version + body length
 const MIN_RECORD_BYTES: usize = 6;
 /// leader, two epochs, two list lengths
@@ -77,6 +82,9 @@ impl MetadataRecord {
             | MetadataRecord::ClientQuota { .. }
             | MetadataRecord::DelegationToken { .. } => &[],
         };
+        if partitions.iter().any(|partition| !partition.damaged_replicas.is_empty()) {
+            return DAMAGED_PARTITION_VERSION;
+        }
         if partitions.iter().all(fits_version_0) { 0 } else { WHOLE_PARTITION_VERSION }
     }
 
@@ -370,6 +378,9 @@ fn encode_partition(w: &mut Writer, partition: &PartitionImage, version: u8) {
         encode_broker_ids(w, &partition.removing_replicas);
         w.i32(partition.last_unclean_epoch.0);
     }
+    if version >= DAMAGED_PARTITION_VERSION {
+        encode_broker_ids(w, &partition.damaged_replicas);
+    }
 }
 
 fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<PartitionImage, RecordError> {
@@ -392,6 +403,9 @@ fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<PartitionImage, R
         partition.adding_replicas = decode_broker_ids(r)?;
         partition.removing_replicas = decode_broker_ids(r)?;
         partition.last_unclean_epoch = LeaderEpoch(r.i32("last unclean epoch")?);
+    }
+    if version >= DAMAGED_PARTITION_VERSION {
+        partition.damaged_replicas = decode_broker_ids(r)?;
     }
     Ok(partition)
 }

@@ -32,5 +32,5 @@ pub use heartbeats::BrokerSessions;
 pub use image::{
     BrokerRegistration, Endpoint, MetadataImage, NodeDirectory, ReplayError, SecurityImage, TopicImage,
 };
-pub use partition::{InSyncProposal, PartitionImage, PartitionRules};
+pub use partition::{InSyncProposal, PartitionImage, PartitionRules, ReplicaCondition};
 pub use record::MetadataRecord;

@@ -35,6 +35,19 @@ pub struct PartitionImage {
     /// The latest leader epoch that began with an unclean election, or [`LeaderEpoch::UNKNOWN`]: a replica whose high watermark is of an earlier
     /// epoch may have to give up records below it.
     pub last_unclean_epoch: LeaderEpoch,
+    /// Replicas that lack some of their records until they are repaired. They are in the ISR only if no intact replica is.
+    pub damaged_replicas: Box<[BrokerId]>,
+}
+
+/// What a broker knows about the integrity of its replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaCondition {
+    /// No damage is known.
+    Intact,
+    /// It lacks records, and knows which.
+    Damaged,
+    /// It may lack the end of its log, and would not notice.
+    Incomplete,
 }
 
 impl PartitionImage {
@@ -51,6 +64,7 @@ impl PartitionImage {
             adding_replicas: Box::default(),
             removing_replicas: Box::default(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
+            damaged_replicas: Box::default(),
         }
     }
 
@@ -90,6 +104,38 @@ impl PartitionImage {
         if counted_on { self.next(change, rules, broker) } else { None }
     }
 
+    /// The state after `broker` has reported the condition of its replica; `None` if nothing changes.
+    pub fn with_condition(
+        &self,
+        broker: BrokerId,
+        condition: ReplicaCondition,
+        rules: &PartitionRules<'_>,
+    ) -> Option<PartitionImage> {
+        let is_damaged = |id: &BrokerId| match *id == broker {
+            true => condition != ReplicaCondition::Intact,
+            false => self.damaged_replicas.contains(id),
+        };
+        let mut change =
+            Change { damaged: self.replicas.iter().copied().filter(is_damaged).collect(), ..self.change() };
+        // The only replica goes on leading, and refuses clients until an operator accepts the loss.
+        if condition == ReplicaCondition::Incomplete
+            && self.replicas.len() > 1
+            && self.replicas.contains(&broker)
+        {
+            change.in_sync_replicas = except(&self.in_sync_replicas, broker);
+            change.lost_data = Some(broker);
+        } else if change.damaged == self.damaged_replicas {
+            return None;
+        }
+        self.next(self.finish_reassignment(change), rules, BrokerId::NONE)
+    }
+
+    /// Whether there is no intact replica that a new one could be copied from.
+    pub fn has_only_damaged_copies(&self) -> bool {
+        let mut complete = self.in_sync_replicas.iter().chain(&self.eligible_leader_replicas).peekable();
+        complete.peek().is_some() && complete.all(|id| self.damaged_replicas.contains(id))
+    }
+
     /// The state after a leader's proposal of in-sync replicas (AlterPartition, KIP-497): accepted only from the leader, and only if nothing
     /// has changed since the state that the leader proposes to change.
     pub fn with_in_sync_replicas(
@@ -116,7 +162,8 @@ impl PartitionImage {
         for (id, broker_epoch) in proposal.in_sync_replicas {
             let is_current = (rules.broker_epoch)(*id) == Some(*broker_epoch)
                 || rules.planted.has(PlantedBug::IncarnationNotChecked);
-            if !(rules.is_active)(*id) || !is_current {
+            let joins_damaged = self.damaged_replicas.contains(id) && !self.in_sync_replicas.contains(id);
+            if !(rules.is_active)(*id) || !is_current || joins_damaged {
                 return Err(CoordError::IneligibleReplica);
             }
         }
@@ -239,20 +286,21 @@ impl PartitionImage {
             adding: self.adding_replicas.clone(),
             removing: self.removing_replicas.clone(),
             in_sync_replicas: self.in_sync_replicas.clone(),
+            damaged: self.damaged_replicas.clone(),
             lost_data: None,
             wants_leader: None,
             may_be_unclean: false,
         }
     }
 
-    /// Drops the replicas that go, if all that stay are in sync.
+    /// Drops the replicas that go, if all that stay are in sync and intact.
     fn finish_reassignment(&self, mut change: Change) -> Change {
         if change.adding.is_empty() && change.removing.is_empty() {
             return change;
         }
         let stay: Box<[BrokerId]> =
             change.replicas.iter().copied().filter(|id| !change.removing.contains(id)).collect();
-        if stay.iter().all(|id| change.in_sync_replicas.contains(id)) {
+        if stay.iter().all(|id| change.in_sync_replicas.contains(id) && !change.damaged.contains(id)) {
             change.in_sync_replicas =
                 change.in_sync_replicas.iter().copied().filter(|id| stay.contains(id)).collect();
             change.replicas = stay;
@@ -264,7 +312,9 @@ impl PartitionImage {
 
     /// Eligible leaders, then the leader, then the epochs follow from the change. `excluded` cannot lead whatever the rules say.
     fn next(&self, change: Change, rules: &PartitionRules<'_>, excluded: BrokerId) -> Option<PartitionImage> {
+        let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
+            damaged_replicas: change.replicas.iter().copied().filter(|id| !is_intact(*id)).collect(),
             replicas: change.replicas,
             in_sync_replicas: change.in_sync_replicas,
             adding_replicas: change.adding,
@@ -272,6 +322,10 @@ impl PartitionImage {
             partition_epoch: self.partition_epoch + 1,
             ..self.clone()
         };
+        if next.in_sync_replicas.iter().any(|id| is_intact(*id)) {
+            next.in_sync_replicas =
+                next.in_sync_replicas.iter().copied().filter(|id| is_intact(*id)).collect();
+        }
         next.settle_eligible_leaders(self, change.lost_data, rules);
         let can_lead = |id: BrokerId| id != excluded && (rules.is_active)(id);
         let stays = self.in_sync_leader_of(&next) && can_lead(self.leader);
@@ -280,9 +334,11 @@ impl PartitionImage {
             None if stays => self.leader,
             None => first(&next.replicas, |id| next.in_sync_replicas.contains(&id) && can_lead(id)),
         };
-        if !next.leader.is_some() {
+        let is_eligible = |id: BrokerId| next.eligible_leader_replicas.contains(&id) && can_lead(id);
+        let intact_eligible = first(&next.replicas, |id| is_eligible(id) && is_intact(id));
+        if !next.leader.is_some() || !is_intact(next.leader) && intact_eligible.is_some() {
             let eligible =
-                first(&next.replicas, |id| next.eligible_leader_replicas.contains(&id) && can_lead(id));
+                if intact_eligible.is_some() { intact_eligible } else { first(&next.replicas, is_eligible) };
             let anybody =
                 if change.may_be_unclean { next.unclean_candidate(can_lead) } else { BrokerId::NONE };
             next.leader = if eligible.is_some() { eligible } else { anybody };
@@ -333,6 +389,10 @@ impl PartitionImage {
                 "the removing replicas contain a broker that is not a replica",
             ),
             (
+                are_replicas(&self.damaged_replicas),
+                "the damaged replicas contain a broker that is not a replica",
+            ),
+            (
                 self.last_unclean_epoch <= self.leader_epoch,
                 "the last unclean election is later than the leader epoch",
             ),
@@ -344,12 +404,12 @@ impl PartitionImage {
         self.leader.is_some() && next.in_sync_replicas.contains(&self.leader)
     }
 
-    /// Those who lost most recently what made them eligible come first: they lack the least.
+    /// Intact replicas come first; among equals, those who lost most recently what made them eligible: they lack the least.
     fn unclean_candidate(&self, can_lead: impl Fn(BrokerId) -> bool) -> BrokerId {
-        let known = first(&self.replicas, |id| {
-            self.last_known_eligible_leader_replicas.contains(&id) && can_lead(id)
-        });
-        if known.is_some() { known } else { first(&self.replicas, can_lead) }
+        let rank = |id: &BrokerId| {
+            (self.damaged_replicas.contains(id), !self.last_known_eligible_leader_replicas.contains(id))
+        };
+        self.replicas.iter().copied().filter(|id| can_lead(*id)).min_by_key(rank).unwrap_or(BrokerId::NONE)
     }
 
     /// While there are fewer in-sync replicas than `min.insync.replicas` nothing is committed, so that whoever was complete stays so.
@@ -426,6 +486,7 @@ struct Change {
     adding: Box<[BrokerId]>,
     removing: Box<[BrokerId]>,
     in_sync_replicas: Box<[BrokerId]>,
+    damaged: Box<[BrokerId]>,
     lost_data: Option<BrokerId>,
     wants_leader: Option<BrokerId>,
     may_be_unclean: bool,

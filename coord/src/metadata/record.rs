@@ -214,10 +214,10 @@ kinds! {
     2 RegisterBroker 0;
     3 UnregisterBroker 0;
     4 BrokerFencing 0;
-    5 Topic 1;
+    5 Topic 2;
     6 RemoveTopic 0;
-    7 Partitions 1;
-    8 PartitionChange 1;
+    7 Partitions 2;
+    8 PartitionChange 2;
     9 TopicConfig 0;
     10 ProducerIds 0;
     11 FeatureLevel 0;

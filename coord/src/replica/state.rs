@@ -49,7 +49,11 @@ impl PartitionState {
     ) -> Self {
         let replica = |id: &BrokerId| {
             let (broker_epoch, is_active) = broker(*id).unwrap_or((-1, false));
-            ReplicaBroker { id: *id, broker_epoch, is_active }
+            ReplicaBroker {
+                id: *id,
+                broker_epoch,
+                is_active: is_active && !partition.damaged_replicas.contains(id),
+            }
         };
         PartitionState {
             leader: partition.leader,

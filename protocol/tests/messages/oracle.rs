@@ -20,7 +20,16 @@ const DROPPED_BY_ORACLE: &[&str] =
     &["replica_state", "diverging_epoch", "current_leader", "snapshot_id", "node_endpoints"];
 
 /// Messages that the other side does not have; the golden frames check them.
-const NOT_IN_ORACLE: &[&str] = &["group_log", "transaction_log", "copy_records"];
+const NOT_IN_ORACLE: &[&str] = &[
+    "group_log",
+    "transaction_log",
+    "copy_records",
+    "describe_log_damage",
+    "verify_log",
+    "accept_log_loss",
+    "report_replicas",
+    "read_replica",
+];
 
 macro_rules! oracles {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
@@ -45,6 +54,11 @@ macro_rules! oracles {
     (@change $differences:ident group_log $message:ident) => {};
     (@change $differences:ident transaction_log $message:ident) => {};
     (@change $differences:ident copy_records $message:ident) => {};
+    (@change $differences:ident describe_log_damage $message:ident) => {};
+    (@change $differences:ident verify_log $message:ident) => {};
+    (@change $differences:ident accept_log_loss $message:ident) => {};
+    (@change $differences:ident report_replicas $message:ident) => {};
+    (@change $differences:ident read_replica $message:ident) => {};
     (@change $differences:ident $module:ident $message:ident) => {
         for from in versions_of::<theirs::$message>() {
             for to in versions_of::<theirs::$message>() {
@@ -77,6 +91,11 @@ macro_rules! oracles {
     (@run $compared:ident group_log $message:ident) => {};
     (@run $compared:ident transaction_log $message:ident) => {};
     (@run $compared:ident copy_records $message:ident) => {};
+    (@run $compared:ident describe_log_damage $message:ident) => {};
+    (@run $compared:ident verify_log $message:ident) => {};
+    (@run $compared:ident accept_log_loss $message:ident) => {};
+    (@run $compared:ident report_replicas $message:ident) => {};
+    (@run $compared:ident read_replica $message:ident) => {};
     (@run $compared:ident $module:ident $message:ident) => {
         for version in ours::$module::$message::VERSIONS {
             if (versions_of::<theirs::$message>()).contains(&version) {
@@ -199,7 +218,8 @@ const NAME_ONLY: &[ApiKey] = &[
 fn only_the_coordinators_own_records_and_our_own_api_are_not_compared() {
     for (kind, module, message) in OURS {
         if NOT_IN_ORACLE.contains(module) {
-            assert!(*kind == "data" || *module == "copy_records", "{message}");
+            let is_extension = |key: &ApiKey| *key as i16 >= 20000 && message.starts_with(&key.to_string());
+            assert!(*kind == "data" || ApiKey::ALL.iter().any(is_extension), "{message}");
         }
     }
     for &key in ApiKey::ALL {

@@ -19,7 +19,7 @@ use coord::metadata::decide::{
     reassign_partitions as decide_reassign_partitions, unregister_broker as decide_unregister_broker,
     update_features as decide_update_features,
 };
-use coord::metadata::{DecideContext, Decision, MetadataImage};
+use coord::metadata::{DecideContext, Decision, MetadataImage, ReplicaCondition};
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
 use coord::security::{AclBinding, AclFilter, DelegationToken, Principal};
@@ -30,6 +30,7 @@ use protocol::messages::alter_partition::{AlterPartitionRequest, BrokerState, Pa
 use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
 };
+use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest};
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 
@@ -44,6 +45,7 @@ const LOGGER: &str = "broker::controller::commands";
 const CREATE_TOPICS_VERSION: i16 = 7;
 const ALLOCATE_PRODUCER_IDS_VERSION: i16 = 0;
 const ALTER_PARTITION_VERSION: i16 = 3;
+const REPORT_REPLICAS_VERSION: i16 = 0;
 
 /// Has this node decide, if it is the active controller; answers when the decision is committed and all shards of this node know it.
 pub async fn submit<H: ControllerHost, R: Send + 'static>(
@@ -357,7 +359,8 @@ pub async fn producer_id_block<H: ControllerHost>(shard: &Rc<H>) -> Result<Produ
     asked.await?.0.ok_or(ControllerError::Busy)
 }
 
-fn broker_epoch<H: ControllerHost>(shard: &Rc<H>) -> Result<i64, ControllerError> {
+/// The epoch of this broker's registration.
+pub(crate) fn broker_epoch<H: ControllerHost>(shard: &Rc<H>) -> Result<i64, ControllerError> {
     let me = shard.broker_id();
     let registered = shard.image().broker(me).map(|broker| broker.broker_epoch);
     registered.ok_or(ControllerError::Refused(CoordError::BrokerIdNotRegistered(me.0)))
@@ -409,4 +412,32 @@ pub async fn alter_partition<H: ControllerHost>(
     let (outcomes, index) = asked.await?;
     reach(shard, index).await;
     Ok(outcomes)
+}
+
+/// Tells the active controller the condition of replicas on this broker. Returns when that is committed, which this node's shards may not
+/// know yet.
+pub async fn report_replicas<H: ControllerHost>(
+    shard: &Rc<H>,
+    reports: &[(TopicIdPartition, ReplicaCondition)],
+) -> Result<(), ControllerError> {
+    let replicas = reports.iter().map(|(id, condition)| ReplicaReport {
+        topic_id: id.topic_id,
+        partition: id.partition.0,
+        is_damaged: *condition != ReplicaCondition::Intact,
+        is_incomplete: *condition == ReplicaCondition::Incomplete,
+        ..Default::default()
+    });
+    let request = ReportReplicasRequest {
+        broker_id: shard.broker_id().0,
+        broker_epoch: broker_epoch(shard)?,
+        replicas: replicas.collect(),
+        ..Default::default()
+    };
+    let asked = ask_own(shard, &request, REPORT_REPLICAS_VERSION, PATIENCE, |response| {
+        ErrorCode(response.error_code)
+    });
+    match asked.await?.0 {
+        ErrorCode::NONE => Ok(()),
+        error => Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string()))),
+    }
 }

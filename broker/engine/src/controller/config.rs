@@ -105,7 +105,7 @@ impl ControllerConfig {
     }
 
     /// Whether the node is a quorum of one, without links.
-    pub(super) fn is_standalone(&self) -> bool {
+    pub(crate) fn is_standalone(&self) -> bool {
         self.cluster_endpoint.is_none()
     }
 }

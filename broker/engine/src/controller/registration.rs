@@ -1,4 +1,5 @@
-//! What the active controller answers to nodes about themselves: BrokerRegistration, BrokerHeartbeat, AllocateProducerIds, AlterPartition, UpdateRaftVoter.
+//! What the active controller answers to nodes about themselves: BrokerRegistration, BrokerHeartbeat, AllocateProducerIds, AlterPartition, UpdateRaftVoter,
+//! ReportReplicas.
 //!
 //! A broker that is no voter of the quorum becomes a learner before it is registered, so that it receives the log. Answers are given when what was decided is
 //! committed; they do not wait for this node's own shards, which may still be opening their logs.
@@ -9,9 +10,9 @@ use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
-    broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers,
+    broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers, report_replicas,
 };
-use coord::metadata::{Endpoint, InSyncProposal, NodeDirectory, PartitionImage};
+use coord::metadata::{Endpoint, InSyncProposal, NodeDirectory, PartitionImage, ReplicaCondition};
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
 use coord::types::{BrokerId, LeaderEpoch, PartitionId};
@@ -22,6 +23,7 @@ use protocol::messages::alter_partition::{
 };
 use protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use protocol::messages::broker_registration::{BrokerRegistrationRequest, BrokerRegistrationResponse};
+use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest, ReportReplicasResponse};
 use protocol::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use protocol::{ApiKey, Decoder, ErrorCode, Message};
 use storage::TopicIdPartition;
@@ -49,6 +51,7 @@ pub(super) async fn answer<H: ControllerHost>(
         ApiKey::AllocateProducerIds => Some(call.producer_ids().await),
         ApiKey::AlterPartition => Some(call.alter_partitions().await),
         ApiKey::UpdateRaftVoter => Some(call.update_voter().await),
+        ApiKey::ReportReplicas => Some(call.report_replicas().await),
         _ => None,
     }
 }
@@ -264,6 +267,26 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             Err(error) => AllocateProducerIdsResponse { error_code: error.code(), ..Default::default() },
         };
         self.answered(&response, index)
+    }
+
+    async fn report_replicas(&self) -> Result<Answered, ControllerError> {
+        let request: ReportReplicasRequest<'_> = self.decode()?;
+        self.check_sender(request.broker_id)?;
+        let report = |replica: &ReplicaReport<'_>| {
+            let condition = match (replica.is_damaged, replica.is_incomplete) {
+                (_, true) => ReplicaCondition::Incomplete,
+                (true, false) => ReplicaCondition::Damaged,
+                (false, false) => ReplicaCondition::Intact,
+            };
+            (TopicIdPartition::new(replica.topic_id, PartitionId(replica.partition)), condition)
+        };
+        let (broker, broker_epoch) = (self.asker, request.broker_epoch);
+        let reports: Vec<_> = request.replicas.iter().map(report).collect();
+        let decided =
+            self.controller.commit_view(move |view| report_replicas(view, broker, broker_epoch, &reports));
+        let (outcome, index) = told(decided.await)?;
+        let error_code = outcome.err().map_or(0, |error| error.code());
+        self.answered(&ReportReplicasResponse { error_code, ..Default::default() }, index)
     }
 
     async fn alter_partitions(&self) -> Result<Answered, ControllerError> {

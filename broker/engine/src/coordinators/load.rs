@@ -42,9 +42,12 @@ enum LoadError {
 }
 
 impl LoadError {
-    /// Whether the same file may be read later on, as when too many were open.
+    /// Whether the same file may be read later on, as when too many were open, or after a repair.
     fn may_pass(&self) -> bool {
-        matches!(self, LoadError::Read(ReadError::Storage(_)))
+        matches!(
+            self,
+            LoadError::Read(ReadError::Storage(_) | ReadError::Missing { .. } | ReadError::Offline(_))
+        )
     }
 }
 

@@ -65,6 +65,15 @@ impl<L: NodeLink> AskedNodes<L> {
         self.open(shard, node).await?.ask(&**shard, request).await
     }
 
+    /// Closes all links that are not being opened.
+    pub fn close(&self) {
+        for known in self.nodes.take().into_values() {
+            if let Some(open) = known.try_lock().ok().and_then(|mut known| known.take()) {
+                open.link.close();
+            }
+        }
+    }
+
     async fn open(
         &self,
         shard: &Rc<impl DialHost<PeerLink = L>>,

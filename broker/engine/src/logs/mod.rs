@@ -2,10 +2,12 @@
 //!
 //! - `host`: what that needs from the shard;
 //! - `store`: recovery at startup, retention and producer expiration;
-//! - `compaction`: schedules log compaction.
+//! - `compaction`: schedules log compaction;
+//! - `scrub`: verifies segments in the background.
 
 pub mod compaction;
 pub(crate) mod host;
+pub mod scrub;
 mod store;
 
 pub use host::LogsHost;

@@ -7,6 +7,7 @@ use coord::replica::{AppendOutcome, BatchSpan, Effect};
 use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
+use storage::data_dir::FormatVersion;
 use storage::{AppendError, LeaderEpoch, Offset, ReadError};
 
 use super::host::{Heard, Host, Route};
@@ -241,15 +242,29 @@ fn cut_done<H: Host>(
     host.witness(hosted, Seen::Cut { restart_at, truncate_to });
 }
 
-/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first.
+/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first. Also waits for the repair of a
+/// corrupt segment that the cut needs.
 pub(super) async fn retry_while_full<H: Host, T>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     cut: impl AsyncFn() -> Result<T, ReadError>,
 ) -> Result<T, ReadError> {
+    let is_corrupt =
+        |error: &ReadError| matches!(error, ReadError::Storage(_)) && !hosted.log.damage().corrupt.is_empty();
     loop {
         match cut().await {
-            Err(ReadError::Storage(error)) if error.is_out_of_space() => {
+            Err(error)
+                if is_corrupt(&error)
+                    && error.is_damage()
+                    && host.store().format_version() < FormatVersion::V2 =>
+            {
+                hosted.log.take_offline(&error.to_string());
+                return Err(ReadError::Offline(error.to_string().into()));
+            }
+            Err(error)
+                if is_corrupt(&error)
+                    || matches!(&error, ReadError::Storage(error) if error.is_out_of_space()) =>
+            {
                 if let Err(closing @ storage::StorageError::Closing) = host.store().writable() {
                     return Err(closing.into());
                 }

@@ -5,7 +5,7 @@
 //! - `old_versions`: error codes for clients that predate them;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`: the handlers.
+//! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`, `repair`: the handlers.
 
 pub mod authorize;
 mod call;
@@ -20,6 +20,7 @@ mod old_versions;
 pub(crate) mod operator;
 pub mod operator_links;
 mod records;
+mod repair;
 mod security;
 pub mod table;
 mod topics;

@@ -152,6 +152,12 @@ served! {
     RemoveRaftVoter 0..=0 by cluster::remove_raft_voter on ActiveController needs [Cluster Alter];
     /// Of `brokerctl migrate`; no Kafka broker has it.
     CopyRecords 0..=0 by records::copy_records on Broker needs [Cluster ClusterAction];
+    /// Of `brokerctl log` and `cluster`; no Kafka broker has this and the next two.
+    DescribeLogDamage 0..=0 by repair::describe_log_damage on Broker needs [Cluster Describe];
+    /// One segment in each request.
+    VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
+    /// On the leader.
+    AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];
 }
 
 /// A refused request costs the client its connection.

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::controller;
 use broker_engine::coordinators::kinds::Change;
-use broker_engine::logs::{self, compaction};
+use broker_engine::logs::{self, compaction, scrub};
 use broker_engine::metadata::MetadataHost;
 use broker_runtime as runtime;
 
@@ -28,6 +28,7 @@ impl Shard {
         self.tell_coordinators(Change::LogsOpened);
         runtime::spawn(logs::maintain(Rc::clone(self)));
         runtime::spawn(compaction::run(Rc::clone(self)));
+        runtime::spawn(scrub::run(Rc::clone(self)));
         if self.id == controller::CONTROLLER_SHARD && self.broker.cluster.is_some() {
             runtime::spawn(discovery::run(Rc::clone(self)));
         }

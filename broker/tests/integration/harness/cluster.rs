@@ -164,9 +164,14 @@ impl RunningCluster {
         self.node(id).ready_file.exists()
     }
 
+    /// A node's data directory.
+    pub fn data_dir(&self, id: usize) -> PathBuf {
+        self.home(id).join("data")
+    }
+
     /// A node that does not run loses everything that it has on its disk.
     pub fn wipe(&self, id: usize) {
-        std::fs::remove_dir_all(self.home(id).join("data")).expect("it was there");
+        std::fs::remove_dir_all(self.data_dir(id)).expect("it was there");
     }
 
     /// What a node that runs has logged.

@@ -47,7 +47,7 @@ impl Limits {
             Purpose::Control | Purpose::Transactions | Purpose::Console | Purpose::Znodes => {
                 request_bytes_max + CONTROL_EXTRA_BYTES
             }
-            Purpose::Replication => request_bytes_max * REPLICATION_SHARE,
+            Purpose::Replication | Purpose::Repair => request_bytes_max * REPLICATION_SHARE,
         };
         Limits { here: PAYLOAD_BYTES_MAX, there: there.min(PAYLOAD_BYTES_MAX), is_said: said > 0 }
     }
@@ -114,7 +114,10 @@ mod tests {
             assert_eq!(limits, Limits { here: PAYLOAD_BYTES_MAX, there: 5_000, is_said: true });
         }
         let guessed = Purpose::ALL.map(|purpose| Limits::new(purpose, 0, 10_000));
-        assert_eq!(guessed.map(|limits| limits.there), [512 << 20, 11_024, 20_000, 11_024, 11_024, 11_024]);
+        assert_eq!(
+            guessed.map(|limits| limits.there),
+            [512 << 20, 11_024, 20_000, 11_024, 11_024, 11_024, 20_000]
+        );
         assert!(guessed.iter().all(|limits| !limits.is_said && limits.here == PAYLOAD_BYTES_MAX));
     }
 }

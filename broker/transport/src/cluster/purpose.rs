@@ -15,17 +15,20 @@ pub enum Purpose {
     Console,
     /// ZooKeeper's clients of the dialer, for the node that has the tree. Nodes of version 1 do not take such links.
     Znodes,
+    /// Records that a damaged replica asks of another one. Used from format version 2 on.
+    Repair,
 }
 
 impl Purpose {
     /// All of them.
-    pub const ALL: [Purpose; 6] = [
+    pub const ALL: [Purpose; 7] = [
         Purpose::Quorum,
         Purpose::Control,
         Purpose::Replication,
         Purpose::Transactions,
         Purpose::Console,
         Purpose::Znodes,
+        Purpose::Repair,
     ];
 
     pub(super) fn wire(self) -> u8 {
@@ -36,6 +39,7 @@ impl Purpose {
             Purpose::Transactions => 4,
             Purpose::Console => 5,
             Purpose::Znodes => 6,
+            Purpose::Repair => 7,
         }
     }
 

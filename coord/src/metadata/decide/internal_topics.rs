@@ -35,7 +35,10 @@ pub fn grow_internal_topics(view: ClusterView<'_>, wanted: &[InternalTopic]) -> 
 
 fn grow(view: ClusterView<'_>, topic: &TopicImage, wanted: &InternalTopic) -> Option<Vec<MetadataRecord>> {
     let factor = topic.partitions.iter().map(|state| state.replicas.len()).min()?;
-    let is_unsettled = topic.partitions.iter().any(|state| state.is_reassigning() || !state.leader.is_some());
+    let is_unsettled = topic
+        .partitions
+        .iter()
+        .any(|state| state.is_reassigning() || !state.leader.is_some() || state.has_only_damaged_copies());
     if factor >= wanted.replication_factor || is_unsettled {
         return None;
     }

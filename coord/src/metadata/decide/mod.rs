@@ -5,6 +5,7 @@
 
 mod brokers;
 mod configs;
+mod damage;
 mod elections;
 mod features;
 mod internal_topics;
@@ -22,6 +23,7 @@ mod znodes_topic;
 
 pub use brokers::{RegisterBroker, create_cluster, register_broker, set_fencing, unregister_broker};
 pub use configs::{AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, alter_configs};
+pub use damage::report_replicas;
 pub use elections::{ElectionType, elect_leaders};
 pub use features::{
     FEATURES, FORMAT_VERSION, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,

@@ -84,7 +84,10 @@ impl ClusterView<'_> {
         records
     }
 
-    fn partition(&self, id: TopicIdPartition) -> Result<(&TopicImage, &PartitionImage), CoordError> {
+    pub(super) fn partition(
+        &self,
+        id: TopicIdPartition,
+    ) -> Result<(&TopicImage, &PartitionImage), CoordError> {
         let topic = self.image.topic_by_id(id.topic_id).ok_or(CoordError::UnknownTopicId)?;
         let state = topic.partition(id.partition).ok_or(CoordError::UnknownTopicOrPartition)?;
         Ok((topic, state))
@@ -225,7 +228,11 @@ pub fn alter_partitions(
     Ok(Decision { records, reply })
 }
 
-fn check_broker_epoch(image: &MetadataImage, broker: BrokerId, got: i64) -> Result<(), CoordError> {
+pub(super) fn check_broker_epoch(
+    image: &MetadataImage,
+    broker: BrokerId,
+    got: i64,
+) -> Result<(), CoordError> {
     let registration = image.broker(broker).ok_or(CoordError::BrokerIdNotRegistered(broker.0))?;
     let expected = registration.broker_epoch;
     if expected == got { Ok(()) } else { Err(CoordError::StaleBrokerEpoch { expected, got }) }
@@ -333,6 +340,12 @@ pub fn reassign_partition(
             if state.reassignment_loses_all(target) {
                 return Err(CoordError::InvalidReplicaAssignment(
                     "The reassignment would remove the only replicas that have all committed records."
+                        .to_owned(),
+                ));
+            }
+            if state.has_only_damaged_copies() && target.iter().any(|id| !state.replicas.contains(id)) {
+                return Err(CoordError::InvalidReplicaAssignment(
+                    "The partition has no intact replica to copy from; see 'brokerctl log repair'."
                         .to_owned(),
                 ));
             }

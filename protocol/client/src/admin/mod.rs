@@ -5,6 +5,7 @@ mod acls;
 mod cluster;
 mod configs;
 mod copy;
+mod damage;
 mod quorum;
 mod quotas;
 mod reassignment;
@@ -21,6 +22,7 @@ pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind, TopicConfigValues,
 };
 pub use copy::{CopyBatches, CopyResult};
+pub use damage::{DamageKind, DamagedRange, DamagedReplica};
 pub use quorum::{Quorum, QuorumMember};
 pub use quotas::QuotaEntry;
 pub use reassignment::{Election, Reassignment, ReplicaAssignments};

@@ -206,6 +206,9 @@ blocking! {
     fn features() -> ClientResult<Vec<Feature>>;
     fn upgrade_feature(name: &str, level: i16, validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
+    fn damaged_replicas(broker: i32) -> ClientResult<Vec<DamagedReplica>>;
+    fn verify_log(broker: i32, partition: &TopicPartition) -> ClientResult<bool>;
+    fn accept_log_loss(leader: &DamagedReplica, range: DamagedRange, force: bool, validate_only: bool) -> ClientResult<()>;
     fn unregister_broker(id: i32) -> ClientResult<()>;
     fn quorum() -> ClientResult<Option<Quorum>>;
     fn add_voter(id: i32, directory: Uuid, address: &str) -> ClientResult<()>;

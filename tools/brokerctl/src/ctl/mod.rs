@@ -32,6 +32,7 @@ mod error;
 mod format;
 pub mod generate;
 mod group;
+mod log;
 mod look;
 mod man;
 mod migrate;
@@ -170,7 +171,7 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Consume records, by default from the earliest offset to the current end
     Consume(consume::ConsumeArgs),
-    /// Inspect log files offline
+    /// Verify, repair and inspect partition logs
     #[command(subcommand)]
     Log(LogCommand),
     /// Generate Prometheus alert rules or a Grafana dashboard
@@ -204,6 +205,10 @@ impl Command {
 enum LogCommand {
     /// Print and verify segment and index files
     Dump(LogDumpArgs),
+    /// Have brokers read their replicas and report damage
+    Verify(log::VerifyArgs),
+    /// Give up on damaged records that no replica has, so that the rest can be read
+    Repair(log::RepairArgs),
 }
 
 /// Runs the command line of this process and returns its exit code.
@@ -257,6 +262,8 @@ pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resul
         Command::Profile(command) => profile::run(command, &cli.global, out),
         Command::Generate(command) => generate::run(command, out),
         Command::Man(args) => man::run(args, Cli::command(), out),
+        Command::Log(LogCommand::Verify(args)) => log::verify(args, &cli.global, out),
+        Command::Log(LogCommand::Repair(args)) => log::repair(args, &cli.global, out),
         Command::Log(LogCommand::Dump(args)) => {
             // The dump writes to standard output itself.
             let json = args.json || cli.global.json;

@@ -119,6 +119,12 @@ impl Life {
             let _ = ticked.and(shard.store().enforce_retention(now.proven).await.map(drop));
             replicas::log_starts_moved(&shard);
             cleaning::clean(&shard).await;
+            let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
+            for log in logs.filter(PartitionLog::is_damaged) {
+                shard
+                    .events
+                    .push(Event::Broken(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
+            }
             is_maintaining.set(false);
             shard.events.push(Event::Trimmed);
         });
@@ -149,6 +155,9 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     let mut found = Vec::new();
     for id in store.partitions() {
         let log = store.partition(&id).expect("it is in the table");
+        if log.is_damaged() {
+            shard.events.push(Event::Broken(Some(id), format!("recovery finds damage: {:?}", log.damage())));
+        }
         match read_all(&log).await {
             Ok(content) => found.push((id, content)),
             Err(error) => {

@@ -276,9 +276,14 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Replicas on brokers that are fenced or gone.
+/// Replicas that are damaged, or on brokers that are fenced or gone.
 pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage) -> Vec<i32> {
-    partition.replicas.iter().filter(|id| !image.is_active(**id)).map(|id| id.0).collect()
+    partition
+        .replicas
+        .iter()
+        .filter(|id| !image.is_active(**id) || partition.damaged_replicas.contains(id))
+        .map(|id| id.0)
+        .collect()
 }
 
 #[cfg(test)]

@@ -281,6 +281,7 @@ impl Cluster {
             "problems": self.problems(),
             "produce_refused": self.complaints.produce_refusals.iter().map(refusal).collect::<Vec<_>>(),
             "groups_not_coordinated": self.complaints.uncoordinated.iter().map(uncoordinated).collect::<Vec<_>>(),
+            "damaged_replicas": self.complaints.damaged.iter().map(super::log::damage_json).collect::<Vec<_>>(),
             "partition_counts": {
                 "all": self.partitions.len(),
                 "offline": self.count(|health| health.is_offline),

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::{Client, ClientError, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text};
+use crate::client::{
+    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
+};
 use protocol::error::ErrorCode;
 
+use super::super::log::damage_text;
 use super::super::table::{count_text, list_text};
 use super::{Broker, Cluster};
 
@@ -15,6 +18,8 @@ pub struct Complaints {
     pub produce_refusals: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
     pub uncoordinated: Vec<UnavailableCoordinator>,
+    /// Replicas that are known to be damaged.
+    pub damaged: Vec<DamagedReplica>,
 }
 
 impl Complaints {
@@ -25,6 +30,10 @@ impl Complaints {
             let id = broker.known.id;
             let refusal = client.produce_refusal(id)?;
             complaints.produce_refusals.extend(refusal.map(|cause| (id, cause)));
+            match client.damaged_replicas(id) {
+                Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {}
+                damaged => complaints.damaged.extend(damaged?),
+            }
         }
         if let Some(offsets) = topics.iter().find(|topic| topic.name == OFFSETS_TOPIC) {
             complaints.uncoordinated = client.unavailable_coordinators(offsets)?;
@@ -47,6 +56,15 @@ impl Complaints {
             let why = code_text(ErrorCode(code), None);
             sentences.push(format!(
                 "the group coordinator on broker {broker} is unavailable for {count} of {OFFSETS_TOPIC} ({list}): {why}"
+            ));
+        }
+        let mut by_broker: BTreeMap<i32, Vec<&DamagedReplica>> = BTreeMap::new();
+        self.damaged.iter().for_each(|replica| by_broker.entry(replica.broker).or_default().push(replica));
+        for (broker, replicas) in by_broker {
+            let (count, first) = (count_text(replicas.len(), "damaged replica"), replicas[0]);
+            let (partition, what) = (&first.partition, damage_text(first));
+            sentences.push(format!(
+                "broker {broker} has {count} ({partition}: {what}); see 'brokerctl log repair'"
             ));
         }
         sentences
@@ -88,6 +106,7 @@ mod tests {
                 gone(3, 2, ErrorCode::NOT_COORDINATOR),
                 gone(4, 3, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             ],
+            damaged: Vec::new(),
         };
         let sentences = complaints.sentences();
         assert_eq!(sentences.len(), 3);

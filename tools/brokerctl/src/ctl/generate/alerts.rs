@@ -45,9 +45,9 @@ pub static OF_BROKERS: &[Alert] = &[
     ),
     critical(
         "PartitionsDamaged",
-        "broker_log_offline_partitions > 0",
+        "broker_log_offline_partitions > 0 or broker_log_damaged_partitions > 0",
         "0s",
-        "partitions with corrupt data are offline and return KAFKA_STORAGE_ERROR; the broker log names them and the location of the corruption",
+        "replicas are damaged or offline; 'brokerctl log repair' lists them, and shows whether records are lost",
     ),
     critical(
         "DiskFull",

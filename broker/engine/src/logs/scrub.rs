@@ -1,0 +1,47 @@
+//! The scrub: verifies all of a shard's segments at a low rate, so that damage is found while other replicas can still repair it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime as runtime;
+use storage::Offset;
+use uuid::Uuid;
+
+use super::host::LogsHost;
+
+const LOGGER: &str = "broker::data::scrub";
+
+/// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
+const FIRST_DELAY: Duration = Duration::from_secs(600);
+/// What opening a segment counts as.
+const SEGMENT_COST_BYTES: usize = 16 << 10;
+
+/// Runs until the shard closes.
+pub async fn run<H: LogsHost>(shard: Rc<H>) {
+    let bytes_per_second = shard.config().log_scrub_bytes_per_second.0 as f64 / shard.count() as f64;
+    if bytes_per_second == 0.0 {
+        return;
+    }
+    let pace =
+        async |bytes: usize| runtime::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await;
+    let interval = Duration::from_millis(shard.config().log_scrub_interval_ms.max(1));
+    runtime::sleep(interval.min(FIRST_DELAY)).await;
+    while !shard.is_closing() {
+        let mut ids = shard.store().partitions();
+        // Restarts must not keep the same partitions from their turn.
+        let first = Uuid::new_v4().as_u64_pair().1 as usize % ids.len().max(1);
+        ids.rotate_left(first);
+        for id in ids {
+            let mut from = Some(Offset::ZERO);
+            while let Some((log, at)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing())
+            {
+                from = log.verify_segment(at, &pace).await.unwrap_or_else(|error| {
+                    broker_log::debug!(partition = %id, %error, "cannot scrub a log");
+                    None
+                });
+                pace(SEGMENT_COST_BYTES).await;
+            }
+        }
+        runtime::sleep(interval).await;
+    }
+}

@@ -1,0 +1,99 @@
+//! AcceptLogLoss: the leader gives up on records that no replica has. Its followers then copy the gap.
+
+use std::rc::Rc;
+
+use broker_transport::cluster::Purpose;
+use protocol::ErrorCode;
+use storage::data_dir::FormatVersion;
+use storage::partition::{Fetched, RecordSource};
+use storage::store::CommitEvent;
+use storage::{Offset, PartitionLog, ReadError, TopicIdPartition};
+
+use super::peers::Peers;
+use super::state_of;
+use crate::controller::ControllerHost;
+use crate::links::asking::AskedNodes;
+use crate::replication::replicas;
+
+const LOGGER: &str = "broker::repair::accept";
+
+/// The records that an operator gives up.
+#[derive(Debug, Clone, Copy)]
+pub struct Loss {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// The first offset of a missing range, or the end of an incomplete log.
+    pub start: Offset,
+    /// The end of the missing range.
+    pub end: Offset,
+    /// Even if a replica that may have them does not answer.
+    pub force: bool,
+    /// Only check.
+    pub validate_only: bool,
+}
+
+type Refusal = (ErrorCode, String);
+
+/// Runs on the shard that owns the partition.
+///
+/// # Errors
+/// The broker does not lead the partition, the records are not missing, or another replica may have them.
+pub async fn accept_loss<H: ControllerHost>(shard: Rc<H>, loss: Loss) -> Result<(), Refusal> {
+    let store = shard.store();
+    if store.format_version() < FormatVersion::V2 {
+        let why = "Repair needs format version 2; see 'brokerctl cluster finalize'.";
+        return Err((ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT, why.to_owned()));
+    }
+    let leads = state_of(&*shard, loss.id).is_some_and(|state| state.leader == shard.broker_id());
+    let Some(log) = store.partition(&loss.id).filter(|_| leads) else {
+        return Err((
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            "This broker does not lead the partition.".to_owned(),
+        ));
+    };
+    let damage = log.damage();
+    let is_tail = damage.is_incomplete && loss.start == log.offsets().log_end_offset;
+    if !is_tail {
+        if !damage.missing.contains(&(loss.start..loss.end)) {
+            return Err((ErrorCode::INVALID_REQUEST, "These offsets are not missing.".to_owned()));
+        }
+        check_that_nobody_has(&shard, &log, loss).await?;
+    }
+    if loss.validate_only {
+        return Ok(());
+    }
+    let accepted = match is_tail {
+        true => store.accept_incomplete(&log, shard.wall_clock_ms()).await,
+        false => store.accept_missing(&log, loss.start..loss.end).await,
+    };
+    accepted.map_err(|error: ReadError| (error.code(), error.to_string()))?;
+    broker_log::warn!(partition = %loss.id, first_offset = loss.start.0, end_offset = loss.end.0, "an operator has accepted the loss of records");
+    replicas::on_commit(&shard, CommitEvent::Readable);
+    Ok(())
+}
+
+async fn check_that_nobody_has<H: ControllerHost>(
+    shard: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    loss: Loss,
+) -> Result<(), Refusal> {
+    let links = AskedNodes::new(Purpose::Repair);
+    let (peers, mut from) = (Peers::new(shard, &links, log), loss.start);
+    while from < loss.end {
+        match peers.fetch(from..loss.end).await {
+            Fetched::Unavailable { until } => from = until.max(from.next()),
+            Fetched::Records { .. } => break,
+        }
+    }
+    links.close();
+    let why = match peers.uncertain().first() {
+        _ if from < loss.end => {
+            format!("Another replica has offset {from}; the broker is repairing the log.")
+        }
+        Some(peer) if !loss.force => {
+            format!("The replica on broker {peer} may have the records, but cannot be read now.")
+        }
+        _ => return Ok(()),
+    };
+    Err((ErrorCode::REPLICA_NOT_AVAILABLE, why))
+}

@@ -1,0 +1,38 @@
+//! The repair of damaged replicas. `storage` finds damage and rewrites segments; this module connects that to the cluster.
+//!
+//! - `report`: tells the active controller which replicas are damaged, so that intact ones lead;
+//! - `peers`: reads records from the other replicas, and serves such reads;
+//! - `restore`: the task that repairs a shard's logs;
+//! - `accept`: gives up on records that no replica has, at an operator's request.
+//!
+//! All of it needs format version 2. Before that, damage is only detected.
+
+mod accept;
+mod peers;
+mod report;
+mod restore;
+
+use std::rc::Rc;
+
+use coord::metadata::PartitionImage;
+use storage::TopicIdPartition;
+
+use crate::controller::ControllerHost;
+
+pub use accept::{Loss, accept_loss};
+
+/// Reports the damage that opening the logs has found, and starts the shard's tasks. Must precede the broker's first heartbeat: a replica
+/// that has lost the end of its log may be an eligible leader until then.
+pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
+    if !shard.controller_config().is_standalone() {
+        peers::serve(shard);
+        report::at_startup(shard).await;
+    }
+    shard.spawn(Box::pin(report::run(Rc::clone(shard))));
+    shard.spawn(Box::pin(restore::run(Rc::clone(shard))));
+}
+
+/// The partition's state in the shard's metadata.
+fn state_of(shard: &impl ControllerHost, id: TopicIdPartition) -> Option<PartitionImage> {
+    shard.image().topic_by_id(id.topic_id)?.partition(id.partition).cloned()
+}

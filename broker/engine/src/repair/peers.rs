@@ -1,0 +1,205 @@
+//! ReadReplica: reads a range of records from another replica, whether or not it leads or is in sync.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_transport::cluster::Purpose;
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::types::{BrokerId, PartitionId};
+use protocol::frame::{decode_request_header, decode_response, encode_request, encode_response};
+use protocol::messages::read_replica::{ReadReplicaRequest, ReadReplicaResponse};
+use protocol::wire::Records;
+use protocol::{ApiKey, ErrorCode, Message};
+use storage::partition::{Fetched, RecordSource};
+use storage::{LeaderEpoch, Offset, PartitionLog, ReadError, TopicIdPartition};
+
+use super::state_of;
+use crate::controller::ControllerHost;
+use crate::links::asking::{AskedNodes, serve_requests};
+
+const VERSION: i16 = 0;
+const READ_BYTES: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The other replicas of a log, for one attempt to repair it.
+pub(super) struct Peers<'a, H: ControllerHost> {
+    shard: &'a Rc<H>,
+    links: &'a AskedNodes<H::PeerLink>,
+    log: &'a PartitionLog<H::Disk>,
+    /// Those that did not answer. They are not asked again.
+    silent: RefCell<BTreeSet<BrokerId>>,
+    /// Those that may have records which they could not read.
+    failed: RefCell<BTreeSet<BrokerId>>,
+}
+
+impl<'a, H: ControllerHost> Peers<'a, H> {
+    pub fn new(shard: &'a Rc<H>, links: &'a AskedNodes<H::PeerLink>, log: &'a PartitionLog<H::Disk>) -> Self {
+        Peers { shard, links, log, silent: RefCell::default(), failed: RefCell::default() }
+    }
+
+    /// The replicas that may have records which were unavailable.
+    pub fn uncertain(&self) -> Vec<BrokerId> {
+        self.silent.borrow().union(&self.failed.borrow()).copied().collect()
+    }
+
+    async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Fetched {
+        let unavailable = Fetched::Unavailable { until: offsets.end };
+        if self.silent.borrow().contains(&peer) {
+            return unavailable;
+        }
+        let frame = self.exchange(peer, offsets).await;
+        let body = frame.as_ref().and_then(|frame| frame.get(LENGTH_BYTES..));
+        let Some((_, response)) =
+            body.and_then(|body| decode_response::<ReadReplicaResponse<'_>>(body, VERSION).ok())
+        else {
+            self.silent.borrow_mut().insert(peer);
+            return unavailable;
+        };
+        let next_offset = Offset(response.next_offset);
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE
+                if self.has_same_history(&response) && (response.is_intact_leader || !from_leader) =>
+            {
+                let batches = match response.records {
+                    Some(Records::Borrowed(bytes)) => Bytes::copy_from_slice(bytes),
+                    _ => Bytes::new(),
+                };
+                Fetched::Records { batches, next_offset }
+            }
+            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => Fetched::Unavailable { until: next_offset },
+            _ => {
+                self.failed.borrow_mut().insert(peer);
+                unavailable
+            }
+        }
+    }
+
+    async fn exchange(&self, peer: BrokerId, offsets: &Range<Offset>) -> Option<Bytes> {
+        let TopicIdPartition { topic_id, partition } = self.log.id();
+        let request = ReadReplicaRequest {
+            topic_id,
+            partition: partition.0,
+            start_offset: offsets.start.0,
+            end_offset: offsets.end.0,
+            ..Default::default()
+        };
+        let frame =
+            Bytes::from(encode_request(0, None, &request, VERSION).ok()?.concat()).slice(LENGTH_BYTES..);
+        self.shard.timeout(TIMEOUT, self.links.ask(self.shard, peer, frame)).await?.ok()
+    }
+
+    /// Two logs with the same leader epoch at an offset are the same up to there. Where one of them was copied after compaction, its epochs
+    /// begin later; then it is enough that both know the records as committed.
+    fn has_same_history(&self, response: &ReadReplicaResponse<'_>) -> bool {
+        let next = Offset(response.next_offset);
+        self.log.epoch_of_record(Offset(next.0.saturating_sub(1))) == Some(LeaderEpoch(response.leader_epoch))
+            || response.is_committed && next <= self.log.offsets().high_watermark
+    }
+}
+
+impl<H: ControllerHost> RecordSource for Peers<'_, H> {
+    async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
+        let mut until = offsets.end;
+        let Some(state) = state_of(&**self.shard, self.log.id()) else {
+            return Fetched::Unavailable { until };
+        };
+        let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
+        // A compacted log is aligned with the leader's in the end.
+        peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
+        for peer in peers {
+            match self.ask(*peer, &offsets, false).await {
+                Fetched::Unavailable { until: theirs } => until = until.min(theirs),
+                records => return records,
+            }
+        }
+        Fetched::Unavailable { until }
+    }
+
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched {
+        let leader = state_of(&**self.shard, self.log.id()).map(|state| state.leader);
+        match leader.filter(|leader| leader.is_some() && *leader != self.shard.broker_id()) {
+            Some(leader) => self.ask(leader, &offsets, true).await,
+            None => Fetched::Unavailable { until: offsets.end },
+        }
+    }
+}
+
+/// Answers the requests that arrive at this shard. All shards have opened their logs by now.
+pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
+    let shard_of_links = Rc::downgrade(shard);
+    shard.accept_links(Purpose::Repair, move |link| {
+        let Some(shard) = shard_of_links.upgrade() else { return };
+        Rc::clone(&shard).spawn(Box::pin(async move {
+            serve_requests(
+                link,
+                |task| shard.spawn(task),
+                Bytes::new(),
+                |frame| answer(Rc::clone(&shard), frame),
+            )
+            .await;
+        }));
+    });
+}
+
+/// Nothing if the request cannot be decoded.
+async fn answer<H: ControllerHost>(shard: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+    let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    let request = ReadReplicaRequest::decode(&mut body, header.request_api_version);
+    let Some(request) = request.ok().filter(|_| header.request_api_key == ApiKey::ReadReplica as i16) else {
+        return Vec::new();
+    };
+    let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
+    let offsets = Offset(request.start_offset)..Offset(request.end_offset);
+    let encoded = shard.mesh().call(shard.owner_of(&id), move |owner: &Rc<H>| {
+        let owner = Rc::clone(owner);
+        async move {
+            encode_response(0, &read(&*owner, id, offsets).await, VERSION).map(|segments| segments.concat())
+        }
+    });
+    encoded.await.into_iter().map(Bytes::from).collect()
+}
+
+async fn read(
+    shard: &impl ControllerHost,
+    id: TopicIdPartition,
+    offsets: Range<Offset>,
+) -> ReadReplicaResponse<'static> {
+    let refusal = |code: ErrorCode, next: Offset| ReadReplicaResponse {
+        error_code: code.code(),
+        next_offset: next.0,
+        ..Default::default()
+    };
+    let lacks = |until: Offset| refusal(ErrorCode::OFFSET_OUT_OF_RANGE, until.min(offsets.end));
+    let Some(log) = shard.store().partition(&id) else {
+        return refusal(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
+    };
+    let truncations = log.truncations();
+    let upper = offsets.end.min(log.offsets().durable_end_offset);
+    let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
+        // The epoch has to be that of what was read.
+        Ok(_) if log.truncations() != truncations => {
+            return refusal(ErrorCode::REPLICA_NOT_AVAILABLE, offsets.end);
+        }
+        Ok(read) if read.next_offset > offsets.start => read,
+        Err(ReadError::Missing { last, .. }) => return lacks(last.next()),
+        Err(ReadError::OffsetOutOfRange { log_start_offset, .. }) if offsets.start < log_start_offset => {
+            return lacks(log_start_offset);
+        }
+        Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return lacks(offsets.end),
+        Err(error) => return refusal(error.code(), offsets.end),
+    };
+    let (state, me) = (state_of(shard, id), shard.broker_id());
+    let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
+    ReadReplicaResponse {
+        next_offset: read.next_offset.0,
+        leader_epoch: log.epoch_of_record(Offset(read.next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
+        is_committed: is_in_sync && read.next_offset <= log.offsets().high_watermark,
+        is_intact_leader: state.is_some_and(|state| state.leader == me) && !log.is_damaged(),
+        records: Some(Records::from(Bytes::from(read.slices.concat()))),
+        ..Default::default()
+    }
+}

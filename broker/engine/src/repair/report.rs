@@ -1,0 +1,78 @@
+//! Keeps the metadata's list of damaged replicas in line with a shard's logs.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::metadata::ReplicaCondition;
+use coord::metadata::decide::report_replicas;
+use storage::TopicIdPartition;
+use storage::data_dir::FormatVersion;
+
+use crate::controller::ControllerError;
+use crate::controller::ControllerHost;
+use crate::controller::commands::{self, submit_view};
+
+const LOGGER: &str = "broker::repair::report";
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Some changes come without a notification: retention removes a damaged segment, or a report that timed out takes effect late.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The maximum number of replicas in one request.
+const REPORTS_MAX: usize = 1000;
+
+type Report = (TopicIdPartition, ReplicaCondition);
+
+/// Returns when the active controller knows of all damage.
+pub(super) async fn at_startup<H: ControllerHost>(shard: &Rc<H>) {
+    for reports in differences(&**shard, true).chunks(REPORTS_MAX) {
+        while let Err(error) = commands::report_replicas(shard, reports).await {
+            broker_log::warn!(%error, "cannot report damaged replicas to the active controller; retrying");
+            shard.sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Reports changes until the shard closes.
+pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
+    while !shard.is_closing() {
+        let known = shard.store().damage_changes();
+        let mut reports = differences(&*shard, false);
+        if reports.is_empty() {
+            shard.timeout(CHECK_INTERVAL, shard.store().damage_changed(known)).await;
+            continue;
+        }
+        reports.truncate(REPORTS_MAX);
+        if let Err(error) = send(&shard, reports).await {
+            broker_log::debug!(%error, "cannot report damaged replicas to the active controller");
+        }
+        shard.sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<(), ControllerError> {
+    if !shard.controller_config().is_standalone() {
+        return commands::report_replicas(shard, &reports).await;
+    }
+    let (me, broker_epoch) = (shard.broker_id(), commands::broker_epoch(shard)?);
+    submit_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
+}
+
+/// The replicas whose condition the metadata does not show. Only a start finds a log incomplete.
+fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
+    let (image, store, me) = (shard.image(), shard.store(), shard.broker_id());
+    if image.format_version() < FormatVersion::V2 {
+        return Vec::new();
+    }
+    let difference = |id: TopicIdPartition| {
+        let (log, state) = (store.partition(&id)?, image.topic_by_id(id.topic_id)?.partition(id.partition)?);
+        let is_offline = log.offline_reason().is_some();
+        let is_damaged = is_offline || log.is_damaged();
+        if is_startup && is_damaged && log.damage().is_incomplete {
+            return Some((id, ReplicaCondition::Incomplete));
+        }
+        let condition = if is_damaged { ReplicaCondition::Damaged } else { ReplicaCondition::Intact };
+        (state.replicas.contains(&me) && state.damaged_replicas.contains(&me) != is_damaged)
+            .then_some((id, condition))
+    };
+    store.partitions().into_iter().filter_map(difference).collect()
+}

@@ -1,0 +1,88 @@
+//! Repairs a shard's damaged logs, one at a time.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_transport::cluster::Purpose;
+use coord::metadata::PartitionImage;
+use storage::data_dir::FormatVersion;
+use storage::store::CommitEvent;
+use storage::{PartitionLog, ReadError};
+
+use super::peers::Peers;
+use super::state_of;
+use crate::controller::ControllerHost;
+use crate::links::asking::AskedNodes;
+use crate::replication::replicas;
+
+const LOGGER: &str = "broker::repair::restore";
+
+/// Between attempts while a log is damaged.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs until the shard closes.
+pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
+    let (store, links) = (shard.store(), AskedNodes::new(Purpose::Repair));
+    while !shard.is_closing() {
+        let known = store.damage_changes();
+        let logs = store.partitions().into_iter().filter_map(|id| store.partition(&id));
+        let logs: Vec<_> = logs.filter(|log| needs_attention(&*shard, log)).collect();
+        if logs.is_empty() {
+            store.damage_changed(known).await;
+        }
+        for log in logs.iter().filter(|_| !shard.is_closing() && store.format_version() >= FormatVersion::V2)
+        {
+            if let Err(error) = restore(&shard, &links, log).await {
+                broker_log::warn!(partition = %log.id(), %error, "cannot repair a replica; retrying");
+            }
+        }
+        if !logs.is_empty() {
+            shard.sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn needs_attention<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) -> bool {
+    // The files of a sole replica are the operator's to remove.
+    let has_leftovers =
+        || log.has_damaged_files() && state_of(shard, log.id()).is_some_and(|state| state.replicas.len() > 1);
+    (log.is_damaged() || has_leftovers()) && log.offline_reason().is_none()
+}
+
+async fn restore<H: ControllerHost>(
+    shard: &Rc<H>,
+    links: &AskedNodes<H::PeerLink>,
+    log: &PartitionLog<H::Disk>,
+) -> Result<(), ReadError> {
+    let (store, me) = (shard.store(), shard.broker_id());
+    if !log.is_damaged() {
+        let is_whole = |state: PartitionImage| {
+            state.in_sync_replicas.contains(&me) && !state.damaged_replicas.contains(&me)
+        };
+        if state_of(&**shard, log.id()).is_some_and(is_whole) {
+            log.remove_damaged_files().await?;
+        }
+        return Ok(());
+    }
+    let before = log.damage();
+    store.repair(log, &Peers::new(shard, links, log)).await?;
+    let (damage, Some(state)) = (log.damage(), state_of(&**shard, log.id())) else { return Ok(()) };
+    if damage.is_mixed && state.leader == me && damage.missing.is_empty() && damage.corrupt.is_empty() {
+        store.keep_mixed(log).await?;
+    }
+    // The report at startup has taken it out of the eligible leaders. Until another replica leads, what it has salvaged may be all there is.
+    let follows = state.leader.is_some()
+        && !state.in_sync_replicas.contains(&me)
+        && !state.eligible_leader_replicas.contains(&me);
+    if damage.is_incomplete && follows {
+        store.resume_incomplete(log).await?;
+    }
+    if log.damage() != before {
+        // Followers may be waiting for what could not be read.
+        replicas::on_commit(shard, CommitEvent::Readable);
+    }
+    if !log.is_damaged() {
+        broker_log::info!(partition = %log.id(), "replica repaired");
+    }
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! AcceptLogLoss (key 20003): gives up on records that no replica has.
+
+use std::rc::Rc;
+
+use broker_engine::repair::{Loss, accept_loss};
+use protocol::messages::accept_log_loss::{AcceptLogLossRequest, AcceptLogLossResponse};
+use storage::Offset;
+
+use super::{authorized_partition, error_fields};
+use crate::api::call::{Answer, Call};
+
+/// Answers when the decision is durable on the leader.
+pub async fn handle(call: Call) -> Answer {
+    let request: AcceptLogLossRequest<'_> = call.decode()?;
+    let accepted = async {
+        let id = authorized_partition(&call, &request.topic, request.partition)?;
+        let (start, end) = (Offset(request.start_offset), Offset(request.end_offset));
+        let loss = Loss { id, start, end, force: request.force, validate_only: request.validate_only };
+        call.shard
+            .mesh
+            .call(call.shard.owner_of(id.topic_id, id.partition.0), move |owner| {
+                accept_loss(Rc::clone(owner), loss)
+            })
+            .await
+    };
+    let (error_code, error_message) = accepted.await.err().map(error_fields).unwrap_or_default();
+    call.respond(&AcceptLogLossResponse { error_code, error_message, ..Default::default() })
+}

@@ -1,0 +1,63 @@
+//! DescribeLogDamage (key 20001): this broker's replicas that are known to be damaged. Reads no segments.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use broker_engine::logs::ShardLog;
+use coord::security::Operation;
+use protocol::messages::describe_log_damage::{
+    DamagedRange, DamagedReplica, DescribeLogDamageRequest, DescribeLogDamageResponse,
+};
+use storage::Offset;
+
+use crate::api::call::{Answer, Call};
+use crate::shard::Shard;
+
+const MISSING: i8 = 0;
+const CORRUPT: i8 = 1;
+const LOST_END: i8 = 2;
+
+/// Asks all shards.
+pub async fn handle(call: Call) -> Answer {
+    let _: DescribeLogDamageRequest<'_> = call.decode()?;
+    if let Err(refused) = call.check_cluster(Operation::Describe) {
+        return call.respond(&DescribeLogDamageResponse { error_code: refused.code(), ..Default::default() });
+    }
+    let replicas = call.shard.mesh.call_all(|shard: &Rc<Shard>| damaged_replicas(Rc::clone(shard))).await;
+    call.respond(&DescribeLogDamageResponse { replicas: replicas.concat(), ..Default::default() })
+}
+
+async fn damaged_replicas(shard: Rc<Shard>) -> Vec<DamagedReplica<'static>> {
+    let mut replicas = Vec::new();
+    let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
+    for log in logs.filter(|log| log.is_damaged() || log.offline_reason().is_some()) {
+        let (ranges, id, image) = (ranges(&log).await, log.id(), shard.image());
+        let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+        replicas.push(DamagedReplica {
+            topic: log.topic().to_string().into(),
+            partition: id.partition.0,
+            is_leader: state.is_some_and(|state| state.leader == shard.broker_id()),
+            ranges,
+            offline_reason: log.offline_reason().map(|why| why.to_string().into()),
+            ..Default::default()
+        });
+    }
+    replicas
+}
+
+async fn ranges(log: &ShardLog) -> Vec<DamagedRange<'static>> {
+    let range = |kind: i8, offsets: Range<Offset>| DamagedRange {
+        kind,
+        start_offset: offsets.start.0,
+        end_offset: offsets.end.0,
+        ..Default::default()
+    };
+    let damage = log.damage();
+    let mut ranges: Vec<_> = damage.missing.into_iter().map(|offsets| range(MISSING, offsets)).collect();
+    ranges.extend(damage.corrupt.into_iter().map(|offsets| range(CORRUPT, offsets)));
+    if damage.is_incomplete {
+        let salvaged = log.first_salvaged_offset().await.ok().flatten();
+        ranges.push(range(LOST_END, log.offsets().log_end_offset..salvaged.unwrap_or(Offset(-1))));
+    }
+    ranges
+}

@@ -1,0 +1,29 @@
+//! Requests about damaged logs, which `brokerctl log` sends. No Kafka broker serves them.
+
+pub(crate) mod accept_log_loss;
+pub(crate) mod describe_log_damage;
+pub(crate) mod verify_log;
+
+use coord::security::Operation;
+use protocol::ErrorCode;
+use storage::{PartitionId, TopicIdPartition};
+
+use crate::api::call::Call;
+
+/// An error code with its message.
+type Refusal = (ErrorCode, String);
+
+/// The partition that an operator names, if the operator may alter the cluster.
+fn authorized_partition(call: &Call, topic: &str, partition: i32) -> Result<TopicIdPartition, Refusal> {
+    call.check_cluster(Operation::Alter).map_err(|code| (code, String::new()))?;
+    let (image, partition) = (call.shard.image(), PartitionId(partition));
+    let topic = image.topic(topic).filter(|topic| topic.partition(partition).is_some());
+    let topic = topic.ok_or((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, String::new()))?;
+    Ok(TopicIdPartition::new(topic.id, partition))
+}
+
+/// The error fields of a response.
+fn error_fields(refusal: Refusal) -> (i16, Option<std::borrow::Cow<'static, str>>) {
+    let (code, message) = refusal;
+    (code.code(), (!message.is_empty()).then(|| message.into()))
+}

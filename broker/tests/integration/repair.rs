@@ -1,0 +1,165 @@
+//! Files of a stopped broker are damaged. Nothing wrong is served, and the cluster repairs what any replica still has.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{RunningBroker, wait_until};
+
+const SETTINGS: [&str; 5] = [
+    "controller_quorum_election_timeout_ms=1000",
+    "journal_file_bytes=4MiB",
+    "low_space_bytes=1MiB",
+    "log_scrub_interval_ms=200",
+    "log_scrub_bytes_per_second=100M",
+];
+
+/// Enough for several segments.
+fn records() -> String {
+    (0..200).map(|number| format!("{number:03}{}\n", "v".repeat(20_000))).collect()
+}
+
+fn fill(broker: &RunningBroker, topic: &str, replicas: usize) {
+    let configs = "--config segment.bytes=1048576";
+    brokerctl(
+        broker,
+        &format!("topic create {topic} --partitions 1 --replication-factor {replicas} {configs}"),
+        "",
+    );
+    for batch in records().split_inclusive('\n').collect::<Vec<_>>().chunks(10) {
+        brokerctl(broker, &format!("produce {topic}"), &batch.concat());
+    }
+}
+
+fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> = paths.filter(|path| path.to_string_lossy().ends_with(ending)).collect();
+    paths.sort();
+    paths
+}
+
+fn flip(path: &Path) {
+    fs::OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"!", 300_000).unwrap();
+}
+
+fn wait_until_intact(broker: &RunningBroker) {
+    wait_until(|| {
+        ["log verify", "cluster --check"].iter().all(|line| try_brokerctl(broker, line, "").is_ok())
+    });
+}
+
+/// Makes each replica the leader in turn, and reads it.
+fn check_every_replica(cluster: &RunningCluster, topic: &str, expected: &str) {
+    for (leader, order) in [(1, "1,2,3"), (2, "2,3,1"), (3, "3,1,2")] {
+        let broker = cluster.node(leader);
+        brokerctl(broker, &format!("partition move {topic} --to {order}"), "");
+        wait_until(|| {
+            try_brokerctl(broker, &format!("partition elect {topic}"), "").is_ok()
+                && json(broker, &format!("topic describe {topic}"))["partitions"][0]["leader"] == leader
+        });
+        assert!(brokerctl(broker, &format!("consume {topic}"), "") == expected, "{topic} on broker {leader}");
+    }
+}
+
+#[test]
+fn every_kind_of_damage_to_a_partition_directory_is_repaired() {
+    type Damage = fn(&Path);
+    let damages: [(&str, Damage); 7] = [
+        ("directory", |log| fs::remove_dir_all(log).unwrap()),
+        ("oldest", |log| fs::remove_file(&files(log, ".log")[0]).unwrap()),
+        ("middle", |log| fs::remove_file(&files(log, ".log")[1]).unwrap()),
+        ("truncated", |log| fs::write(files(log, ".log").last().unwrap(), "").unwrap()),
+        ("flipped", |log| flip(&files(log, ".log")[1])),
+        ("indexes", |log| files(log, "index").iter().for_each(|path| fs::remove_file(path).unwrap())),
+        ("metadata", |log| fs::remove_file(log.join("partition.metadata")).unwrap()),
+    ];
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    damages.iter().for_each(|(topic, _)| fill(cluster.node(1), topic, 3));
+    wait_until_intact(cluster.node(1));
+    assert_eq!(cluster.terminate(2), Some(0));
+    let log = |cluster: &RunningCluster, topic: &str| cluster.data_dir(2).join(format!("topics/{topic}-0"));
+    damages.iter().for_each(|(topic, damage)| damage(&log(&cluster, topic)));
+    cluster.restart(2);
+    // Only the scrub finds the flipped byte.
+    wait_until(|| {
+        cluster.log(2).lines().any(|line| line.contains("segment repaired") && line.contains("flipped-0"))
+    });
+    wait_until_intact(cluster.node(1));
+    for (topic, _) in damages {
+        check_every_replica(&cluster, topic, &records());
+        wait_until(|| files(&log(&cluster, topic), ".damaged").is_empty());
+    }
+}
+
+#[test]
+fn replicas_that_are_damaged_in_different_places_repair_each_other() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    fill(cluster.node(1), "t", 3);
+    wait_until_intact(cluster.node(1));
+    for id in 1..=3 {
+        assert_eq!(cluster.terminate(id), Some(0));
+        let segments = files(&cluster.data_dir(id).join("topics/t-0"), ".log");
+        fs::remove_file(&segments[id - 1]).unwrap();
+        flip(&segments[id % 3]);
+    }
+    (1..=3).for_each(|id| cluster.launch(id));
+    (1..=3).for_each(|id| cluster.wait_until_ready(id));
+    wait_until_intact(cluster.node(1));
+    check_every_replica(&cluster, "t", &records());
+}
+
+#[test]
+fn records_that_all_replicas_have_lost_are_given_up_only_on_request() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    fill(cluster.node(1), "t", 3);
+    wait_until_intact(cluster.node(1));
+    for id in 1..=3 {
+        assert_eq!(cluster.terminate(id), Some(0));
+        fs::remove_file(&files(&cluster.data_dir(id).join("topics/t-0"), ".log")[1]).unwrap();
+    }
+    (1..=3).for_each(|id| cluster.launch(id));
+    (1..=3).for_each(|id| cluster.wait_until_ready(id));
+    wait_until(|| {
+        try_brokerctl(cluster.node(1), "log repair", "").is_ok_and(|plan| plan.contains("Add --execute"))
+    });
+    let plan = json(cluster.node(1), "log repair");
+    let [start, end] = ["start_offset", "end_offset"]
+        .map(|name| plan["losses"][0]["range"][name].as_u64().unwrap() as usize);
+
+    let leader =
+        json(cluster.node(1), "topic describe t")["partitions"][0]["leader"].as_u64().unwrap() as usize;
+    let follower = leader % 3 + 1;
+    assert_eq!(cluster.terminate(follower), Some(0));
+    let (code, error) = try_brokerctl(cluster.node(leader), "log repair --execute", "").unwrap_err();
+    assert!(code == 1 && error.contains("--force"), "{error}");
+    cluster.restart(follower);
+    wait_until(|| try_brokerctl(cluster.node(leader), "log repair --execute", "").is_ok());
+    wait_until_intact(cluster.node(1));
+    let records = records();
+    let kept = records.split_inclusive('\n').enumerate().filter(|(offset, _)| !(start..end).contains(offset));
+    check_every_replica(&cluster, "t", &kept.map(|(_, line)| line).collect::<String>());
+}
+
+#[test]
+fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
+    let broker = RunningBroker::start(&[]);
+    fill(&broker, "t", 1);
+    let (_, dir) = broker.terminate_keeping_data();
+    let log = dir.path().join("data/topics/t-0");
+    flip(&files(&log, ".log")[0]);
+    let broker = RunningBroker::start_in(dir, &[]);
+    assert_eq!(try_brokerctl(&broker, "log verify t", "").unwrap_err().0, 1);
+    wait_until(|| json(&broker, "cluster")["damaged_replicas"][0]["ranges"][0]["kind"] == "missing");
+    let (_, problem) = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
+    assert!(problem.contains("offsets 10 to 19 are missing") && problem.contains("log repair"), "{problem}");
+    assert!(brokerctl(&broker, "log repair", "").contains("No changes were made"));
+    assert_eq!(broker.metric("broker_log_damaged_partitions"), 1.0);
+
+    brokerctl(&broker, "log repair --execute", "");
+    wait_until_intact(&broker);
+    let kept: String = records().split_inclusive('\n').filter(|line| !line.starts_with("01")).collect();
+    assert!(brokerctl(&broker, "consume t", "") == kept);
+    assert_eq!(files(&log, ".lost").len(), 1);
+}

@@ -1,0 +1,245 @@
+//! `brokerctl log verify` and `log repair`: finds damaged replicas, and gives up on records that no replica has.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use clap::Args;
+use protocol::error::ErrorCode;
+use serde_json::{Value, json};
+
+use super::group::TopicChoice;
+use super::table::{count_text, write_table};
+use super::{CtlError, GlobalArgs};
+use crate::client::{Client, ClientError, DamageKind, DamagedRange, DamagedReplica, Topic, TopicPartition};
+
+/// Options of `log verify`.
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
+    #[arg(value_name = "TOPIC[:PARTITIONS]")]
+    topics: Vec<TopicChoice>,
+}
+
+/// Options of `log repair`.
+#[derive(Debug, Args)]
+pub struct RepairArgs {
+    /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
+    #[arg(value_name = "TOPIC[:PARTITIONS]")]
+    topics: Vec<TopicChoice>,
+    /// Give up the records instead of only showing them
+    #[arg(long)]
+    execute: bool,
+    /// Give up records even if a replica that may have them is down
+    #[arg(long)]
+    force: bool,
+}
+
+/// What is wrong with a replica, in words.
+pub fn damage_text(replica: &DamagedReplica) -> String {
+    let ranges: Vec<String> = replica.ranges.iter().map(DamagedRange::to_string).collect();
+    match &replica.offline_reason {
+        Some(why) => format!("offline: {why}"),
+        None if ranges.is_empty() => "being aligned with the leader's log".to_owned(),
+        None => ranges.join(", "),
+    }
+}
+
+/// The same as JSON.
+pub fn damage_json(replica: &DamagedReplica) -> Value {
+    json!({
+        "topic": replica.partition.topic, "partition": replica.partition.partition, "broker": replica.broker,
+        "is_leader": replica.is_leader, "offline_reason": replica.offline_reason,
+        "ranges": replica.ranges.iter().map(range_json).collect::<Vec<_>>(),
+    })
+}
+
+fn range_json(range: &DamagedRange) -> Value {
+    let kind = match range.kind {
+        DamageKind::Missing => "missing",
+        DamageKind::Corrupt => "corrupt",
+        DamageKind::LostEnd => "lost_end",
+    };
+    json!({ "kind": kind, "start_offset": range.start, "end_offset": range.end })
+}
+
+/// The replicas of the chosen partitions, each with its broker.
+fn replicas(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
+    let (topics, chosen): (Vec<Topic>, _) = match choices {
+        [] => (client.topics()?, None),
+        _ => TopicChoice::resolve(client, choices)
+            .map(|(topics, partitions)| (topics, Some(BTreeSet::from_iter(partitions))))?,
+    };
+    let mut replicas = Vec::new();
+    for topic in &topics {
+        for found in &topic.partitions {
+            let partition = TopicPartition::new(&topic.name, found.index);
+            if chosen.as_ref().is_none_or(|chosen| chosen.contains(&partition)) {
+                replicas.extend(found.replicas.iter().map(|broker| (partition.clone(), *broker)));
+            }
+        }
+    }
+    Ok(replicas)
+}
+
+/// The known damage among `replicas` on the brokers that are up.
+fn damaged(
+    client: &mut Client,
+    replicas: &[(TopicPartition, i32)],
+) -> Result<Vec<DamagedReplica>, ClientError> {
+    let wanted: BTreeSet<_> = replicas.iter().map(|(partition, broker)| (partition, *broker)).collect();
+    let mut damaged = Vec::new();
+    for broker in client.brokers()?.into_keys().filter(|id| replicas.iter().any(|(_, broker)| broker == id)) {
+        damaged.extend(client.damaged_replicas(broker)?);
+    }
+    damaged.retain(|replica| wanted.contains(&(&replica.partition, replica.broker)));
+    damaged.sort_by(|a, b| (&a.partition, a.broker).cmp(&(&b.partition, b.broker)));
+    Ok(damaged)
+}
+
+/// Runs `log verify`.
+pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+    let mut client = global.client()?;
+    let (replicas, up) = (replicas(&mut client, &args.topics)?, client.brokers()?);
+    let (mut repaired, mut failed) = (Vec::new(), Vec::new());
+    for (partition, broker) in &replicas {
+        if !up.contains_key(broker) {
+            failed.push((partition, *broker, "the broker is down".to_owned()));
+            continue;
+        }
+        match client.verify_log(*broker, partition) {
+            Ok(was_damaged) => repaired.extend(was_damaged.then_some((partition, *broker))),
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::NOT_LEADER_OR_FOLLOWER)
+                ) =>
+            {
+                failed.push((partition, *broker, error.to_string()));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let damaged = damaged(&mut client, &replicas)?;
+    let is_damaged = |partition: &TopicPartition, broker: i32| {
+        damaged.iter().any(|known| (&known.partition, known.broker) == (partition, broker))
+    };
+    repaired.retain(|(partition, broker)| !is_damaged(partition, *broker));
+    failed.retain(|(partition, broker, _)| !is_damaged(partition, *broker));
+    if global.json {
+        let repaired: Vec<_> = repaired
+            .iter()
+            .map(|(at, broker)| json!({ "topic": at.topic, "partition": at.partition, "broker": broker }))
+            .collect();
+        let failed: Vec<_> = failed.iter().map(|(at, broker, why)| json!({ "topic": at.topic, "partition": at.partition, "broker": broker, "reason": why })).collect();
+        let damaged: Vec<_> = damaged.iter().map(damage_json).collect();
+        let shown = json!({ "replicas": replicas.len(), "damaged": damaged, "repaired": repaired, "not_verified": failed });
+        writeln!(out, "{shown}").map_err(CtlError::stdout)?;
+    } else {
+        let row = |partition: &TopicPartition, broker: i32, state: String| {
+            vec![partition.to_string(), broker.to_string(), state]
+        };
+        let mut rows: Vec<_> = damaged
+            .iter()
+            .map(|replica| row(&replica.partition, replica.broker, damage_text(replica)))
+            .collect();
+        rows.extend(
+            repaired.iter().map(|(partition, broker)| {
+                row(partition, *broker, "was damaged, and is repaired".to_owned())
+            }),
+        );
+        rows.extend(
+            failed
+                .iter()
+                .map(|(partition, broker, why)| row(partition, *broker, format!("not verified: {why}"))),
+        );
+        match rows.is_empty() {
+            true => writeln!(out, "Verified {}; no damage found.", count_text(replicas.len(), "replica")),
+            false => write_table(out, &["PARTITION", "BROKER", "STATE"], &rows),
+        }
+        .map_err(CtlError::stdout)?;
+    }
+    match (damaged.len(), failed.len()) {
+        (0, 0) => Ok(()),
+        (0, count) => Err(CtlError::Data(format!("{} not verified", count_text(count, "replica")))),
+        (count, _) => Err(CtlError::Data(format!(
+            "{} damaged; brokers repair what another replica has, and 'brokerctl log repair' shows what is lost",
+            count_text(count, "replica")
+        ))),
+    }
+}
+
+/// Runs `log repair`.
+pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+    let mut client = global.client()?;
+    let replicas = replicas(&mut client, &args.topics)?;
+    let damaged = damaged(&mut client, &replicas)?;
+    // Followers copy what the leader has, including its gaps.
+    let mut outcomes: Vec<(&DamagedReplica, DamagedRange, Option<String>)> = Vec::new();
+    for leader in damaged.iter().filter(|replica| replica.is_leader) {
+        for range in &leader.ranges {
+            let refusal = match client.accept_log_loss(leader, *range, args.force, !args.execute) {
+                Ok(()) => None,
+                Err(error)
+                    if error.code().is_none_or(|code| code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
+                {
+                    return Err(error.into());
+                }
+                Err(error) => Some(error.to_string()),
+            };
+            outcomes.push((leader, *range, refusal));
+        }
+    }
+    let waiting: Vec<_> =
+        damaged.iter().filter(|replica| !replica.is_leader || replica.ranges.is_empty()).collect();
+    if global.json {
+        let loss = |(leader, range, refusal): &(&DamagedReplica, DamagedRange, Option<String>)| json!({ "topic": leader.partition.topic, "partition": leader.partition.partition, "range": range_json(range), "refusal": refusal });
+        let shown = json!({
+            "executed": args.execute, "losses": outcomes.iter().map(loss).collect::<Vec<_>>(),
+            "other_damaged_replicas": waiting.iter().map(|replica| damage_json(replica)).collect::<Vec<_>>(),
+        });
+        writeln!(out, "{shown}").map_err(CtlError::stdout)?;
+    } else {
+        write_repair(out, &outcomes, &waiting, args.execute).map_err(CtlError::stdout)?;
+    }
+    match outcomes.iter().filter(|(.., refusal)| refusal.is_some()).count() {
+        0 => Ok(()),
+        count => Err(CtlError::Refused(format!(
+            "{} cannot be given up; start any broker that is down and try again, or add --force if it is gone for good",
+            count_text(count, "offset range")
+        ))),
+    }
+}
+
+fn write_repair(
+    out: &mut dyn Write,
+    outcomes: &[(&DamagedReplica, DamagedRange, Option<String>)],
+    waiting: &[&DamagedReplica],
+    is_executed: bool,
+) -> std::io::Result<()> {
+    if outcomes.is_empty() && waiting.is_empty() {
+        return writeln!(out, "No damage is known. 'brokerctl log verify' reads the logs to look for it.");
+    }
+    let row = |replica: &DamagedReplica, damage: String, action: &str| {
+        vec![replica.partition.to_string(), replica.broker.to_string(), damage, action.to_owned()]
+    };
+    let accepted = if is_executed { "given up" } else { "give up" };
+    let mut rows: Vec<_> = outcomes
+        .iter()
+        .map(|(leader, range, refusal)| {
+            row(leader, range.to_string(), refusal.as_deref().unwrap_or(accepted))
+        })
+        .collect();
+    rows.extend(waiting.iter().map(|replica| {
+        let action = if replica.offline_reason.is_some() {
+            "none: see the broker's log"
+        } else {
+            "none: it is repaired from the other replicas"
+        };
+        row(replica, damage_text(replica), action)
+    }));
+    write_table(out, &["PARTITION", "BROKER", "DAMAGE", "ACTION"], &rows)?;
+    if !is_executed && outcomes.iter().any(|(.., refusal)| refusal.is_none()) {
+        writeln!(out, "No changes were made. Add --execute to give up these records for good.")?;
+    }
+    Ok(())
+}
