@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::console::Console;
-use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_runtime::memory;
 use broker_server::shard::figures::ShardFigures;
 use hyper::Method;
@@ -67,6 +67,11 @@ async fn live(admin: &Admin) -> Response {
 
 /// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.
 async fn ready(admin: &Admin) -> Response {
+    let exclusion =
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(&**shard)));
+    if let Some(why) = exclusion.await {
+        return Response::text(503, format!("not ready: {why}\n"));
+    }
     let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
     let text = match refusal.await {
         Some(cause) => {

@@ -37,6 +37,23 @@ pub(super) async fn watch<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
+/// Why this node is not a working member of its cluster, if it is not.
+pub fn exclusion<H: ControllerHost>(shard: &H) -> Option<&'static str> {
+    let (config, metadata) = (shard.controller_config(), shard.metadata());
+    if config.is_standalone() {
+        return None;
+    }
+    let directory = shard.image().node(shard.broker_id()).map(|node| node.directory);
+    if directory.is_some_and(|directory| directory != metadata.directory_id.get()) {
+        return Some("the cluster knows this node with another data directory");
+    }
+    let has_contact = match config.is_broker {
+        true => shard.now_ms() - metadata.membership.heard_ms() < millis(config.session_timeout),
+        false => metadata.quorum().is_some_and(|quorum| quorum.leadership().leader.is_some()),
+    };
+    (!has_contact).then_some("no contact with an active controller")
+}
+
 async fn tell<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>) {
     match unreachable.is_empty() {
         true => broker_log::info!("the active controller or all other brokers are reachable again"),

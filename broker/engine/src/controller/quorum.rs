@@ -6,7 +6,7 @@
 //! A node without other members has no ticks and no messages: it stands for election once, and an entry is committed when the journal has it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use storage::MonotonicMs;
 use tokio::sync::{Notify, mpsc, oneshot};
 use uuid::Uuid;
 
+use super::config::millis;
 use super::host::{ControllerHost, QuorumEvent, fail};
 use super::journal::{JournalSize, decode_image};
 use super::peers::Peers;
@@ -98,6 +99,8 @@ pub struct Quorum<H: ControllerHost> {
     strangers: RefCell<BTreeSet<Uuid>>,
     /// The leader counts on entries that are not here, which was told.
     has_lost_entries: Cell<bool>,
+    /// When each member last answered, unless its link has ended since.
+    heard_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
 }
 
 impl<H: ControllerHost> Quorum<H> {
@@ -134,6 +137,7 @@ impl<H: ControllerHost> Quorum<H> {
             is_open: Cell::new(false),
             strangers: RefCell::default(),
             has_lost_entries: Cell::new(false),
+            heard_ms: RefCell::default(),
         };
         Ok((Rc::new(quorum), persists))
     }
@@ -178,8 +182,11 @@ impl<H: ControllerHost> Quorum<H> {
                 return false;
             }
         };
-        if message.is_answer() && !self.is_known(sender) {
-            return true;
+        if message.is_answer() {
+            if !self.is_known(sender) {
+                return true;
+            }
+            self.heard_ms.borrow_mut().insert(from, self.shard().now_ms());
         }
         let taken = self.input(|node| node.receive(from, message));
         if let Err(error) = &taken {
@@ -223,6 +230,7 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// The link to a member is gone, or cannot be made.
     pub(super) fn disconnected(self: &Rc<Self>, from: BrokerId) {
+        self.heard_ms.borrow_mut().remove(&from);
         self.input(|node| node.disconnected(from));
     }
 
@@ -381,13 +389,19 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// What operators are told.
     pub fn status(&self) -> QuorumStatus {
-        let node = self.node.borrow();
+        let (node, shard, heard_ms) = (self.node.borrow(), self.shard(), self.heard_ms.borrow());
+        let timeout_ms = millis(shard.controller_config().election_timeout);
+        // Raft's own flag is cleared once per election timeout, so it would show healthy members as silent now and then.
+        let with_activity = |member: MemberStatus| {
+            let is_heard = heard_ms.get(&member.id).is_some_and(|heard| shard.now_ms() - *heard < timeout_ms);
+            MemberStatus { is_active: is_heard || member.id == self.me, ..member }
+        };
         QuorumStatus {
             leader: node.leader(),
             term: node.term(),
             committed: node.applied().index,
             last: node.last_index(),
-            members: node.member_status(),
+            members: node.member_status().into_iter().map(with_activity).collect(),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use broker_config::settings::zookeeper::znode_settings;
+use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_engine::znodes::front::Front;
 use broker_engine::znodes::home::Incoming;
 use broker_runtime::limits;
@@ -65,11 +66,27 @@ pub fn facts(shard: &Shard, mode: &str) -> Facts {
     }
 }
 
+/// False while the node is cut off from its cluster, or no broker leads the tree.
+async fn is_serving(shard: &Rc<Shard>) -> bool {
+    let exclusion =
+        shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(&**shard)));
+    exclusion.await.is_none()
+        && (shard.znodes.coordinators.topic().is_none() || locate::place(shard).is_some())
+}
+
 /// Answers a word, and ends the connection.
 pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Word) {
     if !shard.config().zookeeper_words.0.contains(&word) {
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
         return front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
+    }
+    if !matches!(word, Word::Ruok | Word::Envi) && !is_serving(shard).await {
+        let text = if word == Word::Isro {
+            "null"
+        } else {
+            "This ZooKeeper instance is not currently serving requests\n"
+        };
+        return front.take(Delivery { bytes: text.into(), answers: 0, is_end: true });
     }
     let upstream = match locate::place(shard) {
         Some(Place::Here(owner)) => Some(Upstream::Shard(owner)),

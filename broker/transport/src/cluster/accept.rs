@@ -67,6 +67,10 @@ impl Cluster {
                 self.counters.accepted.increment();
                 self.place(wire, &hello, &*handler);
             }
+            // This node is starting, and the other one will try again.
+            Err(error @ LinkError::Unwanted(Verdict::NotServed)) => {
+                broker_log::debug!(%peer, %error, "rejected a link")
+            }
             Err(error) => {
                 self.counters.refused.increment();
                 broker_log::warn!(%peer, %error, "rejected a link");

@@ -14,6 +14,9 @@ const CONTROLLER_LISTENER: &str = "CONTROLLER";
 /// The topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
+/// A voter is silent if its last fetch is this much older than the newest one. Kafka's followers fetch twice a second.
+const SILENCE_MS: i64 = 5000;
+
 /// The metadata quorum as its leader reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
@@ -28,6 +31,18 @@ pub struct Quorum {
 }
 
 impl Quorum {
+    /// The voters that the leader has not heard from lately.
+    pub fn silent_voters(&self) -> impl Iterator<Item = i32> {
+        let latest_ms =
+            self.members.iter().filter_map(|member| member.last_fetch_ms).max().unwrap_or_default();
+        let is_silent = move |member: &&QuorumMember| {
+            member.is_voter
+                && member.id != self.leader
+                && member.last_fetch_ms.is_none_or(|ms| latest_ms - ms > SILENCE_MS)
+        };
+        self.members.iter().filter(is_silent).map(|member| member.id)
+    }
+
     /// How many entries a member is behind the leader.
     pub fn lag(&self, member: &QuorumMember) -> i64 {
         let leader = self.members.iter().find(|member| member.id == self.leader);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::client::{
-    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
+    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Quorum, Topic, UnavailableCoordinator, code_text,
 };
 use protocol::error::ErrorCode;
 
@@ -80,6 +80,10 @@ impl Cluster {
         }
         let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);
         problems.extend(down.map(|broker| format!("broker {} is down", broker.known.id)));
+        let is_broker_down =
+            |id: i32| self.brokers.iter().any(|broker| broker.known.id == id && broker.known.is_fenced);
+        let silent = self.quorum.iter().flat_map(Quorum::silent_voters).filter(|id| !is_broker_down(*id));
+        problems.extend(silent.map(|id| format!("voter {id} of the metadata quorum is not responding")));
         let counts = [
             (self.count(|health| health.is_offline), "offline"),
             (self.count(|health| health.is_under_replicated), "under-replicated"),
