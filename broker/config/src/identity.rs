@@ -5,6 +5,7 @@
 //! cluster.id=<22 characters>
 //! node.id=<number>
 //! directory.id=<22 characters>
+//! rejoin.as.voter=true            (only while a voter with a new directory rejoins the quorum)
 //! ```
 //!
 //! The directory's id is drawn before anything else is written: by it a node that comes back without its data is told from the one that it was (KIP-853). As
@@ -30,6 +31,8 @@ pub struct Identity {
     pub node_id: i32,
     /// The directory; nil if it was set up by a former version.
     pub directory_id: Uuid,
+    /// The node was a voter with another directory, and is to become one again.
+    pub is_rejoining: bool,
 }
 
 impl Identity {
@@ -54,7 +57,7 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
 
 fn parse(text: &str) -> Result<Identity, String> {
     let mut found = (None, None, None);
-    let mut directory_id = Uuid::nil();
+    let (mut directory_id, mut is_rejoining) = (Uuid::nil(), false);
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once('=') {
             Some(("version", value)) => found.0 = Some(value),
@@ -63,12 +66,13 @@ fn parse(text: &str) -> Result<Identity, String> {
                 directory_id = protocol::parse_uuid_text(value).ok_or("has an invalid directory.id")?;
             }
             Some(("node.id", value)) => found.2 = value.parse().ok(),
+            Some(("rejoin.as.voter", value)) => is_rejoining = value == "true",
             _ => {}
         }
     }
     match found {
         (Some(VERSION), cluster_id, Some(node_id)) if cluster_id.is_some() || !directory_id.is_nil() => {
-            Ok(Identity { cluster_id: cluster_id.map(str::to_owned), node_id, directory_id })
+            Ok(Identity { cluster_id: cluster_id.map(str::to_owned), node_id, directory_id, is_rejoining })
         }
         (Some(version), ..) if version != VERSION => {
             Err(format!("has version {version}, but this broker supports version {VERSION}"))
@@ -81,12 +85,15 @@ fn parse(text: &str) -> Result<Identity, String> {
 pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
     let unfinished = data_dir.join(format!("{FILE}.tmp"));
     let mut file = File::create(&unfinished)?;
-    let Identity { cluster_id, node_id, directory_id } = identity;
+    let Identity { cluster_id, node_id, directory_id, is_rejoining } = identity;
     writeln!(file, "version={VERSION}")?;
     if let Some(cluster_id) = cluster_id {
         writeln!(file, "cluster.id={cluster_id}")?;
     }
     write!(file, "node.id={node_id}\ndirectory.id={}\n", protocol::uuid_text(*directory_id))?;
+    if *is_rejoining {
+        writeln!(file, "rejoin.as.voter=true")?;
+    }
     file.sync_all()?;
     std::fs::rename(&unfinished, data_dir.join(FILE))?;
     File::open(data_dir)?.sync_all()
@@ -100,9 +107,10 @@ mod tests {
     fn what_is_written_is_read_again_and_nonsense_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path()).unwrap(), None);
-        let mut identity = Identity { cluster_id: None, node_id: 7, directory_id: Uuid::from_u128(3) };
+        let mut identity =
+            Identity { cluster_id: None, node_id: 7, directory_id: Uuid::from_u128(3), is_rejoining: false };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
-            identity.cluster_id = cluster_id;
+            (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);
             write(folder.path(), &identity).unwrap();
             assert_eq!(read(folder.path()).unwrap().as_ref(), Some(&identity));
         }

@@ -275,8 +275,12 @@ mod tests {
         let add = |id: i32| {
             let data = temp.path().join(format!("data-{id}"));
             fs::create_dir_all(&data).unwrap();
-            let own =
-                identity::Identity { cluster_id: None, node_id: id, directory_id: uuid::Uuid::from_u128(1) };
+            let own = identity::Identity {
+                cluster_id: None,
+                node_id: id,
+                directory_id: uuid::Uuid::from_u128(1),
+                is_rejoining: false,
+            };
             identity::write(&data, &own).unwrap();
             open_folder(&temp.path().join("shared"), fs::metadata(temp.path()).unwrap().uid()).unwrap();
             let change = |members: &mut Vec<Member>| {

@@ -152,45 +152,61 @@ fn directory(broker: &RunningBroker, node: i64) -> String {
 }
 
 #[test]
-fn a_voter_that_has_lost_its_disk_does_not_vote_before_it_is_removed_and_added_again() {
+fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
-    cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
-    wait_until(|| quorum(cluster.node(1)) == (vec![1, 2, 3], vec![]));
-    let leader = json(cluster.node(1), "cluster")["quorum"]["leader"].as_i64().expect("there is one");
-    let lost = usize::try_from(leader % 3 + 1).expect("small");
-    let other = (1..=3).find(|id| *id != lost && *id as i64 != leader).expect("there are three");
-    let before = directory(cluster.node(other), lost as i64);
-    cluster.kill(lost);
-    cluster.wipe(lost);
-    cluster.launch(lost);
-    // It is told why it may not come back, and tells so; it serves nobody.
-    wait_until(|| cluster.log(lost).contains("with another data directory"));
-    // Its vote does not count: without the second of the two others there is no majority.
-    cluster.kill(other);
-    let survivor = cluster.node(usize::try_from(leader).expect("small"));
-    wait_until(|| survivor.metric("kafka_controller_active_controller_count") == 0.0);
-    assert!(!cluster.is_ready(lost));
-    cluster.restart(other);
-    wait_until(|| {
-        total_of(&cluster, &[other, leader as usize], "kafka_controller_active_controller_count") == 1.0
-    });
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    let before = directory(cluster.node(1), 3);
+    cluster.kill(3);
+    cluster.kill(2);
+    cluster.wipe(3);
+    cluster.launch(3);
+    // Its vote does not count.
+    wait_until(|| cluster.log(1).contains("ignoring its votes"));
+    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
+    assert_eq!(cluster.node(1).metric("kafka_controller_active_controller_count"), 0.0);
+    assert!(!cluster.is_ready(3));
 
-    let through = cluster.node(other);
-    wait_until(|| try_brokerctl(through, &format!("quorum remove {lost}"), "").is_ok());
-    cluster.wait_until_ready(lost);
-    let through = cluster.node(other);
-    wait_until(|| quorum(through).1 == [lost as i64]);
-    let after = directory(through, lost as i64);
-    assert_ne!(after, before);
-    wait_until(|| try_brokerctl(through, &format!("quorum add {lost}"), "").is_ok());
-    assert_eq!(quorum(through), (vec![1, 2, 3], vec![]));
-    let (code, message) = try_brokerctl(through, &format!("quorum add {lost}"), "").expect_err("it votes");
-    assert!(code == 1 && message.contains("DUPLICATE_VOTER"), "{message}");
-    // Now its vote counts again.
-    cluster.kill(other);
-    let survivor = cluster.node(lost);
-    wait_until(|| json(survivor, "cluster")["quorum"]["leader"].as_i64().is_some_and(|id| id > 0));
-    brokerctl(survivor, "topic create made-by-two", "");
+    cluster.restart(2);
+    cluster.wait_until_ready(3);
+    wait_until(|| cluster.log(3).contains("a voter in the metadata quorum again"));
+    assert_eq!(quorum(cluster.node(1)), (vec![1, 2, 3], vec![]));
+    assert_ne!(directory(cluster.node(1), 3), before);
+    cluster.kill(2);
+    wait_until(|| {
+        try_brokerctl(cluster.node(3), "topic create made-by-two --replication-factor 1", "").is_ok()
+    });
+}
+
+#[test]
+fn two_wiped_voters_do_not_found_a_new_cluster_beside_the_third() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    for id in [2, 3] {
+        cluster.kill(id);
+        cluster.wipe(id);
+    }
+    [2, 3].into_iter().for_each(|id| cluster.launch(id));
+    wait_until(|| [2, 3].iter().all(|id| cluster.log(*id).contains("joining an existing cluster")));
+    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
+    assert!(!cluster.is_ready(2) && !cluster.is_ready(3));
+}
+
+#[test]
+fn a_controller_that_is_down_fails_the_check_and_rejoins_with_an_empty_disk() {
+    let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
+    let broker = cluster.join(4, &[]);
+    brokerctl(&broker, "cluster --wait 60", "");
+    cluster.kill(3);
+    let problem = "voter 3 of the metadata quorum is not responding";
+    wait_until(|| {
+        try_brokerctl(&broker, "cluster --check", "").is_err_and(|(_, text)| text.contains(problem))
+    });
+    cluster.wipe(3);
+    cluster.restart(3);
+    wait_until(|| cluster.log(3).contains("a voter in the metadata quorum again"));
+    brokerctl(&broker, "cluster --wait 60", "");
+    assert_eq!(quorum(&broker).0, [1, 2, 3]);
+    assert_eq!(cluster.node(3).http_get("/health/ready").0, 200);
 }
 
 #[test]

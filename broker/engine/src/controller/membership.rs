@@ -20,10 +20,10 @@ use storage::MonotonicMs;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::ControllerError;
 use super::config::millis;
 use super::control::ask_own;
 use super::host::ControllerHost;
+use super::{ControllerError, rejoin};
 
 const LOGGER: &str = "broker::controller::membership";
 
@@ -89,17 +89,11 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> 
         match try_to_register(shard, is_new).await {
             Ok((Ok(broker_epoch), index)) => {
                 membership.broker_epoch.set(broker_epoch);
+                membership.heard_ms.set(shard.now_ms());
                 broker_log::info!(broker_epoch, "registered with the active controller");
                 return index;
             }
-            Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => {
-                broker_log::error!(
-                    "this node is a voter in the metadata quorum with another data directory, so its votes and \
-                     acknowledged entries are lost; remove it with 'brokerctl quorum remove', let it rejoin as an \
-                     observer, then add it again"
-                );
-                shard.sleep(ATTEMPT).await;
-            }
+            Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => rejoin::remove_former_self(shard).await,
             Ok((Err(error), _)) => broker_log::warn!(
                 error = error.name(),
                 "the active controller rejected this broker's registration; retrying"
@@ -164,7 +158,7 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
         let is_known =
             shard.image().node(shard.broker_id()).is_some_and(|known| known.directory == directory);
         if is_known {
-            return;
+            return rejoin::regain_vote(Rc::clone(&shard)).await;
         }
         let request = UpdateRaftVoterRequest {
             cluster_id: None,
@@ -183,7 +177,14 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
             ErrorCode(response.error_code)
         });
         match asked.await {
-            Ok((ErrorCode::NONE, index)) => shard.metadata().applied.reach(index).await,
+            Ok((ErrorCode::NONE, index)) => {
+                shard.metadata().applied.reach(index).await;
+                continue;
+            }
+            Ok((ErrorCode::INVALID_VOTER_KEY, _)) => {
+                rejoin::remove_former_self(&shard).await;
+                continue;
+            }
             Ok((error, _)) => {
                 broker_log::error!(
                     error = error.name(),

@@ -6,12 +6,12 @@
 //! - `active`: decides on commands while this node is the active controller; `duties`: its background tasks;
 //! - `control`: requests to the active controller; `registration`: the handlers of those that only nodes send;
 //! - `membership`: this broker's registration, heartbeats and controlled shutdown;
-//! - `contact`: which brokers are reachable while no active controller is;
+//! - `contact`: whether the node is cut off from its cluster, and which brokers it still reaches;
 //! - `commands`: what handlers on any shard ask of the controller; `isr_proposals`: what partition leaders ask of it;
 //! - `start`: loads the metadata before clients are accepted;
 //! - `producer_ids`: a shard's block of producer ids;
 //! - `format`: checks and records the format version;
-//! - `voters`: adds and removes voters;
+//! - `voters`: adds and removes voters; `rejoin`: a voter with a new data directory;
 //! - `watched`: a value that tasks wait on;
 //! - `metrics`: gauges of the quorum and the cluster.
 //!
@@ -36,6 +36,7 @@ mod producer_ids;
 mod publish;
 pub(crate) mod quorum;
 mod registration;
+mod rejoin;
 mod shard_metadata;
 pub mod start;
 pub mod voters;

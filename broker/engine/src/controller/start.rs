@@ -16,7 +16,7 @@ use super::apply::{self, Stage};
 use super::host::{ControllerHost, fail};
 use super::journal::{self, Found, Journal, decode_image};
 use super::quorum::{Quorum, Sender};
-use super::{CONTROLLER_SHARD, Controller, ControllerError, contact, control, membership, peers};
+use super::{CONTROLLER_SHARD, Controller, ControllerError, contact, control, membership, peers, rejoin};
 use crate::node::Error;
 use crate::replication::ReplicaLink;
 
@@ -120,7 +120,15 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     }
     let known = with_directory(shard, known)?;
     shard.metadata().directory_id.set(known.directory_id);
-    found.begin(&first_voters).await.map_err(broken)?;
+    let existing = if found.is_new { rejoin::existing_cluster(shard, &first_voters).await } else { None };
+    match existing {
+        // Its log comes from the leader. A majority of empty voters could otherwise elect one of their own.
+        Some(cluster_id) => {
+            broker_log::info!(cluster_id = protocol::uuid_text(cluster_id), "joining an existing cluster");
+            shard.set_cluster_id(cluster_id);
+        }
+        None => found.begin(&first_voters).await.map_err(broken)?,
+    }
     let Found { journal, recovered, is_new } = found;
     if let Some(snapshot) = &recovered.snapshot {
         shard.metadata().image.replace(Rc::new(decode_image(&snapshot.data).map_err(broken)?));
@@ -145,7 +153,11 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     introduce(shard, &quorum, is_new || shard.has_lost_logs()).await.map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
-    settle_identity(shard, known)
+    settle_identity(shard, read_identity(shard)?.unwrap_or(known))?;
+    if shard.controller_config().is_broker {
+        shard.spawn(Box::pin(rejoin::regain_vote(Rc::clone(shard))));
+    }
+    Ok(())
 }
 
 fn run_or_fail<H: ControllerHost>(
@@ -266,7 +278,12 @@ fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, E
 /// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
 fn with_directory<H: ControllerHost>(shard: &Rc<H>, known: Option<Identity>) -> Result<Identity, Error> {
     let node_id = shard.broker_id().0;
-    let known = known.unwrap_or(Identity { cluster_id: None, node_id, directory_id: Uuid::nil() });
+    let known = known.unwrap_or(Identity {
+        cluster_id: None,
+        node_id,
+        directory_id: Uuid::nil(),
+        is_rejoining: false,
+    });
     if !known.directory_id.is_nil() {
         return Ok(known);
     }
