@@ -430,3 +430,23 @@ fn the_former_log_is_restored_on_a_broker_that_missed_becoming_the_only_replica(
         })
     });
 }
+
+#[test]
+fn a_rebalance_gives_a_new_broker_its_share_of_replicas_and_leaders() {
+    let cluster = RunningCluster::start(3, &SETTINGS);
+    let broker = cluster.node(1);
+    brokerctl(broker, "cluster --wait 60", "");
+    brokerctl(broker, "topic create t --partitions 8 --replication-factor 2", "");
+    brokerctl(broker, "produce t", &numbers(1..=100));
+    let _fourth = cluster.join(4, &[]);
+    brokerctl(broker, "cluster --wait 60", "");
+    assert!(brokerctl(broker, "cluster rebalance", "").contains("0 -> 4"));
+    assert_eq!(replicas_of(&json(broker, "cluster"), 4), 0);
+
+    brokerctl(broker, "cluster rebalance --execute --throttle 10000000", "");
+    let shown = json(broker, "cluster");
+    assert_eq!([1, 2, 3, 4].map(|id| replicas_of(&shown, id)), [4; 4]);
+    assert!(shown["brokers"][3]["partitions_led"] == 2, "{shown}");
+    assert_eq!(brokerctl(broker, "cluster rebalance", ""), "The cluster is balanced.\n");
+    assert_eq!(brokerctl(broker, "consume t", "").lines().count(), 100);
+}

@@ -197,7 +197,7 @@ impl Command {
                 | Command::Partition(partition::PartitionCommand::Move(_))
                 | Command::Group(group::GroupCommand::Delete(_))
                 | Command::Topic(Alter(_) | Delete { .. })
-        )
+        ) || matches!(self, Command::Cluster(args) if args.is_rebalance())
     }
 }
 

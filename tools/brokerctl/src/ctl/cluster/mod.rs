@@ -3,12 +3,15 @@
 //! | file | owns |
 //! |---|---|
 //! | `finalize` | `cluster finalize` |
+//! | `rebalance`, `balance` | `cluster rebalance`, and its plan |
 //! | `health` | how partitions are, and how far replicas are behind |
 //! | `problems` | what keeps the cluster from being well |
 
+mod balance;
 mod finalize;
 mod health;
 mod problems;
+mod rebalance;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -59,6 +62,15 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Finalize an upgrade: enable the new format version, which rules out a downgrade
     Finalize(finalize::FinalizeArgs),
+    /// Spread replicas, disk use and leaders evenly over the brokers
+    Rebalance(rebalance::RebalanceArgs),
+}
+
+impl ClusterArgs {
+    /// Whether the command is `cluster rebalance`.
+    pub fn is_rebalance(&self) -> bool {
+        matches!(self.command, Some(ClusterCommand::Rebalance(_)))
+    }
 }
 
 /// `30`, `30s`, `5m` or `1h`, in seconds.
@@ -100,6 +112,7 @@ struct Broker {
 pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     match &args.command {
         Some(ClusterCommand::Finalize(args)) => finalize::run(args, global, out),
+        Some(ClusterCommand::Rebalance(args)) => rebalance::run(args, global, out),
         None => show(args, global, out),
     }
 }

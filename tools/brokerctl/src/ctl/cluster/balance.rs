@@ -1,0 +1,285 @@
+//! Plans a balanced assignment of replicas. Pure computation.
+//!
+//! The goals, in order; a later one never undoes an earlier one:
+//!
+//! 1. the replicas of a partition are in as many racks as possible;
+//! 2. brokers hold the same number of replicas, give or take one;
+//! 3. their disk use is similar, which is reached by exchanging large replicas for small ones;
+//! 4. they are the preferred leaders of the same number of partitions, which only reorders replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::client::TopicPartition;
+
+/// Disk use counts as similar within this fraction of the larger one,
+const DISK_TOLERANCE: f64 = 0.1;
+/// or within this many bytes.
+const DISK_TOLERANCE_BYTES: u64 = 256 << 20;
+/// How many of a broker's replicas are compared for one step.
+const CANDIDATES_MAX: usize = 256;
+
+/// A partition and where it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placed {
+    pub partition: TopicPartition,
+    /// The preferred leader comes first.
+    pub replicas: Vec<i32>,
+    /// The size of one replica.
+    pub bytes: u64,
+}
+
+/// What a broker holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Load {
+    pub replicas: usize,
+    pub leaders: usize,
+    pub bytes: u64,
+}
+
+/// The load of each of `brokers`.
+pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTreeMap<i32, Load> {
+    let mut loads: BTreeMap<i32, Load> = brokers.map(|id| (id, Load::default())).collect();
+    for placed in partitions {
+        for (place, broker) in placed.replicas.iter().enumerate() {
+            let load = loads.entry(*broker).or_default();
+            load.replicas += 1;
+            load.leaders += usize::from(place == 0);
+            load.bytes += placed.bytes;
+        }
+    }
+    loads
+}
+
+/// `partitions` after balancing them over the brokers in `racks`, which must include all that hold a replica.
+pub fn balance(partitions: &[Placed], racks: &BTreeMap<i32, Option<String>>) -> Vec<Placed> {
+    let mut plan = Plan {
+        partitions: partitions.to_vec(),
+        racks,
+        held: BTreeMap::new(),
+        bytes: BTreeMap::new(),
+        of_topic: BTreeMap::new(),
+    };
+    for broker in racks.keys() {
+        plan.held.insert(*broker, BTreeSet::new());
+        plan.bytes.insert(*broker, 0);
+    }
+    for (index, placed) in partitions.iter().enumerate() {
+        placed.replicas.iter().for_each(|broker| plan.add(index, *broker));
+    }
+    plan.spread_over_racks();
+    while plan.even_out_replicas() || plan.even_out_bytes() {}
+    while plan.even_out_leaders() {}
+    plan.partitions
+}
+
+/// Partitions are named by their index.
+struct Plan<'a> {
+    partitions: Vec<Placed>,
+    racks: &'a BTreeMap<i32, Option<String>>,
+    held: BTreeMap<i32, BTreeSet<usize>>,
+    bytes: BTreeMap<i32, u64>,
+    /// Replicas by topic and broker.
+    of_topic: BTreeMap<(String, i32), i64>,
+}
+
+impl Plan<'_> {
+    fn add(&mut self, index: usize, broker: i32) {
+        let placed = &self.partitions[index];
+        self.held.entry(broker).or_default().insert(index);
+        *self.bytes.entry(broker).or_default() += placed.bytes;
+        *self.of_topic.entry((placed.partition.topic.clone(), broker)).or_default() += 1;
+    }
+
+    fn relocate(&mut self, index: usize, from: i32, to: i32) {
+        let placed = &mut self.partitions[index];
+        placed.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
+        self.held.entry(from).or_default().remove(&index);
+        *self.bytes.entry(from).or_default() -= placed.bytes;
+        *self.of_topic.entry((placed.partition.topic.clone(), from)).or_default() -= 1;
+        self.add(index, to);
+    }
+
+    /// Whether a replica of the partition other than the one on `except` is in the rack of `broker`.
+    fn shares_rack(&self, index: usize, broker: i32, except: i32) -> bool {
+        let rack = |id: i32| self.racks.get(&id).and_then(Option::as_deref);
+        let mut others = self.partitions[index].replicas.iter().filter(|id| **id != except);
+        rack(broker).is_some() && others.any(|id| rack(*id) == rack(broker))
+    }
+
+    fn can_move(&self, index: usize, from: i32, to: i32) -> bool {
+        !self.partitions[index].replicas.contains(&to)
+            && (!self.shares_rack(index, to, from) || self.shares_rack(index, from, from))
+    }
+
+    fn movable(&self, from: i32, to: i32) -> impl Iterator<Item = usize> {
+        self.held[&from].iter().copied().filter(move |index| self.can_move(*index, from, to))
+    }
+
+    /// Pairs of a broker with more of `amount` and one with less, the largest difference first.
+    fn unequal_pairs(&self, amount: impl Fn(i32) -> u64) -> Vec<(u64, i32, i32)> {
+        let brokers = || self.racks.keys().copied();
+        let pairs = brokers().flat_map(|from| brokers().map(move |to| (from, to)));
+        let mut pairs: Vec<_> =
+            pairs.filter_map(|(from, to)| Some((amount(from).checked_sub(amount(to))?, from, to))).collect();
+        pairs.sort_unstable_by_key(|(difference, from, to)| (std::cmp::Reverse(*difference), *from, *to));
+        pairs
+    }
+
+    fn spread_over_racks(&mut self) {
+        for index in 0..self.partitions.len() {
+            for from in self.partitions[index].replicas.clone().into_iter().rev() {
+                let is_better = |to: &i32| {
+                    self.racks[to].is_some()
+                        && !self.shares_rack(index, *to, from)
+                        && self.can_move(index, from, *to)
+                };
+                let target =
+                    self.racks.keys().copied().filter(is_better).min_by_key(|to| self.held[to].len());
+                if let Some(to) = target.filter(|_| self.shares_rack(index, from, from)) {
+                    self.relocate(index, from, to);
+                }
+            }
+        }
+    }
+
+    /// Moves one replica, if that helps. It is of the topic that is spread least evenly, and of the size that evens out disk use best.
+    fn even_out_replicas(&mut self) -> bool {
+        let pairs = self.unequal_pairs(|id| self.held[&id].len() as u64);
+        let step = pairs.into_iter().take_while(|(difference, ..)| *difference > 1).find_map(
+            |(difference, from, to)| {
+                let ideal_bytes = self.bytes[&from].saturating_sub(self.bytes[&to]) / difference;
+                let rank = |index: &usize| {
+                    let placed = &self.partitions[*index];
+                    let count = |broker: i32| {
+                        self.of_topic.get(&(placed.partition.topic.clone(), broker)).copied().unwrap_or(0)
+                    };
+                    (count(to) - count(from), placed.bytes.abs_diff(ideal_bytes))
+                };
+                // A sample from all topics.
+                let stride = self.held[&from].len().div_ceil(CANDIDATES_MAX);
+                let sample = self.held[&from]
+                    .iter()
+                    .copied()
+                    .step_by(stride)
+                    .filter(|index| self.can_move(*index, from, to));
+                Some((sample.min_by_key(rank).or_else(|| self.movable(from, to).next())?, from, to))
+            },
+        );
+        step.map(|(index, from, to)| self.relocate(index, from, to)).is_some()
+    }
+
+    /// Exchanges one large replica for a small one, if that helps enough to be worth copying both.
+    fn even_out_bytes(&mut self) -> bool {
+        let step = self.unequal_pairs(|id| self.bytes[&id]).into_iter().find_map(|(difference, from, to)| {
+            let tolerance = DISK_TOLERANCE_BYTES.max((self.bytes[&from] as f64 * DISK_TOLERANCE) as u64);
+            if difference <= tolerance {
+                return None;
+            }
+            let small = self.movable(to, from).min_by_key(|index| self.partitions[*index].bytes)?;
+            let left = |large: &usize| {
+                difference
+                    .abs_diff(2 * self.partitions[*large].bytes.saturating_sub(self.partitions[small].bytes))
+            };
+            let large = self.movable(from, to).min_by_key(left)?;
+            (left(&large) + tolerance / 10 < difference).then_some((large, small, from, to))
+        });
+        let Some((large, small, from, to)) = step else { return false };
+        self.relocate(large, from, to);
+        self.relocate(small, to, from);
+        true
+    }
+
+    /// One pass that gives partitions the replica that leads least as their preferred leader. Returns whether any has changed.
+    fn even_out_leaders(&mut self) -> bool {
+        let mut loads = loads(&self.partitions, self.racks.keys().copied());
+        let mut has_changed = false;
+        for replicas in self.partitions.iter_mut().map(|placed| &mut placed.replicas) {
+            let Some(best) = (0..replicas.len()).min_by_key(|place| loads[&replicas[*place]].leaders) else {
+                continue;
+            };
+            if loads[&replicas[0]].leaders > loads[&replicas[best]].leaders + 1 {
+                loads.entry(replicas[0]).or_default().leaders -= 1;
+                loads.entry(replicas[best]).or_default().leaders += 1;
+                replicas.swap(0, best);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(name: &str, count: i32, bytes: u64, replicas: impl Fn(i32) -> Vec<i32>) -> Vec<Placed> {
+        (0..count)
+            .map(|index| Placed {
+                partition: TopicPartition::new(name, index),
+                replicas: replicas(index),
+                bytes,
+            })
+            .collect()
+    }
+
+    fn racks(names: &[&str]) -> BTreeMap<i32, Option<String>> {
+        (1..).zip(names.iter().map(|name| (!name.is_empty()).then(|| (*name).to_owned()))).collect()
+    }
+
+    fn spread(partitions: &[Placed], brokers: i32, amount: impl Fn(&Load) -> u64) -> u64 {
+        let amounts: Vec<u64> = loads(partitions, 1..=brokers).values().map(amount).collect();
+        amounts.iter().max().unwrap() - amounts.iter().min().unwrap()
+    }
+
+    #[test]
+    fn a_new_broker_gets_its_share_of_every_topic_and_nothing_else_moves() {
+        let rotated = |index: i32| (0..3).map(|place| (index + place) % 3 + 1).collect();
+        let before = [topic("a", 12, 100, rotated), topic("b", 12, 100, rotated)].concat();
+        let after = balance(&before, &racks(&[""; 4]));
+        for topic in after.chunks(12) {
+            assert_eq!(spread(topic, 4, |load| load.replicas as u64), 0);
+        }
+        assert!(spread(&after, 4, |load| load.leaders as u64) <= 1);
+        let is_new = |(was, now): (&Placed, &Placed)| {
+            now.replicas.iter().filter(|id| !was.replicas.contains(id)).count()
+        };
+        assert_eq!(before.iter().zip(&after).map(is_new).sum::<usize>(), 18);
+    }
+
+    #[test]
+    fn large_replicas_are_exchanged_for_small_ones() {
+        let before =
+            [topic("large", 4, 10 << 30, |_| vec![1]), topic("small", 4, 1 << 20, |_| vec![2])].concat();
+        let after = balance(&before, &racks(&[""; 2]));
+        assert_eq!(
+            (spread(&after, 2, |load| load.bytes), spread(&after, 2, |load| load.replicas as u64)),
+            (0, 0)
+        );
+    }
+
+    #[test]
+    fn any_plan_uses_all_racks_that_it_can_and_needs_no_second_one() {
+        let mut bits = 1u64;
+        let mut below = |limit: u64| {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (bits >> 33) % limit
+        };
+        for _ in 0..200 {
+            let names: Vec<&str> = (0..3 + below(5)).map(|_| ["a", "b", "c"][below(3) as usize]).collect();
+            let (racks, factor) = (racks(&names), 1 + below(3) as usize);
+            let mut before = topic("t", 1 + below(40) as i32, 0, |_| Vec::new());
+            for placed in &mut before {
+                let first = below(3) as i32;
+                placed.replicas = (0..factor as i32).map(|place| (first + place) % 3 + 1).collect();
+                placed.bytes = below(20) << 30;
+            }
+            let after = balance(&before, &racks);
+            for placed in &after {
+                let used: BTreeSet<_> = placed.replicas.iter().map(|id| &racks[id]).collect();
+                assert_eq!(used.len(), factor.min(BTreeSet::from_iter(&names).len()), "{names:?} {placed:?}");
+                assert_eq!(BTreeSet::from_iter(&placed.replicas).len(), factor);
+            }
+            assert_eq!(balance(&after, &racks), after);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! `brokerctl cluster rebalance`.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use clap::Args;
+use serde_json::json;
+
+use super::balance::{Load, Placed, balance, loads};
+use crate::client::{Client, TopicPartition};
+use crate::ctl::partition::moves::{MoveOptions, Moves, carry_out};
+use crate::ctl::table::{bytes_text, count_text, list_text, write_table};
+use crate::ctl::{CtlError, GlobalArgs};
+
+const NOTES: &str = "\
+Without --execute, only the plan is shown. It spreads the replicas of each partition over racks, then evens out the number of \
+replicas, disk use and preferred leaders of all brokers. Producers and consumers keep running. All brokers must be up.";
+
+/// Options of `cluster rebalance`.
+#[derive(Debug, Args)]
+#[command(after_help = NOTES)]
+pub struct RebalanceArgs {
+    /// Reassign the replicas instead of only showing the plan
+    #[arg(long)]
+    execute: bool,
+    /// Comma-separated brokers whose partitions stay as they are, and which get no others
+    #[arg(long, value_delimiter = ',', value_name = "IDS")]
+    exclude: Vec<i32>,
+    #[command(flatten)]
+    options: MoveOptions,
+}
+
+/// Runs `cluster rebalance`.
+pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+    let mut client = global.client()?;
+    let racks = racks(&mut client, &args.exclude)?;
+    let before = placement(&mut client, &racks)?;
+    let after = balance(&before, &racks);
+    if !args.execute {
+        return show(&before, &after, &racks, global.json, out).map_err(CtlError::stdout);
+    }
+    let moves: Moves =
+        changes(&before, &after).map(|(_, to)| (to.partition.clone(), to.replicas.clone())).collect();
+    let moved: Vec<TopicPartition> = moves.keys().cloned().collect();
+    if !moves.is_empty() {
+        carry_out(&mut client, moves, &args.options, global.json, out)?;
+        if args.options.is_hurried() {
+            return Ok(());
+        }
+        // One that fails leaves the partition with its present leader, until the controller's next leader balancing.
+        client.elect(Some(&moved), false)?;
+    }
+    match global.json {
+        true => Ok(()),
+        false => writeln!(out, "The cluster is balanced.").map_err(CtlError::stdout),
+    }
+}
+
+/// The brokers that take part, with their racks.
+fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<String>>, CtlError> {
+    let mut brokers = client.describe_cluster()?.brokers;
+    if let Some(unknown) = excluded.iter().find(|id| brokers.iter().all(|broker| broker.id != **id)) {
+        return Err(CtlError::NotFound(format!("broker {unknown} does not exist")));
+    }
+    brokers.retain(|broker| !excluded.contains(&broker.id));
+    if let Some(id) = brokers.iter().find(|broker| broker.is_fenced).map(|broker| broker.id) {
+        return Err(CtlError::Refused(format!(
+            "broker {id} is down; start it, run 'brokerctl broker decommission {id}', or add --exclude {id}"
+        )));
+    }
+    if !client.reassignments()?.is_empty() {
+        return Err(CtlError::Refused(
+            "reassignments are in progress; see 'brokerctl partition list'".to_owned(),
+        ));
+    }
+    Ok(brokers.into_iter().map(|broker| (broker.id, broker.rack)).collect())
+}
+
+/// The partitions that have all their replicas on these brokers.
+fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Result<Vec<Placed>, CtlError> {
+    let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
+    for broker in racks.keys() {
+        for replica in client.log_dirs(*broker, None)?.into_iter().flat_map(|directory| directory.replicas) {
+            let size = sizes.entry(replica.partition).or_default();
+            *size = replica.bytes.max(*size);
+        }
+    }
+    let mut placement = Vec::new();
+    for topic in client.topics()? {
+        for found in topic
+            .partitions
+            .into_iter()
+            .filter(|found| found.replicas.iter().all(|id| racks.contains_key(id)))
+        {
+            let partition = TopicPartition::new(&topic.name, found.index);
+            let bytes = sizes.get(&partition).copied().unwrap_or_default();
+            placement.push(Placed { partition, replicas: found.replicas, bytes });
+        }
+    }
+    Ok(placement)
+}
+
+fn changes<'a>(before: &'a [Placed], after: &'a [Placed]) -> impl Iterator<Item = (&'a Placed, &'a Placed)> {
+    before.iter().zip(after).filter(|(from, to)| from != to)
+}
+
+fn show(
+    before: &[Placed],
+    after: &[Placed],
+    racks: &BTreeMap<i32, Option<String>>,
+    json: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let [now, then] = [before, after].map(|placement| loads(placement, racks.keys().copied()));
+    let copies = |(from, to): (&Placed, &Placed)| {
+        to.replicas.iter().filter(|id| !from.replicas.contains(id)).count() as u64 * to.bytes
+    };
+    let copied_bytes: u64 = changes(before, after).map(copies).sum();
+    if json {
+        let load =
+            |load: &Load| json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes });
+        let brokers: Vec<_> = racks
+            .keys()
+            .map(|id| json!({ "id": id, "now": load(&now[id]), "planned": load(&then[id]) }))
+            .collect();
+        let row = |(from, to): (&Placed, &Placed)| json!({ "topic": to.partition.topic, "partition": to.partition.partition, "replicas": from.replicas, "to": to.replicas });
+        let moves: Vec<_> = changes(before, after).map(row).collect();
+        return writeln!(
+            out,
+            "{}",
+            json!({ "brokers": brokers, "moves": moves, "copied_bytes": copied_bytes })
+        );
+    }
+    let row = |(from, to): (&Placed, &Placed)| {
+        vec![
+            to.partition.topic.clone(),
+            to.partition.partition.to_string(),
+            list_text(&from.replicas),
+            list_text(&to.replicas),
+        ]
+    };
+    let rows: Vec<Vec<String>> = changes(before, after).map(row).collect();
+    if rows.is_empty() {
+        return writeln!(out, "The cluster is balanced.");
+    }
+    write_table(out, &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS"], &rows)?;
+    let broker = |id: &i32| {
+        let change = |text: fn(&Load) -> String| format!("{} -> {}", text(&now[id]), text(&then[id]));
+        vec![
+            id.to_string(),
+            change(|load| load.replicas.to_string()),
+            change(|load| load.leaders.to_string()),
+            change(|load| bytes_text(load.bytes)),
+        ]
+    };
+    writeln!(out)?;
+    write_table(
+        out,
+        &["BROKER", "REPLICAS", "PREFERRED LEADERS", "SIZE"],
+        &racks.keys().map(broker).collect::<Vec<_>>(),
+    )?;
+    let (count, bytes) = (count_text(rows.len(), "partition"), bytes_text(copied_bytes));
+    writeln!(
+        out,
+        "{count} would be reassigned, and {bytes} copied. No changes were made. Add --execute to apply them."
+    )
+}
