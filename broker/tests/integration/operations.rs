@@ -177,6 +177,39 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     });
 }
 
+/// Stops a voter that is not the leader, copies its data directory, runs it for a while, and puts the copy back.
+fn restore_a_follower(cluster: &mut RunningCluster, through: &RunningBroker) -> usize {
+    brokerctl(through, "cluster --wait 60", "");
+    let id = json(through, "cluster")["quorum"]["leader"].as_u64().unwrap() as usize % 3 + 1;
+    let (data, backup) = (cluster.data_dir(id), cluster.data_dir(id).with_extension("backup"));
+    assert_eq!(cluster.terminate(id), Some(0));
+    assert!(std::process::Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+    cluster.restart(id);
+    brokerctl(through, "topic create later", "");
+    brokerctl(through, "produce later", &numbers(1..=10));
+    wait_until(|| {
+        let quorum = &json(through, "cluster")["quorum"];
+        quorum["members"].as_array().unwrap().iter().all(|member| member["lag"] == 0)
+    });
+    assert_eq!(cluster.terminate(id), Some(0));
+    cluster.wipe(id);
+    std::fs::rename(backup, data).unwrap();
+    id
+}
+
+#[test]
+fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
+    for mut cluster in [RunningCluster::start(3, &SETTINGS), RunningCluster::start_controllers(3, &SETTINGS)]
+    {
+        let broker = cluster.join(4, &[]);
+        let id = restore_a_follower(&mut cluster, &broker);
+        cluster.restart(id);
+        wait_until(|| cluster.log(id).contains("a voter in the metadata quorum again"));
+        assert_eq!(quorum(&broker).0, [1, 2, 3]);
+        wait_until(|| cluster.node(id).http_get("/health/ready").0 == 200);
+    }
+}
+
 #[test]
 fn two_wiped_voters_do_not_found_a_new_cluster_beside_the_third() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);

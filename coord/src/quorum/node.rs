@@ -182,7 +182,12 @@ impl QuorumNode {
             return Ok(());
         }
         let last = self.raft.raft.raft_log.last_index();
-        if message.raft.get_msg_type() == MessageType::MsgHeartbeat && message.raft.commit > last {
+        // A deposed leader may remember an earlier disk of this node.
+        let is_current = message.raft.term >= self.term();
+        if message.raft.get_msg_type() == MessageType::MsgHeartbeat
+            && message.raft.commit > last
+            && is_current
+        {
             return Err(MessageError::LostEntries { acknowledged: message.raft.commit, last });
         }
         // An answer from somebody who has left the quorum is of no use, and no harm.

@@ -154,7 +154,7 @@ async fn try_to_register<H: ControllerHost>(
 pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
     let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();
-    while !shard.is_closing() {
+    while !shard.is_closing() && directory == shard.metadata().directory_id.get() {
         let is_known =
             shard.image().node(shard.broker_id()).is_some_and(|known| known.directory == directory);
         if is_known {

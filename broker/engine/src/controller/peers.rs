@@ -106,11 +106,13 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
                 let opened_ms = shard.now_ms();
                 queue.is_linked.set(true);
                 broker_log::info!(node = to.0, "connected to metadata quorum member");
-                let opening = encode_opening(shard.metadata().directory_id.get());
+                let directory = shard.metadata().directory_id.get();
+                let opening = encode_opening(directory);
                 if let Some(quorum) = quorum.upgrade()
                     && link.send(vec![opening]).await.is_ok()
                 {
-                    send_all(&quorum, &link, &queue).await;
+                    send_all(&quorum, &link, &queue, || shard.metadata().directory_id.get() == directory)
+                        .await;
                 }
                 queue.is_linked.set(false);
                 broker_log::info!(node = to.0, "disconnected from metadata quorum member");
@@ -147,11 +149,19 @@ fn note_presence(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs
     queue.gone_since_ms.set(is_refused.then_some(since_ms));
 }
 
-/// Sends until the link ends, on whichever side.
-async fn send_all<H: ControllerHost>(quorum: &Quorum<H>, link: &H::PeerLink, queue: &Queue) {
+/// Sends until the link ends, on whichever side, or its opening is no longer true.
+async fn send_all<H: ControllerHost>(
+    quorum: &Quorum<H>,
+    link: &H::PeerLink,
+    queue: &Queue,
+    is_opening_true: impl Fn() -> bool,
+) {
     // The other side sends nothing, so this ends with the link.
     let mut ended = std::pin::pin!(link.recv());
     loop {
+        if !is_opening_true() {
+            return link.close();
+        }
         let message = queue.messages.borrow_mut().pop_front();
         let Some(message) = message else {
             match select(std::pin::pin!(queue.arrived.notified()), ended.as_mut()).await {

@@ -98,7 +98,7 @@ pub struct Quorum<H: ControllerHost> {
     /// Directories whose nodes' messages were refused, to be told of once.
     strangers: RefCell<BTreeSet<Uuid>>,
     /// The leader counts on entries that are not here, which was told.
-    has_lost_entries: Cell<bool>,
+    has_lost_entries: Watched<bool>,
     /// When each member last answered, unless its link has ended since.
     heard_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
 }
@@ -136,7 +136,7 @@ impl<H: ControllerHost> Quorum<H> {
             leadership: Watched::default(),
             is_open: Cell::new(false),
             strangers: RefCell::default(),
-            has_lost_entries: Cell::new(false),
+            has_lost_entries: Watched::default(),
             heard_ms: RefCell::default(),
         };
         Ok((Rc::new(quorum), persists))
@@ -193,8 +193,8 @@ impl<H: ControllerHost> Quorum<H> {
             self.shard().witness_quorum(QuorumEvent::Rejected(error));
         }
         if let Err(error @ MessageError::LostEntries { .. }) = &taken {
-            if !self.has_lost_entries.replace(true) {
-                broker_log::error!(node = from.0, %error, "this node has lost metadata log entries that it acknowledged");
+            if self.has_lost_entries.set(true) {
+                broker_log::warn!(node = from.0, %error, "this node has lost metadata log entries that it acknowledged");
             }
             return true;
         }
@@ -202,6 +202,11 @@ impl<H: ControllerHost> Quorum<H> {
             broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
         }
         taken.is_ok()
+    }
+
+    /// Waits until the leader turns out to count on entries that this node does not have.
+    pub(super) async fn entries_lost(&self) {
+        self.has_lost_entries.wait_for(|is_lost| is_lost).await;
     }
 
     fn is_known(&self, sender: Sender) -> bool {

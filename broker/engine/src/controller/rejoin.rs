@@ -1,4 +1,4 @@
-//! A voter whose data directory was replaced. It must not found a new cluster, and its vote does not count, because it has forgotten
+//! A node whose data directory was replaced, or restored from a backup. A voter must not found a new cluster, and its vote does not count, because it has forgotten
 //! what it promised. It removes its former self from the quorum, catches up as an observer, and adds itself again. Runs on shard 0.
 
 use std::rc::Rc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use broker_config::identity::Identity;
 use broker_transport::cluster::LinkError;
+use coord::metadata::DecideContext;
 use coord::metadata::names::CLUSTER_METADATA_TOPIC;
 use coord::types::BrokerId;
 use futures::future::join_all;
@@ -38,6 +39,16 @@ pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &
     let others = voters.iter().filter(|voter| **voter != shard.broker_id());
     let answers = join_all(others.map(|voter| shard.timeout(TIMEOUT, ask(*voter)))).await;
     answers.into_iter().flatten().flatten().find(|cluster_id| !cluster_id.is_nil())
+}
+
+/// Gives the data directory a new id, because it is an earlier state of the one that the cluster knows: nobody may count on it.
+pub(super) fn renew_directory(shard: &impl ControllerHost) {
+    broker_log::warn!(
+        "the data directory is older than the cluster remembers it; rejoining the cluster as a new replica"
+    );
+    let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
+    update_identity(shard, |identity| Identity { directory_id, ..identity });
+    shard.metadata().directory_id.set(directory_id);
 }
 
 /// The quorum has a voter with this node's id and another data directory: removes it, unless it is running.
@@ -116,8 +127,12 @@ pub(super) async fn regain_vote<H: ControllerHost>(shard: Rc<H>) {
 
 /// Durably, so that a restart in between does not leave the quorum with one voter less.
 fn set_rejoining(shard: &impl ControllerHost, is_rejoining: bool) {
+    update_identity(shard, |identity| Identity { is_rejoining, ..identity });
+}
+
+fn update_identity(shard: &impl ControllerHost, update: impl FnOnce(Identity) -> Identity) {
     let written = shard.read_identity().and_then(|identity| match identity {
-        Some(identity) => shard.write_identity(&Identity { is_rejoining, ..identity }),
+        Some(identity) => shard.write_identity(&update(identity)),
         None => Err(std::io::ErrorKind::NotFound.into()),
     });
     if let Err(error) = written {

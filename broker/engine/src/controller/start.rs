@@ -3,6 +3,7 @@
 //! The image that logs are opened by has to be at least as new as what this node had applied before it was stopped: an older one would not know topics whose
 //! data is there. A broker of a cluster gets such an image by its registration: that entry comes after everything that was ever committed before.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use broker_config::identity::Identity;
@@ -10,6 +11,7 @@ use broker_transport::cluster::Purpose;
 use coord::metadata::decide::{RegisterBroker, create_cluster, register_broker};
 use coord::metadata::{DecideContext, MetadataImage};
 use coord::types::BrokerId;
+use futures::future::{Either, select};
 use uuid::Uuid;
 
 use super::apply::{self, Stage};
@@ -150,7 +152,9 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         quorum.open();
     }
     shard.spawn(Box::pin(Rc::clone(&quorum).run_clock()));
-    introduce(shard, &quorum, is_new || shard.has_lost_logs()).await.map_err(broken)?;
+    introduce(shard, &quorum, is_new || shard.has_lost_logs(), known.cluster_id.is_some())
+        .await
+        .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
     settle_identity(shard, read_identity(shard)?.unwrap_or(known))?;
@@ -221,6 +225,7 @@ async fn introduce<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     is_new: bool,
+    was_member: bool,
 ) -> Result<(), ControllerError> {
     if shard.controller_config().is_standalone() {
         return introduce_alone(shard).await;
@@ -228,8 +233,22 @@ async fn introduce<H: ControllerHost>(
     if shard.controller_config().is_broker {
         let index = membership::register(shard, is_new).await;
         quorum.open();
+        let reached = pin!(shard.metadata().applied.reach(index));
+        if was_member && matches!(select(reached, pin!(quorum.entries_lost())).await, Either::Right(_)) {
+            rejoin::renew_directory(&**shard);
+            let index = membership::register(shard, true).await;
+            shard.metadata().applied.reach(index).await;
+        }
         shard.metadata().applied.reach(index).await;
         return Ok(());
+    }
+    if was_member {
+        let (shard, quorum) = (Rc::clone(shard), Rc::clone(quorum));
+        Rc::clone(&shard).spawn(Box::pin(async move {
+            quorum.entries_lost().await;
+            rejoin::renew_directory(&*shard);
+            membership::tell_directory(shard).await;
+        }));
     }
     shard.spawn(Box::pin(membership::tell_directory(Rc::clone(shard))));
     // Without partitions there is nothing that an old image could do harm to; but it has to be that of a cluster.
