@@ -64,6 +64,9 @@ pub enum DataDirError {
     /// It belongs to a broker of Apache Kafka.
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
     OfKafka(PathBuf),
+    /// It is one of ours, without its format file.
+    #[error("the file \"{FORMAT_FILE}\" is missing from {}: restore it, or copy it from another node of the cluster", .0.display())]
+    LostFormat(PathBuf),
     /// The system refuses.
     #[error("cannot open the data directory {}: {source}", path.display())]
     Io {
@@ -169,6 +172,9 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
                 // A file system's root has this directory; the other is left by a crash in the next lines.
                 let is_harmless = [LOCK_FILE, "lost+found", "format.tmp"].iter().any(|known| name == *known);
                 if !is_harmless && !is_configuration(&name) {
+                    if path.join("metadata.log").exists() {
+                        return Err(DataDirError::LostFormat(path.to_owned()));
+                    }
                     // Of our own files this one is made after the format.
                     let is_kafkas = path.join("meta.properties").exists();
                     let foreign = if is_kafkas { DataDirError::OfKafka } else { DataDirError::Foreign };

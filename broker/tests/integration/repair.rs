@@ -117,7 +117,7 @@ fn records_that_all_replicas_have_lost_are_given_up_only_on_request() {
     wait_until_intact(cluster.node(1));
     for id in 1..=3 {
         assert_eq!(cluster.terminate(id), Some(0));
-        fs::remove_file(&files(&cluster.data_dir(id).join("topics/t-0"), ".log")[1]).unwrap();
+        flip(&files(&cluster.data_dir(id).join("topics/t-0"), ".log")[1]);
     }
     (1..=3).for_each(|id| cluster.launch(id));
     (1..=3).for_each(|id| cluster.wait_until_ready(id));

@@ -228,49 +228,90 @@ impl<D: Disk> LogInner<D> {
     /// Finds out again which transactions were aborted in a segment, by a walk from the log's beginning: only so it is known where each of them began. Writes them
     /// down, unless somebody is changing the log's files; then the next start may have to do it again.
     async fn rebuild_aborted(&self, segment: &SegmentMeta, end: Offset) -> Result<Vec<Aborted>, ReadError> {
-        let path = self.segment_file(segment.base_offset, SUFFIX);
         let swaps = self.state.borrow().swaps;
-        let segments: Vec<_> = {
+        let mut closed: Vec<_> = {
             let state = self.state.borrow();
             state.check_not_missing(state.log_start..end)?;
-            state.segment_ranges().take_while(|(s, _)| s.base_offset <= segment.base_offset).collect()
+            state.segment_ranges().collect()
         };
+        // Others may have lost theirs, too, and one walk serves them all.
+        let is_needed = |(other, _): &(SegmentMeta, _)| other.base_offset <= segment.base_offset;
+        closed.pop_if(|active| !is_needed(active));
+        closed.truncate(
+            closed
+                .iter()
+                .rposition(|other| other.0.has_aborted || is_needed(other))
+                .map_or(0, |last| last + 1),
+        );
         let (mut producers, mut transactions) = (ProducerStates::default(), Transactions::default());
-        for (segment, offsets) in segments {
-            let mut batches = IntactBatches::open(self, &segment, offsets).await?;
-            loop {
-                let bytes = match batches.next().await? {
-                    Stretch::Batches(bytes) => bytes,
-                    Stretch::Damage(position, what) => {
-                        return Err(self.damaged(&segment, position, what).into());
-                    }
-                    Stretch::End => break,
-                };
-                let batches = iter_batches(&bytes).flatten().filter_map(|batch| ProducerBatch::of(&batch));
-                for batch in batches.filter(|batch| batch.kind != BatchKind::Plain) {
-                    let before = producers.get(batch.producer_id).cloned();
-                    producers.apply(&batch);
-                    transactions.appended(&batch, before, Offset(i64::MAX), batch.timestamp_ms);
-                }
+        let mut found = Vec::new();
+        for (walked, offsets) in closed {
+            let is_later = walked.base_offset > segment.base_offset;
+            if is_later && self.state.borrow().check_not_missing(offsets.clone()).is_err() {
+                break;
+            }
+            let before = transactions.aborted().len();
+            match self.replay_transactions(&walked, offsets.clone(), &mut producers, &mut transactions).await
+            {
+                Err(_) if is_later => break,
+                replayed => replayed?,
+            }
+            let entries = &transactions.aborted()[before..];
+            if walked.base_offset == segment.base_offset {
+                found = entries.to_vec();
+            } else if !is_later
+                || !walked.has_aborted
+                || self.read_aborted(&walked, offsets.end).await?.is_some()
+            {
+                continue;
+            }
+            self.keep_rebuilt(&walked, entries, swaps).await;
+        }
+        Ok(found)
+    }
+
+    async fn replay_transactions(
+        &self,
+        segment: &SegmentMeta,
+        offsets: std::ops::Range<Offset>,
+        producers: &mut ProducerStates,
+        transactions: &mut Transactions,
+    ) -> Result<(), ReadError> {
+        let mut batches = IntactBatches::open(self, segment, offsets).await?;
+        loop {
+            let bytes = match batches.next().await? {
+                Stretch::Batches(bytes) => bytes,
+                Stretch::Damage(position, what) => return Err(self.damaged(segment, position, what).into()),
+                Stretch::End => return Ok(()),
+            };
+            let batches = iter_batches(&bytes).flatten().filter_map(|batch| ProducerBatch::of(&batch));
+            for batch in batches.filter(|batch| batch.kind != BatchKind::Plain) {
+                let before = producers.get(batch.producer_id).cloned();
+                producers.apply(&batch);
+                transactions.appended(&batch, before, Offset(i64::MAX), batch.timestamp_ms);
             }
         }
-        tracing::warn!(path = %path.display(), "rebuilt a corrupt or missing aborted transaction index");
-        let mut entries = transactions.aborted().to_vec();
-        entries.retain(|entry| entry.marker >= segment.base_offset);
+    }
+
+    /// Writes a rebuilt index, unless the log's files have changed since `swaps` or are being changed.
+    async fn keep_rebuilt(&self, segment: &SegmentMeta, entries: &[Aborted], swaps: u64) {
+        let path = self.segment_file(segment.base_offset, SUFFIX);
+        if !entries.is_empty() {
+            tracing::warn!(path = %path.display(), "rebuilt a corrupt or missing aborted transaction index");
+        }
         if let Some(_lock) = self.shared.maintenance.try_lock()
             && self.has_segment(segment)
             && !self.was_disturbed(swaps)
         {
-            match self.write_aborted(segment.base_offset, &entries).await {
+            match self.write_aborted(segment.base_offset, entries).await {
                 Ok(()) => self.state.borrow_mut().segment_flagged(segment.base_offset, |segment| {
-                    (segment.has_aborted, segment.aborted_crc) = (!entries.is_empty(), checksum(&entries));
+                    (segment.has_aborted, segment.aborted_crc) = (!entries.is_empty(), checksum(entries));
                 }),
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "cannot write the aborted transaction index")
                 }
             }
         }
-        Ok(entries)
     }
 
     /// The active segment is about to be closed: writes down which transactions were aborted in it. Nothing that follows the segment is on the disk before that is.

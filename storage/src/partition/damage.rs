@@ -146,6 +146,9 @@ impl LogFields {
             if next.is_some_and(|next| next >= previous_end.0 && next < end.0) {
                 return Err("the batch overlaps the next one");
             }
+            if self.leader_epochs.latest().is_some_and(|latest| batch.leader_epoch() > latest.0) {
+                return Err("the batch has a wrong leader epoch");
+            }
         } else if self
             .leader_epochs
             .epoch_for_offset(base)

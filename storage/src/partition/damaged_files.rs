@@ -27,6 +27,8 @@ use std::{ops::Range, path::PathBuf, rc::Rc};
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_ENDING: &str = ".damaged";
 const LOST_ENDING: &str = ".lost";
+/// How many versions of one segment are kept.
+const KEPT_VERSIONS_MAX: usize = 16;
 
 /// Whether a file holds batches from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
@@ -173,16 +175,17 @@ impl<D: Disk> LogInner<D> {
         Ok(files)
     }
 
-    /// Gives a segment's file a second name, so that it outlives its replacement. An earlier file of that name stays.
+    /// Gives a segment's file a second name, so that it outlives its replacement. Earlier files that were kept stay.
     pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) {
-        let (path, second) =
-            (self.segment_file(base_offset, "log"), self.segment_file(base_offset, &format!("log{ending}")));
+        let path = self.segment_file(base_offset, "log");
         self.state.borrow_mut().damaged_files_changed(true);
-        match self.shared.disk.hard_link(&path, &second).await {
-            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                tracing::warn!(%error, "cannot keep a damaged file");
+        for number in 0..KEPT_VERSIONS_MAX {
+            let suffix = if number == 0 { format!("log{ending}") } else { format!("log.{number}{ending}") };
+            match self.shared.disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
+                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+                Err(error) => return tracing::warn!(%error, "cannot keep a damaged file"),
+                Ok(()) => return,
             }
-            _ => {}
         }
     }
 

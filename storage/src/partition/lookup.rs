@@ -98,7 +98,10 @@ impl<D: Disk> PartitionLog<D> {
                 if !is_batch(batch.max_timestamp()) {
                     return ControlFlow::Continue(());
                 }
-                found = record_in(batch, log_start, &is_record);
+                found = batch
+                    .check_crc()
+                    .map_err(|error| error.to_string())
+                    .and_then(|()| record_in(batch, log_start, &is_record));
                 if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .await?;

@@ -166,6 +166,13 @@ impl<D: Disk> PartitionLog<D> {
             if self.inner.was_disturbed(swaps) {
                 continue;
             }
+            let rest = wanted.from.max(segment.base_offset)..end;
+            let read = match read {
+                Ok(None) if !self.inner.state.borrow().allows_gap(rest) => {
+                    Err(self.inner.damaged(&segment, segment.size, "its last records are absent").into())
+                }
+                read => read,
+            };
             match read {
                 Ok(Some(outcome)) => return Ok(outcome),
                 // The rest of the segment holds nothing at or after `from`: go on behind it.

@@ -70,6 +70,12 @@ impl<D: Disk> LogInner<D> {
         let (is_recycled, is_clean) =
             (names().any(|name| name == MARK_FILE) && !has_salvaged, is_clean && !has_salvaged);
         self.state.borrow_mut().damaged_files_changed(names().any(|name| name.ends_with(DAMAGED_ENDING)));
+        let is_listed = checkpoint.is_none_or(|checkpoint| checkpoint.integrity.is_some());
+        let indexes = names()
+            .filter(|_| !is_listed)
+            .filter_map(parse_file_name)
+            .filter(|(_, suffix)| *suffix == "index");
+        let indexed: BTreeSet<Offset> = indexes.map(|(base_offset, _)| base_offset).collect();
         let mut segments = match directory {
             Some(found) => self.list_segments(found, checkpoint).await?,
             None => Vec::new(),
@@ -77,6 +83,10 @@ impl<D: Disk> LogInner<D> {
         let is_trusted = checkpoint.is_some();
         if let Some(checkpoint) = checkpoint.filter(|c| c.is_truncated) {
             self.truncate_files(&mut segments, checkpoint.active.as_ref()).await?;
+        }
+        if let Some(active) = checkpoint.and_then(|checkpoint| checkpoint.active).filter(|_| !is_listed) {
+            let closed = segments.partition_point(|segment| segment.base_offset < active.base_offset);
+            self.suspect_transaction_indexes(&mut segments[..closed], &indexed).await?;
         }
         let records_integrity = self.state.borrow().records_integrity;
         if let Some(checkpoint) = checkpoint.filter(|_| records_integrity) {
@@ -180,7 +190,7 @@ impl<D: Disk> LogInner<D> {
                 remove_directory(disk, &directory, other).await?;
                 return Ok(Vec::new());
             }
-            _ if is_known => self.restore_directory().await?,
+            None if is_known => self.restore_directory().await?,
             Some(other) => {
                 let what = format!("{} belongs to topic id {}", directory.display(), uuid_text(other));
                 return Err(LogFault::Damaged(what));

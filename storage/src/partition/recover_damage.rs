@@ -1,9 +1,10 @@
 //! The part of opening a partition that deals with damage: files that the checkpoint lists, and batches salvaged by an earlier start.
 
 use crate::{
-    disk::{Disk, remove_slowly},
+    disk::{Disk, DiskFile, OpenMode, remove_slowly},
     error::StorageError,
     partition::{
+        aborted,
         damaged_files::{DAMAGED_ENDING, is_salvaged},
         directory::write_file,
         log::LogInner,
@@ -15,6 +16,7 @@ use crate::{
     types::{LeaderEpoch, Offset},
 };
 use protocol::records::iter_batches;
+use std::collections::BTreeSet;
 
 impl<D: Disk> LogInner<D> {
     /// Makes `segments`, the files that were found, agree with the checkpoint. One that is absent or has another size is corrupt.
@@ -46,7 +48,9 @@ impl<D: Disk> LogInner<D> {
                 let is_corrupt = is_corrupt || file.size != listed.size;
                 self.note_size(&file, listed, listed.is_corrupt || !is_corrupt);
                 segments.push(SegmentMeta {
-                    size: listed.size,
+                    // A larger file may be the original, which an operator has put back after a repair.
+                    size: listed.size.max(file.size),
+                    max_timestamp: listed.max_timestamp.filter(|_| !is_corrupt),
                     is_corrupt,
                     has_aborted,
                     aborted_crc: listed.aborted_crc,
@@ -69,6 +73,23 @@ impl<D: Disk> LogInner<D> {
             ..file
         });
         segments.extend(later);
+        Ok(())
+    }
+
+    /// Format version 1 does not record which segments have a transaction index. Those that have lost their other indexes may have lost
+    /// it, too: each gets an empty one, which is rebuilt when it is needed.
+    pub(super) async fn suspect_transaction_indexes(
+        &self,
+        closed: &mut [SegmentMeta],
+        indexed: &BTreeSet<Offset>,
+    ) -> Result<(), StorageError> {
+        for segment in closed.iter_mut().filter(|segment| {
+            segment.size > 0 && !segment.has_aborted && !indexed.contains(&segment.base_offset)
+        }) {
+            let path = self.segment_file(segment.base_offset, aborted::SUFFIX);
+            self.shared.disk.open(&path, OpenMode::CREATE).await?.close().await?;
+            segment.has_aborted = true;
+        }
         Ok(())
     }
 
@@ -175,6 +196,7 @@ impl<D: Disk> LogInner<D> {
         let is_of_segment =
             |name: &str| parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'));
         self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
+        self.restore_directory().await?;
         self.mark_incomplete(why);
         Ok(())
     }

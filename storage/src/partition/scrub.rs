@@ -10,6 +10,7 @@ use crate::{
     store::shared::add,
     types::Offset,
 };
+use protocol::records::iter_batches;
 
 impl<D: Disk> PartitionLog<D> {
     /// Verifies the first segment that begins at or after `from`, with its transaction index, and marks it as corrupt if it is. `pace` is
@@ -34,10 +35,15 @@ impl<D: Disk> PartitionLog<D> {
             let is_current =
                 || !log.was_disturbed(swaps) && log.has_segment(&segment) && log.state.borrow().is_online();
             let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
+            let mut max_timestamp = -1;
             let problem = loop {
                 match batches.next().await? {
                     Stretch::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
                         add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
+                        max_timestamp = iter_batches(&bytes)
+                            .flatten()
+                            .map(|batch| batch.max_timestamp())
+                            .fold(max_timestamp, i64::max);
                         pace(bytes.len()).await;
                     }
                     Stretch::Damage(position, what) => break Some(log.damaged(&segment, position, what)),
@@ -49,6 +55,14 @@ impl<D: Disk> PartitionLog<D> {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
+            if problem.is_none() && is_current() && is_closed && !segment.is_corrupt {
+                // Retention goes by it, and the time index that it may come from has no checksum.
+                log.state.borrow_mut().segment_looked_into(&segment, |known| {
+                    if known.size == segment.size {
+                        known.max_timestamp = Some(max_timestamp);
+                    }
+                });
+            }
             match problem.filter(|_| is_current()) {
                 Some(problem) => log.mark_corrupt(segment.base_offset, &problem),
                 // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its repair.

@@ -142,6 +142,8 @@ pub(crate) struct LogFields {
     pub large_batches: Option<Box<LargeBatches>>,
     /// From here on every offset has a record, unless that is missing.
     pub gaps_below: Offset,
+    /// What format version 1 made `gaps_below`, which it does not record.
+    pub assumed_gaps_below: Offset,
     pub damage: Damage,
     /// How many of `segments` are corrupt.
     pub corrupt_segments: usize,

@@ -108,6 +108,8 @@ impl PartitionCheckpoint {
 pub(crate) struct Checkpoints {
     pub partitions: AHashMap<TopicIdPartition, PartitionCheckpoint>,
     pub is_clean: bool,
+    /// The file had records. A store writes some before it takes any data.
+    pub were_found: bool,
     /// See [`RecordBuilder::put_guard`].
     pub has_guard: bool,
 }

@@ -36,7 +36,7 @@ impl<D: Disk> CheckpointLog<D> {
     pub async fn open(disk: &D, dir: &Path) -> Result<(Self, Checkpoints), StorageError> {
         let path = dir.join(FILE_NAME);
         let (log, records) = RecordLog::open(disk.clone(), &path).await?;
-        let mut checkpoints = Checkpoints::default();
+        let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
         for record in records {
             checkpoints.apply(&record).map_err(|_| unreadable(&path))?;
         }

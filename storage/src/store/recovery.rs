@@ -21,6 +21,7 @@ use crate::{
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
         recover::LogFault,
+        segment::parse_file_name,
         state::{Availability, PlacedBatch},
         tail::{TailBatch, whole_seconds},
     },
@@ -45,6 +46,17 @@ use std::{collections::BTreeMap, rc::Rc};
 const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
+
+/// Whether the directory of a shard has a journal file.
+pub(crate) async fn has_journal<D: Disk>(
+    disk: &D,
+    shard_dir: &std::path::Path,
+) -> Result<bool, StorageError> {
+    match disk.list(&shard_dir.join("journal")).await {
+        Err(error) if error.is_not_found() => Ok(false),
+        entries => Ok(entries?.iter().any(|entry| entry.name.ends_with(".journal"))),
+    }
+}
 
 /// Opens all logs of the table with what checkpoints and segments hold. Returns those that have files of salvaged batches.
 pub(crate) async fn recover_logs<D: Disk>(
@@ -95,10 +107,23 @@ async fn recover_some<D: Disk>(
             let deletion = journal.deletion(&log.id, checkpoint);
             let is_discarded = deletion.is_some_and(|deletion| !deletion.keeps_files);
             let checkpoint = checkpoint.filter(|_| !is_discarded);
+            let mut files = directory.iter().flat_map(|found| &found.files);
+            let is_orphan = !checkpoints.were_found
+                && log.state.borrow().records_integrity
+                && files.any(|file| parse_file_name(&file.name).is_some());
             let recovered = async {
+                // Nothing says which segments it should have, or where it began and ended.
+                let why = "the shard's checkpoints are missing or corrupt";
+                if is_orphan && log.state.borrow().can_start_over() {
+                    return Err(LogFault::Damaged(why.to_owned()));
+                }
                 let directory = if is_discarded { discard(&log, directory).await? } else { directory };
                 let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
-                log.recover(checkpoint, directory, proven_end, is_clean).await
+                let scanned_bytes = log.recover(checkpoint, directory, proven_end, is_clean).await?;
+                if is_orphan {
+                    log.mark_incomplete(why);
+                }
+                Ok(scanned_bytes)
             };
             let outcome = recovered.await;
             if let Some(deletion) = deletion {

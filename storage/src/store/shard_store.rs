@@ -2,6 +2,7 @@
 
 use crate::{
     clock::{MonotonicMs, ProvenWallClockMs},
+    data_dir::FormatVersion,
     disk::Disk,
     error::{JournalError, StorageError},
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
@@ -21,7 +22,7 @@ use crate::{
         journal_summary::JournalSummary,
         large_batches,
         layout::Layout,
-        recovery::{Replay, recover_logs, release},
+        recovery::{Replay, has_journal, recover_logs, release},
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -88,6 +89,8 @@ impl<D: Disk> ShardStore<D> {
         }
 
         let (checkpoint_log, mut checkpoints) = CheckpointLog::open(&disk, &dir).await?;
+        let has_lost_journal =
+            checkpoints.were_found && !checkpoints.is_clean && !has_journal(&disk, &dir).await?;
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
         let last = scan.last();
@@ -108,6 +111,7 @@ impl<D: Disk> ShardStore<D> {
                 if found.has_guard {
                     checkpoint_log.write_guard().await?;
                 }
+                checkpoints.were_found |= !found.partitions.is_empty();
                 checkpoints.partitions.extend(found.partitions);
                 old_scans.push(Scan::open(disk.clone(), &old_dir.join("journal")).await?);
             }
@@ -115,6 +119,14 @@ impl<D: Disk> ShardStore<D> {
         report.was_clean = checkpoints.is_clean && !is_migrating;
         let summary = JournalSummary::of(old_scans.iter().chain([&scan]));
         let with_salvaged = recover_logs(&shared, &checkpoints, &summary, &mut report).await?;
+        if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
+            shared
+                .logs
+                .borrow()
+                .iter()
+                .flatten()
+                .for_each(|log| log.mark_incomplete("the shard's journal is missing"));
+        }
         let mut replay = Replay::new(&shared, &mut report);
         for old_scan in &mut old_scans {
             replay.apply(old_scan).await?;

@@ -258,3 +258,64 @@ fn a_log_with_a_corrupt_journal_commit_serves_nothing_until_the_rest_is_salvaged
         .collect();
     assert_eq!(offsets, (0..20).filter(|offset| *offset != 13).collect::<Vec<_>>());
 }
+
+#[test]
+fn segments_that_are_put_back_after_a_repair_without_source_are_used() {
+    let (disk, peer) = stopped();
+    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
+    let (paths, backup) = (segments(&disk), |path: &PathBuf| path.with_extension("backup"));
+    for path in &paths {
+        futures::executor::block_on(disk.rename(path, &backup(path))).unwrap();
+    }
+    let (mut run, log) = open(&disk);
+    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    run.shutdown();
+    for path in &paths {
+        futures::executor::block_on(disk.rename(&backup(path), path)).unwrap();
+    }
+    let (mut run, log) = open(&disk);
+    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    assert!(!log.is_damaged() && run.read_all(&log, Offset::ZERO, 3000) == peer.content);
+}
+
+#[test]
+fn a_segment_that_was_lost_in_format_1_is_repaired_in_format_2() {
+    let (disk, config) =
+        (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
+    let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    run.shutdown();
+    remove(&disk, &segments(&disk)[1]);
+    let mut run = Run::open(&disk, config, wanted()).unwrap();
+    let log = run.log(&wanted()[0]);
+    run.store.set_format_version(FormatVersion::V2);
+    assert_eq!(unreadable(&mut run, &log, &peer.content), Vec::from_iter(7..14));
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    assert!(run.read_all(&log, Offset::ZERO, 3000) == peer.content);
+}
+
+#[test]
+fn a_log_whose_checkpoints_or_journal_are_lost_is_incomplete() {
+    let (intact, _) = killed(&small_store_config(0, 1));
+    for name in ["checkpoints", "journal"] {
+        let disk = intact.crash(Survival::Everything, 1);
+        disk.files()
+            .iter()
+            .filter(|path| path.to_string_lossy().ends_with(name))
+            .for_each(|path| remove(&disk, path));
+        assert!(open(&disk).1.damage().is_incomplete, "{name}");
+    }
+}
+
+#[test]
+fn retention_does_not_believe_a_damaged_time_index() {
+    let (disk, _) = stopped();
+    // The highest byte that a timestamp of today uses.
+    let index = segments(&disk)[0].with_extension("timeindex");
+    (0..disk.content(&index).unwrap().len() as u64)
+        .step_by(12)
+        .for_each(|entry| disk.corrupt(&index, entry + 2, 1));
+    let (mut run, log) = open(&disk);
+    let report = run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
+    assert_eq!((report.deleted_segments, log.offsets().log_start_offset), (0, Offset::ZERO));
+}

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use coord::types::{BrokerId, PartitionId};
 use protocol::frame::{decode_request_header, decode_response, encode_request, encode_response};
 use protocol::messages::read_replica::{ReadReplicaRequest, ReadReplicaResponse};
+use protocol::records::iter_batches;
 use protocol::wire::Records;
 use protocol::{ApiKey, ErrorCode, Message};
 use storage::partition::{Fetched, RecordSource};
@@ -110,13 +111,18 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
         let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
         // A compacted log is aligned with the leader's in the end.
         peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
+        let mut gap = None;
         for peer in peers {
             match self.ask(*peer, &offsets, false).await {
                 Fetched::Unavailable { until: theirs } => until = until.min(theirs),
+                // Without compaction a gap is a loss that this replica has accepted, and another one may not share.
+                records if !self.log.config().cleanup_compact && begins_with_gap(&records, offsets.start) => {
+                    gap = gap.or(Some(records))
+                }
                 records => return records,
             }
         }
-        Fetched::Unavailable { until }
+        gap.unwrap_or(Fetched::Unavailable { until })
     }
 
     async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched {
@@ -126,6 +132,10 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
             None => Fetched::Unavailable { until: offsets.end },
         }
     }
+}
+
+fn begins_with_gap(fetched: &Fetched, start: Offset) -> bool {
+    matches!(fetched, Fetched::Records { batches, .. } if iter_batches(batches).flatten().next().is_none_or(|batch| batch.base_offset() > start.0))
 }
 
 /// Answers the requests that arrive at this shard. All shards have opened their logs by now.
@@ -178,7 +188,8 @@ async fn read(
         return refusal(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
     };
     let truncations = log.truncations();
-    let upper = offsets.end.min(log.offsets().durable_end_offset);
+    // Only a later batch shows that there is a gap up to the end of `offsets`.
+    let upper = log.offsets().durable_end_offset;
     let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
         // The epoch has to be that of what was read.
         Ok(_) if log.truncations() != truncations => {
@@ -192,14 +203,26 @@ async fn read(
         Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return lacks(offsets.end),
         Err(error) => return refusal(error.code(), offsets.end),
     };
+    let bytes = Bytes::from(read.slices.concat());
+    let (mut length, mut next_offset) = (0, read.next_offset.min(offsets.end));
+    for batch in iter_batches(&bytes).flatten() {
+        if Offset(batch.next_offset()) > offsets.end {
+            next_offset = offsets.end.min(Offset(batch.base_offset()));
+            break;
+        }
+        length += batch.size();
+    }
+    if next_offset <= offsets.start {
+        return lacks(offsets.end);
+    }
     let (state, me) = (state_of(shard, id), shard.broker_id());
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
     ReadReplicaResponse {
-        next_offset: read.next_offset.0,
-        leader_epoch: log.epoch_of_record(Offset(read.next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
-        is_committed: is_in_sync && read.next_offset <= log.offsets().high_watermark,
+        next_offset: next_offset.0,
+        leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
+        is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,
         is_intact_leader: state.is_some_and(|state| state.leader == me) && !log.is_damaged(),
-        records: Some(Records::from(Bytes::from(read.slices.concat()))),
+        records: Some(Records::from(bytes.slice(..length))),
         ..Default::default()
     }
 }

@@ -10,7 +10,15 @@ use std::ops::Range;
 impl LogState {
     /// From now on its checkpoints say which files it must have, or do not.
     pub fn format_changed(&mut self, records_integrity: bool) {
-        self.log.records_integrity = records_integrity;
+        let log = &mut self.log;
+        log.records_integrity = records_integrity;
+        // Now that it can be repaired, a gap that compaction does not explain is damage.
+        if records_integrity
+            && std::mem::take(&mut log.assumed_gaps_below) == log.gaps_below
+            && !log.config.cleanup_compact
+        {
+            log.gaps_below = log.gaps_below.min(log.clean_end);
+        }
     }
 
     /// Something about a segment's integrity was found out, if the log still has it.

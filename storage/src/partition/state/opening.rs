@@ -34,6 +34,10 @@ impl LogState {
         let undo = checkpoint.undo.iter().cloned().collect();
         log.transactions = Transactions::restored(&log.producers, undo, checkpoint.aborted.clone());
         log.check();
+        if integrity.is_none() {
+            log.assumed_gaps_below = end;
+            self.format_changed(self.log.records_integrity);
+        }
     }
 
     /// The segment files that the checkpoint knows are there. Of the active one that much is known which the checkpoint says.

@@ -3,10 +3,10 @@
 //! ```text
 //! integrity = gaps below i64, mixed below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
 //!             missing u32 × {first offset i64, end offset i64},
-//!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32]}
+//!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64]}
 //! ```
-//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so neither its presence nor its size is certain)
-//! and 8 (the checksum follows).
+//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so neither its presence nor its size is certain),
+//! 8 (the checksum follows) and 16 (the timestamp follows).
 
 use super::{Reader, Unreadable};
 use crate::{
@@ -19,6 +19,7 @@ const HAS_ABORTED: u8 = 1;
 const CORRUPT: u8 = 2;
 const BEING_REPLACED: u8 = 4;
 const HAS_CHECKSUM: u8 = 8;
+const HAS_TIMESTAMP: u8 = 16;
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,9 +60,11 @@ impl Integrity {
                 flag(segment.has_aborted, HAS_ABORTED)
                     | flag(segment.is_corrupt, CORRUPT)
                     | flag(segment.is_being_replaced, BEING_REPLACED)
-                    | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM),
+                    | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM)
+                    | flag(segment.max_timestamp.is_some(), HAS_TIMESTAMP),
             );
             out.extend(segment.aborted_crc.into_iter().flat_map(u32::to_le_bytes));
+            out.extend(segment.max_timestamp.into_iter().flat_map(i64::to_le_bytes));
         }
     }
 
@@ -76,11 +79,11 @@ impl Integrity {
             let (base_offset, size, flags) = (Offset(r.i64()?), r.i64()? as u64, r.u8()?);
             closed.push(SegmentMeta {
                 size,
-                max_timestamp: None,
                 has_aborted: flags & HAS_ABORTED != 0,
                 is_corrupt: flags & CORRUPT != 0,
                 is_being_replaced: flags & BEING_REPLACED != 0,
                 aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.u32()?) } else { None },
+                max_timestamp: if flags & HAS_TIMESTAMP != 0 { Some(r.i64()?) } else { None },
                 ..SegmentMeta::new(base_offset)
             });
         }

@@ -89,7 +89,10 @@ fn damaged(
     let wanted: BTreeSet<_> = replicas.iter().map(|(partition, broker)| (partition, *broker)).collect();
     let mut damaged = Vec::new();
     for broker in client.brokers()?.into_keys().filter(|id| replicas.iter().any(|(_, broker)| broker == id)) {
-        damaged.extend(client.damaged_replicas(broker)?);
+        match client.damaged_replicas(broker) {
+            Err(ClientError::Unsupported { .. }) => {}
+            found => damaged.extend(found?),
+        }
     }
     damaged.retain(|replica| wanted.contains(&(&replica.partition, replica.broker)));
     damaged.sort_by(|a, b| (&a.partition, a.broker).cmp(&(&b.partition, b.broker)));
@@ -115,6 +118,9 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
                 ) =>
             {
                 failed.push((partition, *broker, error.to_string()));
+            }
+            Err(error @ ClientError::Unsupported { .. }) => {
+                failed.push((partition, *broker, error.to_string()))
             }
             Err(error) => return Err(error.into()),
         }
