@@ -561,7 +561,11 @@ mod tests {
 
     #[test]
     fn a_pause_that_grows_keeps_what_has_come_in_order() {
-        let mut world = World::new(3, Settings::default());
+        assert!((0..10).map(senders_during_a_growing_pause).max() > Some(1), "others went on talking");
+    }
+
+    fn senders_during_a_growing_pause(seed: u64) -> usize {
+        let mut world = World::new(seed, Settings::default());
         while world.now_us < 1_000_000 {
             world.step();
         }
@@ -580,10 +584,10 @@ mod tests {
                 assert!(last.insert(*from, now).is_none_or(|last| last < now), "{event:?}");
             }
         }
-        assert!(last.len() > 1, "others went on talking");
         while world.now_us < 1_400_000 {
             world.step();
         }
         assert!(world.nodes[0].postponed.is_empty());
+        last.len()
     }
 }

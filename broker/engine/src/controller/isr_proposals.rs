@@ -37,6 +37,7 @@ pub fn propose_isr<H: ControllerHost>(shard: &Rc<H>, id: TopicIdPartition, propo
 
 async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
     let IsrProposals { queued, is_sending } = &shard.metadata().isr_proposals;
+    let mut was_ineligible = false;
     loop {
         let mut proposals = queued.take();
         if proposals.is_empty() {
@@ -57,6 +58,7 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
                 continue;
             }
         };
+        let is_ineligible = outcomes.contains(&Err(ErrorCode::INELIGIBLE_REPLICA));
         for (((id, proposal), outcome), change) in proposals.iter().zip(outcomes).zip(changes) {
             counters.note_proposal(outcome.is_ok(), change);
             let refusal = match outcome {
@@ -66,6 +68,10 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
                 Err(_) => AlterRefusal::Outdated,
             };
             replicas::refused(&shard, id, (proposal.leader_epoch, proposal.partition_epoch), refusal);
+        }
+        // A replica follows such a refusal with another proposal at once, and a controller on this shard answers without yielding.
+        if std::mem::replace(&mut was_ineligible, is_ineligible) && is_ineligible {
+            shard.sleep(TICK).await;
         }
     }
 }
