@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 use protocol::client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, list_offsets};
+use protocol::error::ErrorCode;
 use protocol::messages::ListOffsetsRequest;
 
 use crate::error::missing_result;
@@ -70,7 +71,10 @@ impl<T: Transport> Client<T> {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        self.list_offsets(&PartitionsByBroker::leaders(topics, partitions), spec).await.complete()
+        let leaders = PartitionsByBroker::leaders(topics, partitions);
+        // A new leader needs a moment to learn its high watermark.
+        let is_early = |error: &ClientError| error.code() == Some(ErrorCode::OFFSET_NOT_AVAILABLE);
+        self.retry(async || self.list_offsets(&leaders, spec).await.complete(), is_early).await
     }
 
     /// The log start offset and high watermark of each partition.
