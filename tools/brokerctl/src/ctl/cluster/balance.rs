@@ -7,7 +7,7 @@
 //! 3. their disk use is similar, which is reached by exchanging large replicas for small ones;
 //! 4. they are the preferred leaders of the same number of partitions, which only reorders replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::client::TopicPartition;
 
@@ -69,6 +69,7 @@ pub fn balance(partitions: &[Placed], racks: &BTreeMap<i32, Option<String>>) -> 
     plan.spread_over_racks();
     while plan.even_out_replicas() || plan.even_out_bytes() {}
     while plan.even_out_leaders() {}
+    while plan.pass_leadership_along() {}
     plan.partitions
 }
 
@@ -206,6 +207,37 @@ impl Plan<'_> {
         }
         has_changed
     }
+
+    /// Takes a leadership from a broker and gives one to another that has at least two less, through a chain of partitions.
+    fn pass_leadership_along(&mut self) -> bool {
+        let loads = loads(&self.partitions, self.racks.keys().copied());
+        for (&start, load) in &loads {
+            // For each broker that was reached, the partition that it would take over.
+            let (mut taken, mut queue) = (BTreeMap::<i32, usize>::new(), VecDeque::from([start]));
+            while let Some(mut broker) = queue.pop_front() {
+                if loads[&broker].leaders + 1 < load.leaders {
+                    while let Some(&index) = taken.get(&broker) {
+                        let replicas = &mut self.partitions[index].replicas;
+                        let place = replicas.iter().position(|id| *id == broker).expect("it is a replica");
+                        replicas.swap(0, place);
+                        broker = replicas[place];
+                    }
+                    return true;
+                }
+                for &index in
+                    self.held[&broker].iter().filter(|index| self.partitions[**index].replicas[0] == broker)
+                {
+                    for &next in &self.partitions[index].replicas[1..] {
+                        if next != start && !taken.contains_key(&next) {
+                            taken.insert(next, index);
+                            queue.push_back(next);
+                        }
+                    }
+                }
+            }
+        }
+        false
+    }
 }
 
 #[cfg(test)]
@@ -244,6 +276,13 @@ mod tests {
             now.replicas.iter().filter(|id| !was.replicas.contains(id)).count()
         };
         assert_eq!(before.iter().zip(&after).map(is_new).sum::<usize>(), 18);
+    }
+
+    #[test]
+    fn leadership_is_passed_along_where_no_single_change_helps() {
+        let lists = [[1, 2], [1, 2], [1, 4], [2, 3], [2, 3], [3, 4], [4, 1], [4, 3]];
+        let after = balance(&topic("t", 8, 0, |index| lists[index as usize].to_vec()), &racks(&[""; 4]));
+        assert_eq!(spread(&after, 4, |load| load.leaders as u64), 0);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `brokerctl cluster rebalance`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap::Args;
@@ -86,13 +86,21 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
         }
     }
     let mut placement = Vec::new();
-    for topic in client.topics()? {
+    let topics = client.topics()?;
+    let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    if sizes.keys().any(|partition| !names.contains(partition.topic.as_str())) {
+        return Err(CtlError::Refused("the brokers hold topics that you may not describe, or that are being deleted; a plan needs all topics".to_owned()));
+    }
+    for topic in topics {
         for found in topic
             .partitions
             .into_iter()
             .filter(|found| found.replicas.iter().all(|id| racks.contains_key(id)))
         {
             let partition = TopicPartition::new(&topic.name, found.index);
+            if found.leader < 0 {
+                return Err(CtlError::Refused(format!("{partition} is offline; see 'brokerctl cluster'")));
+            }
             let bytes = sizes.get(&partition).copied().unwrap_or_default();
             placement.push(Placed { partition, replicas: found.replicas, bytes });
         }
