@@ -65,9 +65,10 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         })
     }
 
-    /// Whether the segment has a file.
-    pub fn has_file(&self) -> bool {
-        self.file.is_some()
+    /// Whether the segment has a file that is not empty.
+    pub async fn has_content(&self) -> Result<bool, StorageError> {
+        let Some(file) = &self.file else { return Ok(false) };
+        Ok(file.len().await? > 0)
     }
 
     pub async fn next(&mut self) -> Result<Stretch, StorageError> {
