@@ -68,10 +68,12 @@ async fn live(admin: &Admin) -> Response {
 /// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.
 async fn ready(admin: &Admin) -> Response {
     let exclusion =
-        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(&**shard)));
-    if let Some(why) = exclusion.await {
-        return Response::text(503, format!("not ready: {why}\n"));
-    }
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
+    let warning = match exclusion.await {
+        None => String::new(),
+        Some(why @ contact::Exclusion::NoController) => format!("{why}\n"),
+        Some(why) => return Response::text(503, format!("not ready: {why}\n")),
+    };
     let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
     let text = match refusal.await {
         Some(cause) => {
@@ -79,7 +81,7 @@ async fn ready(admin: &Admin) -> Response {
         }
         None => "ready\n".to_owned(),
     };
-    Response::text(200, text)
+    Response::text(200, text + &warning)
 }
 
 async fn metrics(admin: &Admin) -> Response {

@@ -37,21 +37,36 @@ pub(super) async fn watch<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
+/// Why a node is not a working member of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Exclusion {
+    /// Its votes do not count.
+    #[error("the cluster knows this node with another data directory")]
+    OtherDirectory,
+    /// A controller without a leader, or a broker that reaches no other node.
+    #[error("no contact with the rest of the cluster")]
+    Isolated,
+    /// A broker that still serves its partitions, probably like all others.
+    #[error("no contact with an active controller")]
+    NoController,
+}
+
 /// Why this node is not a working member of its cluster, if it is not.
-pub fn exclusion<H: ControllerHost>(shard: &H) -> Option<&'static str> {
-    let (config, metadata) = (shard.controller_config(), shard.metadata());
+pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<Exclusion> {
+    let (config, metadata, image) = (shard.controller_config(), shard.metadata(), shard.image());
     if config.is_standalone() {
         return None;
     }
-    let directory = shard.image().node(shard.broker_id()).map(|node| node.directory);
-    if directory.is_some_and(|directory| directory != metadata.directory_id.get()) {
-        return Some("the cluster knows this node with another data directory");
+    if image.node(shard.broker_id()).is_some_and(|node| node.directory != metadata.directory_id.get()) {
+        return Some(Exclusion::OtherDirectory);
     }
-    let has_contact = match config.is_broker {
-        true => shard.now_ms() - metadata.membership.heard_ms() < millis(config.session_timeout),
-        false => metadata.quorum().is_some_and(|quorum| quorum.leadership().leader.is_some()),
-    };
-    (!has_contact).then_some("no contact with an active controller")
+    if !config.is_broker {
+        let has_leader = metadata.quorum().is_some_and(|quorum| quorum.leadership().leader.is_some());
+        return (!has_leader).then_some(Exclusion::Isolated);
+    }
+    let is_silent = shard.now_ms() - metadata.membership.heard_ms() >= millis(config.session_timeout);
+    let is_isolated = shard.replicas().is_cut_off_from(others(shard, &image));
+    is_silent.then_some(if is_isolated { Exclusion::Isolated } else { Exclusion::NoController })
 }
 
 async fn tell<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>) {

@@ -68,8 +68,7 @@ pub fn facts(shard: &Shard, mode: &str) -> Facts {
 
 /// False while the node is cut off from its cluster, or no broker leads the tree.
 async fn is_serving(shard: &Rc<Shard>) -> bool {
-    let exclusion =
-        shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(&**shard)));
+    let exclusion = shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
     exclusion.await.is_none()
         && (shard.znodes.coordinators.topic().is_none() || locate::place(shard).is_some())
 }

@@ -158,7 +158,7 @@ fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, C
 fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> {
     let described = client.describe_cluster()?;
     let topics = client.topics()?;
-    let (quorum, lacks_controller) = match client.quorum() {
+    let (quorum, lacks_controller) = match settled_quorum(&mut client) {
         // A cluster without an active controller is what somebody wants to see who asks.
         Err(ClientError::Refused { .. }) => (None, true),
         outcome => (outcome?, false),
@@ -194,6 +194,17 @@ fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> 
         brokers,
         shows_all: args.verbose,
     })
+}
+
+/// The quorum, from a few attempts if a voter seems silent: release 0.2.0 reports healthy voters so for a moment now and then.
+fn settled_quorum(client: &mut Client) -> Result<Option<Quorum>, ClientError> {
+    for _ in 0..2 {
+        match client.quorum()? {
+            Some(quorum) if quorum.silent_voters().next().is_some() => sleep(Duration::from_millis(300)),
+            settled => return Ok(settled),
+        }
+    }
+    client.quorum()
 }
 
 /// Brokers that hold replicas and are not up.
