@@ -5,6 +5,7 @@
 //! cluster.id=<22 characters>
 //! node.id=<number>
 //! directory.id=<22 characters>
+//! registrations=<number>          (in a cluster)
 //! rejoin.as.voter=true            (only while a voter with a new directory rejoins the quorum)
 //! ```
 //!
@@ -33,6 +34,8 @@ pub struct Identity {
     pub directory_id: Uuid,
     /// The node was a voter with another directory, and is to become one again.
     pub is_rejoining: bool,
+    /// How often a broker has begun to register with this directory. A restored backup counts less than the cluster has seen.
+    pub registrations: u32,
 }
 
 impl Identity {
@@ -57,7 +60,7 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
 
 fn parse(text: &str) -> Result<Identity, String> {
     let mut found = (None, None, None);
-    let (mut directory_id, mut is_rejoining) = (Uuid::nil(), false);
+    let (mut directory_id, mut is_rejoining, mut registrations) = (Uuid::nil(), false, 0);
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once('=') {
             Some(("version", value)) => found.0 = Some(value),
@@ -67,12 +70,21 @@ fn parse(text: &str) -> Result<Identity, String> {
             }
             Some(("node.id", value)) => found.2 = value.parse().ok(),
             Some(("rejoin.as.voter", value)) => is_rejoining = value == "true",
+            Some(("registrations", value)) => {
+                registrations = value.parse().map_err(|_| "has an invalid number of registrations")?
+            }
             _ => {}
         }
     }
     match found {
         (Some(VERSION), cluster_id, Some(node_id)) if cluster_id.is_some() || !directory_id.is_nil() => {
-            Ok(Identity { cluster_id: cluster_id.map(str::to_owned), node_id, directory_id, is_rejoining })
+            Ok(Identity {
+                cluster_id: cluster_id.map(str::to_owned),
+                node_id,
+                directory_id,
+                is_rejoining,
+                registrations,
+            })
         }
         (Some(version), ..) if version != VERSION => {
             Err(format!("has version {version}, but this broker supports version {VERSION}"))
@@ -85,12 +97,15 @@ fn parse(text: &str) -> Result<Identity, String> {
 pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
     let unfinished = data_dir.join(format!("{FILE}.tmp"));
     let mut file = File::create(&unfinished)?;
-    let Identity { cluster_id, node_id, directory_id, is_rejoining } = identity;
+    let Identity { cluster_id, node_id, directory_id, is_rejoining, registrations } = identity;
     writeln!(file, "version={VERSION}")?;
     if let Some(cluster_id) = cluster_id {
         writeln!(file, "cluster.id={cluster_id}")?;
     }
     write!(file, "node.id={node_id}\ndirectory.id={}\n", protocol::uuid_text(*directory_id))?;
+    if *registrations > 0 {
+        writeln!(file, "registrations={registrations}")?;
+    }
     if *is_rejoining {
         writeln!(file, "rejoin.as.voter=true")?;
     }
@@ -107,8 +122,13 @@ mod tests {
     fn what_is_written_is_read_again_and_nonsense_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path()).unwrap(), None);
-        let mut identity =
-            Identity { cluster_id: None, node_id: 7, directory_id: Uuid::from_u128(3), is_rejoining: false };
+        let mut identity = Identity {
+            cluster_id: None,
+            node_id: 7,
+            directory_id: Uuid::from_u128(3),
+            is_rejoining: false,
+            registrations: 7,
+        };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
             (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);
             write(folder.path(), &identity).unwrap();
@@ -117,7 +137,10 @@ mod tests {
         let former = "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=7\n";
         std::fs::write(folder.path().join(FILE), former).unwrap();
         let directory_id = Uuid::nil();
-        assert_eq!(read(folder.path()).unwrap(), Some(Identity { directory_id, ..identity }));
+        assert_eq!(
+            read(folder.path()).unwrap(),
+            Some(Identity { directory_id, registrations: 0, ..identity })
+        );
         std::fs::write(folder.path().join(FILE), "version=2\ncluster.id=a\nnode.id=1\n").unwrap();
         assert!(read(folder.path()).unwrap_err().to_string().contains("has version 2"));
         std::fs::write(folder.path().join(FILE), "hello").unwrap();

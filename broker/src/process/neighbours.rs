@@ -280,6 +280,7 @@ mod tests {
                 node_id: id,
                 directory_id: uuid::Uuid::from_u128(1),
                 is_rejoining: false,
+                registrations: 0,
             };
             identity::write(&data, &own).unwrap();
             open_folder(&temp.path().join("shared"), fs::metadata(temp.path()).unwrap().uid()).unwrap();

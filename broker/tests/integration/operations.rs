@@ -162,7 +162,7 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     cluster.launch(3);
     // Its vote does not count.
     wait_until(|| cluster.log(1).contains("ignoring its votes"));
-    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
+    wait_until(|| cluster.node(1).http_get("/health/ready").1.contains("no contact"));
     assert_eq!(cluster.node(1).metric("kafka_controller_active_controller_count"), 0.0);
     assert!(!cluster.is_ready(3));
 
@@ -211,6 +211,44 @@ fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
 }
 
 #[test]
+fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
+    for removes_metadata in [false, true] {
+        let mut cluster = RunningCluster::start(3, &SETTINGS);
+        brokerctl(cluster.node(1), "cluster --wait 60", "");
+        brokerctl(
+            cluster.node(1),
+            "topic create t --partitions 3 --replication-factor 3 --config min.insync.replicas=3",
+            "",
+        );
+        let (data, backup) = (cluster.data_dir(1), cluster.data_dir(1).with_extension("backup"));
+        assert_eq!(cluster.terminate(1), Some(0));
+        assert!(
+            std::process::Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success()
+        );
+        cluster.restart(1);
+        brokerctl(cluster.node(1), "cluster --wait 60", "");
+        (0..3).for_each(|partition| {
+            drop(brokerctl(cluster.node(1), &format!("produce t -p {partition}"), &numbers(1..=10)))
+        });
+        (1..=3).for_each(|id| cluster.kill(id));
+        cluster.wipe(1);
+        std::fs::rename(backup, &data).unwrap();
+        if removes_metadata {
+            ["meta.properties", "metadata.log"]
+                .iter()
+                .for_each(|name| std::fs::remove_file(data.join(name)).unwrap());
+        }
+        (1..=3).for_each(|id| cluster.launch(id));
+        (1..=3).for_each(|id| cluster.wait_until_ready(id));
+        brokerctl(cluster.node(2), "cluster --wait 60", "");
+        brokerctl(cluster.node(2), "partition elect", "");
+        wait_until(|| {
+            try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|read| read.lines().count() == 30)
+        });
+    }
+}
+
+#[test]
 fn two_wiped_voters_do_not_found_a_new_cluster_beside_the_third() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
@@ -220,8 +258,13 @@ fn two_wiped_voters_do_not_found_a_new_cluster_beside_the_third() {
     }
     [2, 3].into_iter().for_each(|id| cluster.launch(id));
     wait_until(|| [2, 3].iter().all(|id| cluster.log(*id).contains("joining an existing cluster")));
-    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
+    wait_until(|| {
+        cluster.node(1).http_get("/health/ready")
+            == (200, "ready\nno contact with an active controller\n".to_owned())
+    });
     assert!(!cluster.is_ready(2) && !cluster.is_ready(3));
+    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
 }
 
 #[test]
@@ -479,7 +522,7 @@ fn a_rebalance_gives_a_new_broker_its_share_of_replicas_and_leaders() {
     brokerctl(broker, "cluster rebalance --execute --throttle 10000000", "");
     let shown = json(broker, "cluster");
     assert_eq!([1, 2, 3, 4].map(|id| replicas_of(&shown, id)), [4; 4]);
-    assert!(shown["brokers"][3]["partitions_led"] == 2, "{shown}");
+    wait_until(|| json(broker, "cluster")["brokers"][3]["partitions_led"] == 2);
     assert_eq!(brokerctl(broker, "cluster rebalance", ""), "The cluster is balanced.\n");
     assert_eq!(brokerctl(broker, "consume t", "").lines().count(), 100);
 }

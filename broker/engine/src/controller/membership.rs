@@ -81,8 +81,7 @@ impl Membership {
 /// which that is committed.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> u64 {
     let membership = &shard.metadata().membership;
-    let random = Uuid::from_u64_pair(shard.random_bits(), shard.random_bits());
-    membership.incarnation_id.set(uuid::Builder::from_random_bytes(random.into_bytes()).into_uuid());
+    membership.incarnation_id.set(rejoin::next_incarnation(&**shard));
     let began_ms = shard.now_ms();
     let mut is_told = false;
     loop {
@@ -150,16 +149,11 @@ async fn try_to_register<H: ControllerHost>(
     .await
 }
 
-/// Tells the active controller where this node, which is no broker, keeps its data, until that is known.
+/// Tells the active controller where this node, which is no broker, keeps its data. Its own image may be too old to show whether that is known.
 pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
     let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();
     while !shard.is_closing() && directory == shard.metadata().directory_id.get() {
-        let is_known =
-            shard.image().node(shard.broker_id()).is_some_and(|known| known.directory == directory);
-        if is_known {
-            return rejoin::regain_vote(Rc::clone(&shard)).await;
-        }
         let request = UpdateRaftVoterRequest {
             cluster_id: None,
             current_leader_epoch: -1,
@@ -179,7 +173,7 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
         match asked.await {
             Ok((ErrorCode::NONE, index)) => {
                 shard.metadata().applied.reach(index).await;
-                continue;
+                return rejoin::regain_vote(Rc::clone(&shard)).await;
             }
             Ok((ErrorCode::INVALID_VOTER_KEY, _)) => {
                 rejoin::remove_former_self(&shard).await;

@@ -31,7 +31,7 @@ use storage::data_dir::FormatVersion;
 
 use super::control::Answered;
 use super::host::ControllerHost;
-use super::{Controller, ControllerError};
+use super::{Controller, ControllerError, rejoin};
 
 const LOGGER: &str = "broker::controller::registration";
 
@@ -129,7 +129,12 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 // A process that has the directory with the broker's data holds its lock: the one before it is gone.
                 let is_voter = self.is_voter()?;
                 let registered = self.controller.commit_view(move |view| {
-                    let mut decision = register_replica_broker(view, command, !is_new, !is_new)?;
+                    let known = view.image.broker(command.id).map(|known| known.incarnation_id);
+                    let is_restored = !is_new && known.is_some_and(|known| rejoin::is_restored(known, command.incarnation_id));
+                    if is_restored {
+                        broker_log::warn!(broker = command.id.0, "a broker's data directory was restored from a backup; its replicas have to catch up before they can lead");
+                    }
+                    let mut decision = register_replica_broker(view, command, !is_new && !is_restored, !is_new)?;
                     // Its epoch is the offset of the first of these records.
                     if let Some(node) = directory {
                         decision.records.extend(note_directory(view.image, node, is_voter)?.records);

@@ -51,6 +51,24 @@ pub(super) fn renew_directory(shard: &impl ControllerHost) {
     shard.metadata().directory_id.set(directory_id);
 }
 
+/// The id for a new registration: a version 8 UUID whose last four bytes count the directory's registrations, durably.
+pub(super) fn next_incarnation(shard: &impl ControllerHost) -> Uuid {
+    let mut count = 0;
+    update_identity(shard, |identity| {
+        count = identity.registrations.saturating_add(1);
+        Identity { registrations: count, ..identity }
+    });
+    let bits = Uuid::from_u64_pair(shard.random_bits(), shard.random_bits() << 32 | u64::from(count));
+    uuid::Builder::from_custom_bytes(bits.into_bytes()).into_uuid()
+}
+
+/// Whether a broker registers from an earlier state of the directory that it was `known` with.
+pub(super) fn is_restored(known: Uuid, new: Uuid) -> bool {
+    // The ids of older releases are random.
+    let count = |id: Uuid| (id.get_version() == Some(uuid::Version::Custom)).then_some(id.as_u128() as u32);
+    known != new && count(known).zip(count(new)).is_some_and(|(known, new)| new <= known && new < u32::MAX)
+}
+
 /// The quorum has a voter with this node's id and another data directory: removes it, unless it is running.
 pub(super) async fn remove_former_self<H: ControllerHost>(shard: &Rc<H>) {
     match try_to_remove(shard).await {

@@ -302,6 +302,7 @@ fn with_directory<H: ControllerHost>(shard: &Rc<H>, known: Option<Identity>) -> 
         node_id,
         directory_id: Uuid::nil(),
         is_rejoining: false,
+        registrations: 0,
     });
     if !known.directory_id.is_nil() {
         return Ok(known);
