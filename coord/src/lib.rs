@@ -5,6 +5,8 @@
 //! | [`config`] | tables of topic and broker configs: names, types, defaults, ranges, documentation; parsing and resolution |
 //! | [`metadata`] | the metadata image (brokers, topics, partitions, configs), its records, and the functions that decide on changes |
 //! | [`quorum`] | the metadata quorum: one node's side of the Raft group that agrees on the metadata log |
+//! | [`recovery`] | rebuilding the quorum from one node's log after a majority is lost |
+//! | [`health`] | what counts as a problem of a cluster or a node |
 //! | [`replica`] | the replication of one partition: leader and follower, without the log and without the network |
 //! | [`coordinator`] | what a coordinator is to whoever hosts it: groups are the first of them |
 //! | [`group`] | the group coordinator: consumer groups, classic and KIP-848, and committed offsets |
@@ -26,9 +28,11 @@ pub mod config;
 pub mod coordinator;
 pub mod error;
 pub mod group;
+pub mod health;
 pub mod metadata;
 pub mod pattern;
 pub mod quorum;
+pub mod recovery;
 pub mod replica;
 mod reserve;
 pub mod security;

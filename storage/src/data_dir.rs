@@ -37,7 +37,7 @@ impl fmt::Display for FormatVersion {
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
 /// What holds credentials or clients' data. Older releases left it readable by all users.
-const PRIVATE_ENTRIES: [&str; 4] = ["metadata.log", "metadata.log.new", "shards", "topics"];
+const PRIVATE_ENTRIES: [&str; 5] = ["metadata.log", "metadata.log.new", "shards", "strays", "topics"];
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;
 
@@ -64,9 +64,6 @@ pub enum DataDirError {
     /// It belongs to a broker of Apache Kafka.
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
     OfKafka(PathBuf),
-    /// It is one of ours, without its format file.
-    #[error("the file \"{FORMAT_FILE}\" is missing from {}: restore it, or copy it from another node of the cluster", .0.display())]
-    LostFormat(PathBuf),
     /// The system refuses.
     #[error("cannot open the data directory {}: {source}", path.display())]
     Io {
@@ -103,6 +100,10 @@ pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
         Err(TryLockError::Error(source)) => return Err(failed(source)),
     }
     check_format(path)?;
+    if let Some((name, text)) = crate::store::layout::replacement(path).map_err(failed)? {
+        tracing::warn!("the file \"{name}\" is missing or invalid; rebuilding it");
+        write_file(path, name, &text).map_err(failed)?;
+    }
     for entry in PRIVATE_ENTRIES.map(|name| path.join(name)) {
         // Only the owner can change a mode, and a broker may have access through its group.
         if let Err(error) = restrict_to_owner(&entry) {
@@ -160,21 +161,24 @@ fn parse_format(text: &str) -> Option<FormatVersion> {
 
 fn check_format(path: &Path) -> Result<(), DataDirError> {
     let failed = |source| DataDirError::Io { path: path.to_owned(), source };
-    match fs::read_to_string(path.join(FORMAT_FILE)) {
-        Ok(text) => match parse_format(&text) {
-            Some(found) if found <= FormatVersion::NEWEST => Ok(()),
-            Some(FormatVersion(found)) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
-            None => Err(DataDirError::UnknownFormat(path.to_owned())),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+    let read = fs::read(path.join(FORMAT_FILE)).map(|bytes| parse_format(&String::from_utf8_lossy(&bytes)));
+    let is_missing = read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    match read {
+        Ok(Some(found)) if found <= FormatVersion::NEWEST => Ok(()),
+        Ok(Some(FormatVersion(found))) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
+        Err(error) if !is_missing => Err(failed(error)),
+        // The metadata log has the version, which is raised again before any partition is opened.
+        _ if path.join("metadata.log").exists() => {
+            tracing::warn!("the file \"{FORMAT_FILE}\" is missing or invalid; rebuilding it");
+            write_format(path, FormatVersion::V1).map_err(failed)
+        }
+        Ok(None) => Err(DataDirError::UnknownFormat(path.to_owned())),
+        Err(_) => {
             for entry in fs::read_dir(path).map_err(failed)? {
                 let name = entry.map_err(failed)?.file_name();
                 // A file system's root has this directory; the other is left by a crash in the next lines.
                 let is_harmless = [LOCK_FILE, "lost+found", "format.tmp"].iter().any(|known| name == *known);
                 if !is_harmless && !is_configuration(&name) {
-                    if path.join("metadata.log").exists() {
-                        return Err(DataDirError::LostFormat(path.to_owned()));
-                    }
                     // Of our own files this one is made after the format.
                     let is_kafkas = path.join("meta.properties").exists();
                     let foreign = if is_kafkas { DataDirError::OfKafka } else { DataDirError::Foreign };
@@ -183,10 +187,6 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
             }
             write_format(path, FormatVersion::V1).map_err(failed)
         }
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(DataDirError::UnknownFormat(path.to_owned()))
-        }
-        Err(error) => Err(failed(error)),
     }
 }
 
@@ -197,11 +197,15 @@ fn is_configuration(name: &OsStr) -> bool {
 }
 
 fn write_format(path: &Path, version: FormatVersion) -> io::Result<()> {
-    let temporary = path.join("format.tmp");
+    write_file(path, FORMAT_FILE, &format!("version: {version}\n"))
+}
+
+fn write_file(path: &Path, name: &str, text: &str) -> io::Result<()> {
+    let temporary = path.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
-    file.write_all(format!("version: {version}\n").as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&temporary, path.join(FORMAT_FILE))?;
+    fs::rename(&temporary, path.join(name))?;
     File::open(path)?.sync_all()
 }
 
@@ -232,6 +236,24 @@ mod tests {
         }
         File::open(&journal).unwrap().set_modified(at(4)).unwrap();
         assert_eq!(data.last_written(), Some(at(7)));
+    }
+
+    #[test]
+    fn lost_format_and_layout_files_are_rebuilt_unless_the_layout_is_ambiguous() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        fs::write(path("metadata.log"), "").unwrap();
+        ["shards/3/0", "shards/3/1"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
+        for damaged in ["", "version: 1\ngeneration: 2\nshards: 2\n", "version: 1\ngeneration: 3\nshards: 1\n"] {
+            drop(open(dir.path()).unwrap());
+            assert_eq!(fs::read_to_string(path("layout")).unwrap(), "version: 1\ngeneration: 3\nshards: 2\n");
+            assert_eq!(fs::read_to_string(path(FORMAT_FILE)).unwrap(), "version: 1\n");
+            fs::write(path("layout"), damaged).unwrap();
+            fs::write(path(FORMAT_FILE), b"\xff").unwrap();
+        }
+        fs::create_dir_all(path("shards/4/0")).unwrap();
+        fs::remove_file(path("layout")).unwrap();
+        assert!(open(dir.path()).unwrap_err().to_string().contains("several generations"));
     }
 
     #[test]

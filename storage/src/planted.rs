@@ -4,7 +4,7 @@
 //! Only tests and the feature `planted-bugs` can switch one on; in everything else [`Planted`] is empty and every question to it is `false` at
 //! compile time.
 
-/// A rule that is left out. Those of replication come first, then those of transactions, then those of znodes.
+/// A rule that is left out. Those of replication come first, then those of transactions, znodes and repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlantedBug {
     /// A follower acknowledges what it has not synced.
@@ -90,11 +90,21 @@ pub enum PlantedBug {
     NameByChildren,
     /// What comes before the failed operation of a `multi` takes effect.
     HalfMulti,
+    /// Batches that are read from a segment are not checked against their checksums.
+    ChecksumNotVerified,
+    /// A repair leaves a gap where no replica answers, as if compaction had removed the records.
+    UnavailableTakenForGap,
+    /// A replica that has lost the end of its log stays an eligible leader.
+    IncompleteStaysEligible,
+    /// The controller trusts a broker whose data directory was restored from a backup.
+    RestoreUnnoticed,
+    /// The health check passes although replicas are out of sync.
+    HealthIgnoresReplicas,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 41] = [
+    pub const ALL: [PlantedBug; 46] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -136,6 +146,11 @@ impl PlantedBug {
         PlantedBug::WatchesNotCompared,
         PlantedBug::NameByChildren,
         PlantedBug::HalfMulti,
+        PlantedBug::ChecksumNotVerified,
+        PlantedBug::UnavailableTakenForGap,
+        PlantedBug::IncompleteStaysEligible,
+        PlantedBug::RestoreUnnoticed,
+        PlantedBug::HealthIgnoresReplicas,
     ];
 
     /// Whether it is a rule of replication.
@@ -145,7 +160,12 @@ impl PlantedBug {
 
     /// Whether it is a rule of znodes.
     pub fn is_of_znodes(self) -> bool {
-        self >= PlantedBug::ZnodeAnsweredBeforeCommit
+        self >= PlantedBug::ZnodeAnsweredBeforeCommit && !self.is_of_repair()
+    }
+
+    /// Whether it is a rule of repair or of the health check.
+    pub fn is_of_repair(self) -> bool {
+        self >= PlantedBug::ChecksumNotVerified
     }
 }
 

@@ -320,6 +320,24 @@ fn group_at(bytes: &[u8]) -> Option<(u64, usize)> {
     (u32_at(header, 20)? == group_checksum(group)).then_some((sequence, len))
 }
 
+/// The records in the content of a file, for tools. `path` is for errors.
+///
+/// # Errors
+/// The file is corrupt, or of another format.
+pub fn decode_file(path: &Path, content: &Bytes) -> Result<Vec<Bytes>, StorageError> {
+    Ok(parse(path, content)?.0)
+}
+
+/// The content of a file with these records, for tools.
+///
+/// # Errors
+/// A record is too large.
+pub fn encode_file<R: AsRef<[u8]>>(path: &Path, records: &[R]) -> Result<Vec<u8>, StorageError> {
+    let Layout { mut content, allocated, .. } = Layout::of_new_file(records, path)?;
+    content.resize(usize::try_from(allocated).map_err(|_| too_large(path))?, 0);
+    Ok(content)
+}
+
 /// The records of a file, and where it ends.
 fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageError> {
     let corrupt = |position: usize, what: &str| StorageError::Corrupt {

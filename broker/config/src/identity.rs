@@ -5,7 +5,9 @@
 //! cluster.id=<22 characters>
 //! node.id=<number>
 //! directory.id=<22 characters>
-//! registrations=<number>          (in a cluster)
+//! registration=<number>           (in a cluster)
+//! registration.pending=<number>   (only while a broker registers)
+//! quorum.recoveries=<number>      (after `brokerctl quorum recover`)
 //! rejoin.as.voter=true            (only while a voter with a new directory rejoins the quorum)
 //! ```
 //!
@@ -24,7 +26,7 @@ const FILE: &str = "meta.properties";
 const VERSION: &str = "1";
 
 /// What `meta.properties` says.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster, as text; none before the directory belongs to one.
     pub cluster_id: Option<String>,
@@ -34,8 +36,12 @@ pub struct Identity {
     pub directory_id: Uuid,
     /// The node was a voter with another directory, and is to become one again.
     pub is_rejoining: bool,
-    /// How often a broker has begun to register with this directory. A restored backup counts less than the cluster has seen.
-    pub registrations: u32,
+    /// A random token of the last registration that the controller confirmed, or 0. A restored backup has an earlier one.
+    pub registration: u32,
+    /// The token of a registration that may have been committed since, or 0.
+    pub pending_registration: u32,
+    /// The recoveries of the metadata quorum after which stray partitions have been set aside.
+    pub recoveries: u64,
 }
 
 impl Identity {
@@ -45,7 +51,7 @@ impl Identity {
     }
 }
 
-/// Reads the file; `None` if there is none.
+/// Reads the file; `None` if there is none. A damaged file gives [`io::ErrorKind::InvalidData`].
 pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
     let path = data_dir.join(FILE);
     let text = match std::fs::read_to_string(&path) {
@@ -53,40 +59,35 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    parse(&text).map(Some).map_err(|problem| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{} {problem}", path.display()))
-    })
+    let is_other_version = text.lines().any(|line| {
+        line.trim().strip_prefix("version=").and_then(|version| version.parse::<u32>().ok()).is_some_and(|version| version != 1)
+    });
+    let kind = if is_other_version { io::ErrorKind::Unsupported } else { io::ErrorKind::InvalidData };
+    parse(&text).map(Some).map_err(|problem| io::Error::new(kind, format!("{} {problem}", path.display())))
 }
 
 fn parse(text: &str) -> Result<Identity, String> {
-    let mut found = (None, None, None);
-    let (mut directory_id, mut is_rejoining, mut registrations) = (Uuid::nil(), false, 0);
+    let (mut identity, mut version, mut node_id) = (Identity::default(), None, None);
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        match line.split_once('=') {
-            Some(("version", value)) => found.0 = Some(value),
-            Some(("cluster.id", value)) => found.1 = Some(value),
-            Some(("directory.id", value)) => {
-                directory_id = protocol::parse_uuid_text(value).ok_or("has an invalid directory.id")?;
-            }
-            Some(("node.id", value)) => found.2 = value.parse().ok(),
-            Some(("rejoin.as.voter", value)) => is_rejoining = value == "true",
-            Some(("registrations", value)) => {
-                registrations = value.parse().map_err(|_| "has an invalid number of registrations")?
-            }
+        let Some((key, value)) = line.split_once('=') else { continue };
+        let invalid = || format!("has an invalid {key}");
+        match key {
+            "version" => version = Some(value),
+            "cluster.id" => identity.cluster_id = Some(value.to_owned()),
+            "directory.id" => identity.directory_id = protocol::parse_uuid_text(value).ok_or_else(invalid)?,
+            "node.id" => node_id = value.parse().ok(),
+            "rejoin.as.voter" => identity.is_rejoining = value == "true",
+            "registration" => identity.registration = value.parse().map_err(|_| invalid())?,
+            "registration.pending" => identity.pending_registration = value.parse().map_err(|_| invalid())?,
+            "quorum.recoveries" => identity.recoveries = value.parse().map_err(|_| invalid())?,
             _ => {}
         }
     }
-    match found {
-        (Some(VERSION), cluster_id, Some(node_id)) if cluster_id.is_some() || !directory_id.is_nil() => {
-            Ok(Identity {
-                cluster_id: cluster_id.map(str::to_owned),
-                node_id,
-                directory_id,
-                is_rejoining,
-                registrations,
-            })
+    match (version, node_id) {
+        (Some(VERSION), Some(node_id)) if identity.cluster_id.is_some() || !identity.directory_id.is_nil() => {
+            Ok(Identity { node_id, ..identity })
         }
-        (Some(version), ..) if version != VERSION => {
+        (Some(version), _) if version != VERSION => {
             Err(format!("has version {version}, but this broker supports version {VERSION}"))
         }
         _ => Err("must contain version, cluster.id and node.id".to_owned()),
@@ -97,14 +98,19 @@ fn parse(text: &str) -> Result<Identity, String> {
 pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
     let unfinished = data_dir.join(format!("{FILE}.tmp"));
     let mut file = File::create(&unfinished)?;
-    let Identity { cluster_id, node_id, directory_id, is_rejoining, registrations } = identity;
+    let Identity { cluster_id, node_id, directory_id, is_rejoining, .. } = identity;
     writeln!(file, "version={VERSION}")?;
     if let Some(cluster_id) = cluster_id {
         writeln!(file, "cluster.id={cluster_id}")?;
     }
     write!(file, "node.id={node_id}\ndirectory.id={}\n", protocol::uuid_text(*directory_id))?;
-    if *registrations > 0 {
-        writeln!(file, "registrations={registrations}")?;
+    let numbers = [
+        ("registration", identity.registration.into()),
+        ("registration.pending", identity.pending_registration.into()),
+        ("quorum.recoveries", identity.recoveries),
+    ];
+    for (key, number) in numbers.into_iter().filter(|(_, number)| *number > 0) {
+        writeln!(file, "{key}={number}")?;
     }
     if *is_rejoining {
         writeln!(file, "rejoin.as.voter=true")?;
@@ -127,7 +133,9 @@ mod tests {
             node_id: 7,
             directory_id: Uuid::from_u128(3),
             is_rejoining: false,
-            registrations: 7,
+            registration: 7,
+pending_registration: 8,
+recoveries: 9,
         };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
             (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);
@@ -136,11 +144,8 @@ mod tests {
         }
         let former = "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=7\n";
         std::fs::write(folder.path().join(FILE), former).unwrap();
-        let directory_id = Uuid::nil();
-        assert_eq!(
-            read(folder.path()).unwrap(),
-            Some(Identity { directory_id, registrations: 0, ..identity })
-        );
+        let expected = Identity { cluster_id: identity.cluster_id, node_id: 7, ..Identity::default() };
+        assert_eq!(read(folder.path()).unwrap(), Some(expected));
         std::fs::write(folder.path().join(FILE), "version=2\ncluster.id=a\nnode.id=1\n").unwrap();
         assert!(read(folder.path()).unwrap_err().to_string().contains("has version 2"));
         std::fs::write(folder.path().join(FILE), "hello").unwrap();

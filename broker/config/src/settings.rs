@@ -169,6 +169,14 @@ settings! {
     /// Interval between checks for partitions that are not led by their preferred replica.
     /// (Kafka: `leader.imbalance.check.interval.seconds`)
     leader_imbalance_check_interval_seconds as "leader.imbalance.check.interval.seconds": u32 = 300;
+    /// Whether the active controller rebalances replicas continuously, and replaces those of dead brokers.
+    auto_replica_rebalance_enable: bool = false;
+    /// Interval between checks of the replica balance.
+    auto_replica_rebalance_interval_ms: u64 = 60_000;
+    /// The controller starts no reassignment while this many are ongoing.
+    auto_replica_rebalance_max_moves: u32 = 10;
+    /// How long a broker must be down before the controller replaces its replicas.
+    auto_replica_replace_after_ms: u64 = 1_800_000;
 
     /// When a write is acknowledged: "sync" after the fsync, so that it survives a power failure, or "write"
     /// shortly before the fsync. Internal topics and transaction markers are always fsynced first.
@@ -488,6 +496,8 @@ impl Config {
             ("broker_heartbeat_interval_ms", self.broker_heartbeat_interval_ms > 0),
             ("broker_session_timeout_ms", self.broker_session_timeout_ms > self.broker_heartbeat_interval_ms),
             ("leader_imbalance_check_interval_seconds", self.leader_imbalance_check_interval_seconds > 0),
+            ("auto_replica_rebalance_interval_ms", self.auto_replica_rebalance_interval_ms >= 100),
+            ("auto_replica_rebalance_max_moves", self.auto_replica_rebalance_max_moves > 0),
             ("sasl_oauthbearer_jwks_endpoint_refresh_ms", self.sasl_oauthbearer_jwks_endpoint_refresh_ms > 0),
             (
                 "sasl_oauthbearer_jwks_endpoint_retry_backoff_ms",

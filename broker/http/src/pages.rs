@@ -8,6 +8,7 @@ use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_runtime::memory;
 use broker_server::shard::figures::ShardFigures;
 use hyper::Method;
+use coord::health::Problem;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -71,13 +72,13 @@ async fn ready(admin: &Admin) -> Response {
         admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
     let warning = match exclusion.await {
         None => String::new(),
-        Some(why @ contact::Exclusion::NoController) => format!("{why}\n"),
+        Some(why) if why.stays_ready() => format!("{why}\n"),
         Some(why) => return Response::text(503, format!("not ready: {why}\n")),
     };
     let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
     let text = match refusal.await {
         Some(cause) => {
-            format!("ready\nbroker {} is rejecting produce requests: {cause}\n", admin.broker.config.node_id)
+            format!("ready\n{}\n", Problem::produce_rejected(admin.broker.config.node_id, &cause).text)
         }
         None => "ready\n".to_owned(),
     };

@@ -7,6 +7,8 @@ import { bytes, number, short } from "./format.js";
 import { link, problems, repeat, silent } from "./page.js";
 
 const PAUSE_MS = 5000;
+// The kinds of problems that are shown as badges instead of sentences.
+const BADGED = ["offline", "under_replicated", "under_min_isr", "no_controller", "broker_down"];
 
 export async function show({ main, signal }) {
   const state = h("div", { class: "card" });
@@ -62,15 +64,16 @@ function lines({ points, interval_ms: interval }) {
 }
 
 function health(cluster) {
+  const unbadged = cluster.problems.filter(({ kind }) => !BADGED.includes(kind));
   const found = [
     ...problems(cluster),
-    cluster.active_controller === null ? h("span", { class: "badge bad" }, "no active controller") : null,
+    cluster.problems.some(({ kind }) => kind === "no_controller") ? h("span", { class: "badge bad" }, "no active controller") : null,
     cluster.brokers.some((broker) => !broker.is_up) ? h("span", { class: "badge bad" }, "broker down") : null,
   ].filter(Boolean);
   return [
     found.length ? h("p", null, found.flatMap((one) => [one, " "]), h("a", { href: link(["topics"], { problems: true, internal: true }) }, "Show affected topics"))
-      : h("p", { class: "good" }, "● All partitions are online and fully replicated."),
-    cluster.refuses_produce ? h("p", { class: "note bad" }, `Broker ${cluster.node_id} is rejecting produce requests: ${cluster.refuses_produce}`) : null,
+      : !unbadged.length && h("p", { class: "good" }, "● All partitions are online and fully replicated."),
+    ...unbadged.map(({ text }) => h("p", { class: "note bad" }, text[0].toUpperCase() + text.slice(1))),
   ].filter(Boolean);
 }
 

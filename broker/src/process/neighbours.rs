@@ -276,11 +276,9 @@ mod tests {
             let data = temp.path().join(format!("data-{id}"));
             fs::create_dir_all(&data).unwrap();
             let own = identity::Identity {
-                cluster_id: None,
                 node_id: id,
                 directory_id: uuid::Uuid::from_u128(1),
-                is_rejoining: false,
-                registrations: 0,
+                ..Default::default()
             };
             identity::write(&data, &own).unwrap();
             open_folder(&temp.path().join("shared"), fs::metadata(temp.path()).unwrap().uid()).unwrap();

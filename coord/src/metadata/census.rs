@@ -4,6 +4,7 @@
 
 use super::image::MetadataImage;
 use crate::config::{TopicDefaults, replication_config};
+use crate::health::Replication;
 use crate::types::BrokerId;
 
 /// The partitions of one broker. All but `replicas` are about those that it leads.
@@ -51,11 +52,11 @@ pub fn broker_census(image: &MetadataImage, broker: BrokerId, defaults: &TopicDe
                 continue;
             }
             let in_sync = partition.in_sync_replicas.len();
-            let wanted = partition.replicas.len() - partition.adding_replicas.len();
+            let problems = Replication::of(partition, min_insync_replicas).problems();
             let least = min_insync_replicas.min(partition.replicas.len());
             census.leaders += 1;
-            census.under_replicated += usize::from(in_sync < wanted);
-            census.under_min_isr += usize::from(in_sync < least);
+            census.under_replicated += problems.under_replicated;
+            census.under_min_isr += problems.under_min_isr;
             census.at_min_isr += usize::from(in_sync == least);
             census.reassigning += usize::from(partition.is_reassigning());
         }

@@ -10,8 +10,10 @@
 //! - [`census`]: how many partitions are well, for metrics;
 //! - [`snapshot`]: an image as the shortest list of records that gives it;
 //! - [`names`]: rules for topic names;
-//! - [`placement`]: which brokers hold a new partition.
+//! - [`placement`]: which brokers hold a new partition;
+//! - [`balance`]: where existing replicas should move.
 
+pub mod balance;
 pub mod census;
 pub mod codec;
 pub mod decide;

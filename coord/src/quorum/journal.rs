@@ -217,6 +217,17 @@ pub struct Recovered {
     pub entries: Vec<LogEntry>,
 }
 
+impl Recovered {
+    /// The members after the last entry, whether or not it is committed.
+    pub fn latest_members(&self) -> Result<Members, RecordError> {
+        let mut members = self.snapshot.as_ref().map(|snapshot| snapshot.members.clone()).unwrap_or_default();
+        for entry in self.entries.iter().filter(|entry| entry.kind == EntryKind::MemberChange) {
+            members.apply(super::node::decode_change(&entry.data)?);
+        }
+        Ok(members)
+    }
+}
+
 /// Replays a journal.
 pub fn recover(records: impl IntoIterator<Item = JournalRecord>) -> Result<Recovered, RecordError> {
     let mut recovered = Recovered::default();

@@ -11,6 +11,20 @@ pub struct Members {
     pub learners: Vec<BrokerId>,
 }
 
+impl Members {
+    pub(super) fn apply(&mut self, change: MemberChange) {
+        use MemberChange::{AddLearner, Demote, Promote, Remove};
+        let (AddLearner(id) | Promote(id) | Demote(id) | Remove(id)) = change;
+        self.voters.retain(|voter| *voter != id);
+        self.learners.retain(|learner| *learner != id);
+        match change {
+            Promote(_) => self.voters.push(id),
+            AddLearner(_) | Demote(_) => self.learners.push(id),
+            Remove(_) => {}
+        }
+    }
+}
+
 /// One change; the next may follow when it is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {

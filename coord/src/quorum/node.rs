@@ -504,7 +504,7 @@ fn encode_change(w: &mut Writer, change: MemberChange) {
     w.i32(id.0);
 }
 
-fn decode_change(bytes: &[u8]) -> Result<MemberChange, RecordError> {
+pub(super) fn decode_change(bytes: &[u8]) -> Result<MemberChange, RecordError> {
     let mut r = Reader::new(bytes);
     let kind = r.u8("change type")?;
     let id = super::journal::decode_id(&mut r)?;

@@ -12,7 +12,7 @@ use std::{
     rc::Rc,
 };
 
-pub(super) const FILE_SUFFIX: &str = ".journal";
+pub(crate) const FILE_SUFFIX: &str = ".journal";
 /// A file under construction; holds nothing.
 pub(super) const NEW_SUFFIX: &str = ".journal.new";
 /// A file that was found damaged, set aside when its commits were released.

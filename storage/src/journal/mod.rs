@@ -37,6 +37,7 @@ pub use entry::{
     AddedEntry, Commit, CommitSeq, EntryHeader, EntryKind, FileSeq, JournalEvent, Location, Pressure,
 };
 pub use handle::Journal;
+pub(crate) use maintain::FILE_SUFFIX;
 pub use scan::{Damage, Scan, ScannedCommit, ScannedEntry};
 pub use signal::Durable;
 

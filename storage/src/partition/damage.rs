@@ -14,6 +14,7 @@ use crate::{
         segment::{SegmentMeta, parse_file_name},
         state::LogFields,
     },
+    planted::PlantedBug,
     store::HighWatermarkMode,
     types::{LeaderEpoch, Offset},
 };
@@ -155,6 +156,9 @@ impl LogFields {
             .is_some_and(|epoch| epoch != LeaderEpoch(batch.leader_epoch()))
         {
             return Err("the batch has a wrong leader epoch");
+        }
+        if self.config.planted.has(PlantedBug::ChecksumNotVerified) {
+            return Ok(());
         }
         batch.check_crc().map_err(|_| "the batch fails its checksum")
     }

@@ -16,6 +16,7 @@ use crate::{
         producer_state::{BatchKind, ProducerBatch},
         segment::SegmentMeta,
     },
+    planted::PlantedBug,
     store::{ShardStore, shared::add},
     types::Offset,
 };
@@ -314,7 +315,10 @@ impl<'a, D: Disk> Rewrite<'a, D> {
                         Fetched::Records { .. } => range.end,
                     },
                 };
-                self.outcome.missing.push(self.rest.start..until);
+                match self.log.state.borrow().config.planted.has(PlantedBug::UnavailableTakenForGap) {
+                    true => self.outcome.gaps_below = until,
+                    false => self.outcome.missing.push(self.rest.start..until),
+                }
                 (self.rest.start, from) = (until, until);
             }
         }

@@ -10,7 +10,7 @@ use crate::{
     error::StorageError,
     partition::directory::write_file,
 };
-use std::path::{Path, PathBuf};
+use std::{fs, io, path::{Path, PathBuf}, str::FromStr};
 
 const FILE_NAME: &str = "layout";
 
@@ -44,8 +44,11 @@ impl Layout {
 
     /// Makes this the layout that counts, durably.
     pub async fn write<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
-        let text = format!("version: 1\ngeneration: {}\nshards: {}\n", self.generation, self.shards);
-        write_file(disk, &data_dir.join(FILE_NAME), text.as_bytes()).await
+        write_file(disk, &data_dir.join(FILE_NAME), self.text().as_bytes()).await
+    }
+
+    fn text(&self) -> String {
+        format!("version: 1\ngeneration: {}\nshards: {}\n", self.generation, self.shards)
     }
 
     /// Where a shard of this generation keeps journal and checkpoints.
@@ -78,6 +81,28 @@ impl Layout {
         let shards = lines.next()?.strip_prefix("shards: ")?.parse().ok()?;
         Some(Self { generation, shards })
     }
+}
+
+/// The name and content of the layout file, if it is missing or contradicts the directories in `shards/`. Call it before any shard runs.
+pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, String)>> {
+    fn numbered<N: FromStr>(directory: &Path) -> Vec<N> {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+    let stored = match fs::read(data_dir.join(FILE_NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        read => Layout::parse(&read?),
+    };
+    let generations: Vec<u64> = numbered(&data_dir.join("shards"));
+    let generation = match (stored.filter(|stored| generations.contains(&stored.generation)), &generations[..]) {
+        (_, []) => return Ok(None),
+        (Some(Layout { generation, .. }), _) | (None, &[generation]) => generation,
+        (None, _) => return Err(io::Error::other("its layout file is lost, and shards/ has several generations")),
+    };
+    let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
+    let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
+    let is_right = stored.is_some_and(|stored| stored.generation == generation && stored.shards >= found.shards);
+    Ok((!is_right).then(|| (FILE_NAME, found.text())))
 }
 
 /// Removes a directory of files and directories.

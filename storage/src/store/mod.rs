@@ -34,7 +34,7 @@ pub(crate) mod flusher;
 mod format;
 mod journal_summary;
 pub(crate) mod large_batches;
-mod layout;
+pub(crate) mod layout;
 mod moved;
 mod pacing;
 mod producers;
@@ -55,5 +55,5 @@ pub use config::{
 pub use producers::PRODUCER_STATE_BYTES;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;
-pub use strays::{StrayReport, remove_gone_partitions};
+pub use strays::{StrayReport, remove_gone_partitions, set_aside_strays};
 pub use unstable::UnstablePartition;

@@ -54,7 +54,7 @@ pub(crate) async fn has_journal<D: Disk>(
 ) -> Result<bool, StorageError> {
     match disk.list(&shard_dir.join("journal")).await {
         Err(error) if error.is_not_found() => Ok(false),
-        entries => Ok(entries?.iter().any(|entry| entry.name.ends_with(".journal"))),
+        entries => Ok(entries?.iter().any(|entry| entry.name.ends_with(crate::journal::FILE_SUFFIX))),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     partition::directory::{DELETED_SUFFIX, is_doomed_name, read_metadata, remove_directory},
     store::config::TopicStatus,
 };
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 /// What a look through the partition directories found and did.
@@ -55,4 +55,38 @@ pub async fn remove_gone_partitions<D: Disk>(
         }
     }
     Ok(report)
+}
+
+/// Moves each partition directory for which `is_held(name, topic id)` is false to `strays/` in the data directory, where nothing deletes it.
+/// Returns the new paths. Call it at start, before [`remove_gone_partitions`].
+///
+/// # Errors
+/// [`StorageError::Disk`].
+pub async fn set_aside_strays<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    generation: u64,
+    is_held: impl Fn(&str, Uuid) -> bool,
+) -> Result<Vec<PathBuf>, StorageError> {
+    let (topics, strays) = (data_dir.join("topics"), data_dir.join("strays"));
+    let target = strays.join(generation.to_string());
+    let entries = match disk.list(&topics).await {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        other => other?,
+    };
+    let mut moved = Vec::new();
+    for entry in entries.into_iter().filter(|entry| entry.is_dir && !is_doomed_name(&entry.name)) {
+        let directory = topics.join(&entry.name);
+        // Nothing deletes a directory whose topic id cannot be read.
+        let Ok(Some(id)) = read_metadata(disk, &directory).await else { continue };
+        if !is_held(&entry.name, id) {
+            disk.create_dir_all(&target).await?;
+            disk.rename(&directory, &target.join(&entry.name)).await?;
+            moved.push(target.join(&entry.name));
+        }
+    }
+    for directory in [&target, &strays, data_dir, &topics].into_iter().filter(|_| !moved.is_empty()) {
+        disk.sync_dir(directory).await?;
+    }
+    Ok(moved)
 }

@@ -1,6 +1,7 @@
 //! What is checked where nodes have to be looked at: after every event, and at the end.
 
-use broker_engine::controller::ControllerHost;
+use broker_engine::controller::{ControllerHost, health};
+use coord::config::{TopicDefaults, replication_config};
 use coord::types::BrokerId;
 use storage::{Offset, TopicIdPartition};
 
@@ -20,16 +21,44 @@ impl World {
         }
     }
 
-    /// An empty disk counts as one once the controller knows of it.
+    /// An empty disk counts as one once the controller knows of it, and a damaged one once its broker is unfenced.
     fn note_registrations(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| node.is_wiped) {
-            let registered = self.oracle.truth.broker(node.id).map(|broker| broker.incarnation_id);
-            if node.process.is_some()
-                && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
-            {
-                node.is_wiped = false;
-            }
+        for node in 0..self.nodes.len() {
+            self.nodes[node].is_wiped &= !self.is_registered(node);
+            self.nodes[node].is_unreported &= !self.is_unfenced(node);
         }
+    }
+
+    fn is_registered(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        let registered = self.oracle.truth.broker(node.id).map(|broker| broker.incarnation_id);
+        node.process.is_some() && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
+    }
+
+    /// Whether the node's present process is unfenced.
+    pub(super) fn is_unfenced(&self, node: usize) -> bool {
+        self.is_registered(node) && self.oracle.truth.is_active(self.nodes[node].id)
+    }
+
+    /// What the active controller's health check says.
+    pub(super) fn unhealthy(&self) -> Option<(Option<TopicIdPartition>, String)> {
+        let problems = self.active_controller().and_then(|node| health::problems(&**self.nodes[node].shard.shard()));
+        let Some(problems) = problems else { return Some((None, "there is no active controller".to_owned())) };
+        problems.into_iter().next().map(|problem| (None, problem.text))
+    }
+
+    /// What is not available while the node `stopped` is down, although it is replicated.
+    pub(super) fn unavailable(&self, stopped: usize) -> Option<(Option<TopicIdPartition>, String)> {
+        if self.active_controller().is_none() || self.oracle.truth.is_active(self.nodes[stopped].id) {
+            return Some((None, "there is no active controller that fences it".to_owned()));
+        }
+        self.partitions().find_map(|(id, state)| {
+            let others = state.replicas.len() - state.adding_replicas.len() - 1;
+            let configs = &self.oracle.truth.topic_by_id(id.topic_id)?.configs;
+            let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas.min(others);
+            let is_available = state.leader.is_some() && state.in_sync_replicas.len() >= needed;
+            (!is_available).then(|| (Some(id), format!("a partition is unavailable: {state:?}")))
+        })
     }
 
     fn incomplete_candidate(&self, id: TopicIdPartition, from: Offset) -> Option<(BrokerId, String)> {
@@ -39,7 +68,7 @@ impl World {
         let candidates = partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas);
         for candidate in candidates {
             let node = &self.nodes[candidate.0 as usize];
-            if node.is_wiped {
+            if node.is_wiped || node.is_unreported {
                 continue;
             }
             let Some(durable) = node.shard.durable(id) else {
@@ -85,6 +114,9 @@ impl World {
             if !truth.is_active(node.id) {
                 return Some((None, format!("broker {} is fenced", node.id)));
             }
+            if node.shard.is_damaged() {
+                return Some((None, format!("broker {} is not repaired", node.id)));
+            }
         }
         for topic in truth.topics() {
             for (index, partition) in topic.indexed_partitions() {
@@ -122,6 +154,6 @@ impl World {
                 ));
             }
         }
-        self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?)))
+        self.unhealthy().or_else(|| self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?))))
     }
 }

@@ -3,6 +3,7 @@
 use coord::types::BrokerId;
 use storage::disk::sim::SimOp;
 
+use super::data_loss::Tampering;
 use super::random::Random;
 use super::world::{Event, World};
 
@@ -25,6 +26,12 @@ pub struct Profile {
     pub(super) deletes_records: bool,
     /// The epoch of a new transactional producer id: near the last one, producers get new ids all the time.
     pub(super) first_epoch: i16,
+    /// When the producers of some partitions stop, if they do. µs.
+    pub(super) quiet_from_us: Option<u64>,
+    /// Whether the nodes that do not vote are added while the cluster runs.
+    pub(super) adds_nodes_late: bool,
+    /// Whether the controller rebalances replicas and grows internal topics.
+    pub(super) rebalances: bool,
     /// Which kinds of fault there are, by [`Profile::allows`].
     kinds: u64,
 }
@@ -43,6 +50,9 @@ impl Profile {
             // Each kind is absent from a quarter of the runs.
             kinds: random.bits() | random.bits(),
             first_epoch: 0,
+            quiet_from_us: random.one_in(2).then(|| random.between(1_500_000, 5_000_000)),
+            adds_nodes_late: random.one_in(2),
+            rebalances: random.one_in(4),
         };
         // The upper half of these bits means nothing else.
         if profile.kinds >> 60 < 12 {
@@ -65,8 +75,10 @@ pub enum Fault {
     CrashBriefly(usize),
     /// A process is started, with the disk as it is.
     Restart(usize),
-    /// A process dies and its log disk is replaced with an empty one. An observer loses its metadata log as well.
+    /// A process dies and its disks are replaced with empty ones.
     Wipe(usize),
+    /// Something is done to the disks of a stopped node, and it is started.
+    Tamper(usize, Tampering),
     /// A process does nothing until then. µs.
     Pause(usize, u64),
     /// Syncs take long until then. µs.
@@ -94,7 +106,7 @@ impl World {
         let pace_us = self.profile.fault_pace_us;
         let next_us = self.now_us + self.random.between(pace_us / 8, pace_us * 2);
         self.at(next_us, Event::NextFault);
-        let kind = self.random.below(17);
+        let kind = self.random.below(24);
         if !self.profile.allows(kind) {
             return;
         }
@@ -126,6 +138,10 @@ impl World {
                 let after = self.random.below(30);
                 self.fault(Fault::FailDisk(node, op, after));
             }
+            17..=18 => self.stop_for(node, Tampering::DamageFiles),
+            19..=20 => self.flip_bytes(kind == 20),
+            // Of few nodes, so that a backup is soon followed by its restore.
+            21..=23 => self.back_up_or_restore(if node < 3 { 1 } else { 3 }),
             12..=14 => {
                 // One direction, both, or everything to or from one broker.
                 let until_us = for_a_while(&mut self.random);
@@ -215,15 +231,8 @@ impl World {
                 self.crash_for(node, down_us);
             }
             Fault::Restart(node) => self.start(node),
-            Fault::Wipe(node) => {
-                if self.may_wipe(node) {
-                    self.fault(Fault::Crash(node));
-                    let seed = self.random.bits();
-                    self.nodes[node].shard.wipe(seed);
-                    self.nodes[node].is_wiped = true;
-                    self.oracle.count("wipes", 1);
-                }
-            }
+            Fault::Wipe(node) => self.wipe(node),
+            Fault::Tamper(node, tampering) => self.tamper(node, tampering),
             Fault::Pause(node, until_us) => {
                 if self.nodes[node].process.is_some() {
                     self.oracle.count("pauses", 1);
@@ -265,20 +274,6 @@ impl World {
             self.crash(node);
             self.at(self.now_us + down_us, Event::Fault(Fault::Restart(node)));
         }
-    }
-
-    /// A disk may get lost only as long as nothing committed has but one copy, one at a time, and not during a reassignment.
-    fn may_wipe(&self, node: usize) -> bool {
-        let id = self.nodes[node].id;
-        if self.profile.lowers_min_insync || self.nodes.iter().any(|node| node.is_wiped) {
-            return false;
-        }
-        let mut partitions = self.oracle.truth.topics().flat_map(|topic| topic.partitions.iter());
-        partitions.all(|partition| {
-            let complete = partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas);
-            // A reassignment that is called off may drop those whom it has added, complete or not, and leave the lost disk as the only one that counts.
-            complete.filter(|other| **other != id).count() > 0 && !partition.is_reassigning()
-        })
     }
 
     /// All faults end: whatever was broken is mended.

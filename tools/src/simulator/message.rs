@@ -30,6 +30,8 @@ pub enum Message {
         connection: u64,
         /// The longest frame of replication that the broker takes. Bytes.
         takes: usize,
+        /// The broker's cluster, or nil.
+        cluster_id: uuid::Uuid,
     },
     /// It is gone.
     Closed(u64),

@@ -10,7 +10,7 @@
 //! | `shard` | its partitions: logs and replicas |
 //! | `network`, `message` | connections between brokers, and what goes over them |
 //! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
-//! | `faults` | what goes wrong, and when |
+//! | `faults`, `data_loss` | what goes wrong, and when |
 //! | `oracle`, `history`, `cleaning`, `sharing`, `transactions`, `znodes`, `checks` | what must hold |
 //! | `trace`, `random` | what is told of a run; chance |
 //! | [`cli`] | the command line |
@@ -20,6 +20,7 @@ mod cleaning;
 #[allow(clippy::disallowed_methods, reason = "it tells how long the runs took")]
 pub mod cli;
 mod client;
+mod data_loss;
 mod faults;
 mod history;
 mod message;

@@ -267,6 +267,15 @@ impl Oracle {
         self.fail(Some(id), format!("broker {node}: {problem}"));
     }
 
+    /// A replica that was damaged holds this below its high watermark.
+    pub fn repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &Content) {
+        let Some(history) = self.histories.get(&id) else { return };
+        let lacking = history.lacking(content, Offset::ZERO).map(|batch| batch.span);
+        if let Some(span) = lacking.filter(|span| span.end_offset <= content.end()) {
+            self.fail(Some(id), format!("broker {node} takes its log for intact, and lacks {span:?}"));
+        }
+    }
+
     /// A consumer has received batches; it had read up to `position`.
     pub fn read(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
         let history = self.histories.entry(id).or_default();

@@ -71,27 +71,45 @@ impl World {
     /// Lets everything come to rest, and checks what must hold then.
     fn settle(&mut self) {
         self.mend();
-        let deadline_us = self.now_us + settings::HEALING_US;
-        let mut next_look_us = self.now_us + 1_000_000;
-        loop {
-            self.step();
-            if self.oracle.violation.is_some() {
-                return;
-            }
-            if self.now_us < next_look_us {
-                continue;
-            }
-            next_look_us = self.now_us + 200_000;
-            match self.unsettled() {
-                None => break,
-                Some((partition, text)) if self.now_us > deadline_us => {
-                    return self.oracle.fail(partition, format!("after all faults have ended: {text}"));
-                }
-                Some(_) => {}
-            }
+        // The health check lags behind a failure by up to a session timeout.
+        let from_us = self.now_us + 1_000_000;
+        self.run_until(from_us, 10_000, "after all faults have ended", World::unhealthy);
+        if self.oracle.violation.is_none() {
+            let node = self.random.below(self.nodes.len() as u64) as usize;
+            self.trace.note(|| format!("the cluster is healthy, so broker {node} can be stopped"));
+            self.crash(node);
+            let when = format!("after broker {node} of a healthy cluster was stopped");
+            self.run_until(self.now_us, 200_000, &when, |world| world.unavailable(node));
+            self.start(node);
+        }
+        self.run_until(self.now_us, 200_000, "after all faults have ended", World::unsettled);
+        if self.oracle.violation.is_some() {
+            return;
         }
         self.oracle.check_linearizable();
         self.oracle.check_transactions();
         self.check_replicas_of_znodes();
+    }
+
+    /// Runs until nothing is `amiss`, which is asked at intervals from `from_us` on.
+    fn run_until(
+        &mut self,
+        from_us: u64,
+        interval_us: u64,
+        when: &str,
+        amiss: impl Fn(&World) -> Option<(Option<TopicIdPartition>, String)>,
+    ) {
+        let (deadline_us, mut next_look_us) = (self.now_us + settings::HEALING_US, from_us);
+        while self.oracle.violation.is_none() {
+            self.step();
+            if self.now_us < next_look_us {
+                continue;
+            }
+            next_look_us = self.now_us + interval_us;
+            let Some((partition, text)) = amiss(self) else { return };
+            if self.now_us > deadline_us {
+                self.oracle.fail(partition, format!("{when}: {text}"));
+            }
+        }
     }
 }

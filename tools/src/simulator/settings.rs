@@ -25,7 +25,7 @@ impl Workload {
     #[cfg(feature = "planted-bugs")]
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
-            _ if bug.is_of_replication() => Workload::Groups,
+            _ if bug.is_of_replication() || bug.is_of_repair() => Workload::Groups,
             _ if bug.is_of_znodes() => Workload::Znodes,
             _ => Workload::Transactions,
         }

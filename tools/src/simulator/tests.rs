@@ -55,6 +55,9 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "events of watches",
         "locks held",
         "sessions ended",
+        "flipped bytes",
+        "damaged data directories",
+        "repaired nodes",
     ];
     for what in some {
         assert!(totals.get(what).copied().unwrap_or(0) > 0, "{what}: {totals:?}");
@@ -90,7 +93,12 @@ mod planted {
 
     #[test]
     fn each_rule_of_replication_that_is_left_out_is_noticed() {
-        notice(|bug| Workload::that_meets(bug) == Workload::Groups && !LEFT_TO_THE_MODEL.contains(&bug));
+        notice(|bug| bug.is_of_replication() && !LEFT_TO_THE_MODEL.contains(&bug));
+    }
+
+    #[test]
+    fn each_rule_of_repair_that_is_left_out_is_noticed() {
+        notice(PlantedBug::is_of_repair);
     }
 
     #[test]

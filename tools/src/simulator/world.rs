@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use broker_engine::controller::ControllerHost;
 use coord::types::BrokerId;
 
 use super::client::{
@@ -59,6 +60,8 @@ pub(super) struct Node {
     shard_due_us: Option<u64>,
     /// The logs' disk has lost everything, and the controller has not been told.
     pub(super) is_wiped: bool,
+    /// Files were damaged while it was down, and it has not been unfenced since.
+    pub(super) is_unreported: bool,
     pub(super) paused_until_us: u64,
     /// What has come for a paused process, in order.
     postponed: VecDeque<Event>,
@@ -104,6 +107,7 @@ impl World {
             shard: Logs::new(id, &profile, &settings, random),
             shard_due_us: None,
             is_wiped: false,
+            is_unreported: false,
             paused_until_us: 0,
             postponed: VecDeque::new(),
             slow_until_us: 0,
@@ -129,7 +133,12 @@ impl World {
         };
         world.add_clients(workload);
         for node in 0..world.nodes.len() {
-            world.start(node);
+            if profile.adds_nodes_late && node >= settings::CONTROLLERS as usize {
+                let at_us = world.random.between(1_000_000, 6_000_000);
+                world.at(at_us, Event::Fault(Fault::Restart(node)));
+            } else {
+                world.start(node);
+            }
         }
         let first_fault_us = 2_000_000;
         world.at(first_fault_us, Event::NextFault);
@@ -152,6 +161,8 @@ impl World {
                 1_000 + number as i64,
                 number,
                 profile.produce_pace_us,
+                // The first partition has two producers.
+                profile.quiet_from_us.filter(|_| number % 3 != 0),
             )));
         }
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Earliest, 40_000)));
@@ -459,7 +470,8 @@ impl World {
         };
         for (from, to) in [(a, b), (b, a)] {
             let takes = self.nodes[from.0 as usize].shard.takes();
-            self.send_between(from, to, Message::Opened { connection, takes });
+            let cluster_id = self.nodes[from.0 as usize].shard.shard().known_cluster_id();
+            self.send_between(from, to, Message::Opened { connection, takes, cluster_id });
         }
     }
 
@@ -530,8 +542,6 @@ impl Event {
 
 #[cfg(test)]
 mod tests {
-    use broker_engine::controller::ControllerHost;
-
     use super::*;
 
     #[test]
@@ -545,6 +555,7 @@ mod tests {
         for seed in 0..8 {
             let mut world = World::new(seed, Settings { brokers: 4, ..Settings::default() });
             world.is_ending = true;
+            world.start(OBSERVER);
             let run_until = |condition: &dyn Fn(&World) -> bool, world: &mut World| {
                 while !condition(world) {
                     world.step();

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coord::metadata::MetadataImage;
+use coord::recovery::recoveries_before;
 use futures::FutureExt;
 
 use super::host::{ControllerHost, QuorumEvent};
@@ -140,6 +141,12 @@ async fn publish_some<H: ControllerHost>(
     quorum: &Quorum<H>,
 ) -> Result<Option<u64>, ControllerError> {
     let Some((last, batch)) = quorum.take_batch() else { return Ok(None) };
+    if shard.controller_config().is_broker
+        && recoveries_before(last) > recoveries_before(shard.metadata().applied.index())
+    {
+        // Only a start can set aside the partitions that the recovered metadata lacks.
+        return Err(ControllerError::Failed("the metadata quorum was recovered; restart this broker".to_owned()));
+    }
     match batch {
         Batch::Records(records) if records.is_empty() => {}
         Batch::Records(records) => publish::to_all_shards(shard, Arc::from(records)).await?,

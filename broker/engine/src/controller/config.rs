@@ -14,6 +14,17 @@ use coord::types::BrokerId;
 
 use crate::node::BrokerInfo;
 
+/// The `auto_replica_*` settings.
+#[derive(Debug, Clone, Copy)]
+pub struct AutoRebalance {
+    /// Between two plans.
+    pub interval: Duration,
+    /// How long a broker is fenced before its replicas are replaced.
+    pub replace_after: Duration,
+    /// No move starts while this many reassignments are ongoing.
+    pub moves_max: usize,
+}
+
 /// Settings that do not change while the node runs.
 #[derive(Clone)]
 pub struct ControllerConfig {
@@ -45,6 +56,8 @@ pub struct ControllerConfig {
     pub leader_rebalance_interval: Option<Duration>,
     /// The maximum number of leaders that one rebalance moves.
     pub leader_moves_max: usize,
+    /// `None` if automatic replica rebalancing is disabled.
+    pub auto_rebalance: Option<AutoRebalance>,
     /// What the internal topics grow to.
     pub internal_topics: Vec<InternalTopic>,
     /// `delegation_token_expiry_check_interval_ms`; `None` if delegation tokens are disabled.
@@ -92,6 +105,11 @@ impl ControllerConfig {
                 .auto_leader_rebalance_enable
                 .then(|| Duration::from_secs(config.leader_imbalance_check_interval_seconds.into())),
             leader_moves_max: 1000,
+            auto_rebalance: config.auto_replica_rebalance_enable.then(|| AutoRebalance {
+                interval: Duration::from_millis(config.auto_replica_rebalance_interval_ms),
+                replace_after: Duration::from_millis(config.auto_replica_replace_after_ms),
+                moves_max: config.auto_replica_rebalance_max_moves as usize,
+            }),
             internal_topics: internal_topics(config),
             token_expiry_interval: info
                 .token_key
@@ -128,7 +146,7 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
 }
 
 /// A duration in the unit of the host's clock.
-pub(super) fn millis(duration: Duration) -> i64 {
+pub(crate) fn millis(duration: Duration) -> i64 {
     // Leaves room to add the result to a reading of the clock.
     duration.as_millis().min(i64::MAX as u128 / 2) as i64
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_transport::cluster::Purpose;
+use coord::health::Exclusion;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 use futures::future::join_all;
@@ -35,20 +36,6 @@ pub(super) async fn watch<H: ControllerHost>(shard: Rc<H>) {
         }
         shard.sleep(INTERVAL).await;
     }
-}
-
-/// Why a node is not a working member of its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Exclusion {
-    /// Its votes do not count.
-    #[error("the cluster knows this node with another data directory")]
-    OtherDirectory,
-    /// A controller without a leader, or a broker that reaches no other node.
-    #[error("no contact with the rest of the cluster")]
-    Isolated,
-    /// A broker that still serves its partitions, probably like all others.
-    #[error("no contact with an active controller")]
-    NoController,
 }
 
 /// Why this node is not a working member of its cluster, if it is not.

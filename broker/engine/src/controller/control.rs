@@ -16,19 +16,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_transport::cluster::{LinkError, Purpose};
-use broker_transport::net::LENGTH_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::CoordError;
 use coord::types::BrokerId;
 use futures::future::{Either, select};
 use protocol::Request;
-use protocol::frame::{decode_response, encode_request};
 
 use super::config::millis;
 use super::host::ControllerHost;
 use super::{CONTROLLER_SHARD, ControllerError, registration};
 use crate::links::NodeLink;
-use crate::links::asking::{AskedNodes, serve_requests};
+use crate::links::asking::{AskedNodes, request_frame, response_in, serve_requests};
 use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::control";
@@ -270,22 +268,16 @@ pub(super) async fn ask_own<'a, H: ControllerHost, Q, R>(
 where
     Q: Request<'a>,
 {
-    let frame = own_request(request, version)?;
+    let frame = request_frame(request, version)
+.map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
     let answered = shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
         async move { ask_here(&shard, frame, patience).await }
     });
     let Answered { response, index } = answered.await?;
-    let body = response.get(LENGTH_BYTES..).unwrap_or_default();
-    let (_, message) = decode_response::<Q::Response<'_>>(body, version).map_err(|error| {
+    let message = response_in::<Q::Response<'_>>(&response, version).map_err(|error| {
         broker_log::warn!(%error, "cannot decode the active controller's response");
         ControllerError::NotActive
     })?;
     Ok((read(message), index))
-}
-
-fn own_request<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, ControllerError> {
-    let segments = encode_request(0, None, request, version)
-        .map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
-    Ok(Bytes::from(segments.concat()).slice(LENGTH_BYTES..))
 }

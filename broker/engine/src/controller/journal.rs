@@ -12,6 +12,7 @@ use bytes::Bytes;
 use coord::metadata::{MetadataImage, decode_entry, encode_entry};
 use coord::quorum::{JournalRecord, Persist, Recovered, bootstrap, recover};
 use coord::types::BrokerId;
+use storage::StorageError;
 use storage::disk::Disk;
 use storage::record_log::RecordLog;
 use tokio::sync::mpsc;
@@ -46,6 +47,17 @@ pub struct Journal<D: Disk> {
     size: Rc<JournalSize>,
 }
 
+/// Why the journal cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// It fails its checksums.
+    #[error("{0}")]
+    Corrupt(String),
+    /// The disk fails, or a newer release wrote it.
+    #[error(transparent)]
+    Other(#[from] ControllerError),
+}
+
 /// What was found on disk.
 pub struct Found<D: Disk> {
     /// The journal, to be written to.
@@ -71,9 +83,12 @@ impl<D: Disk> Found<D> {
 
 impl<D: Disk> Journal<D> {
     /// Opens the journal, or makes an empty one; see [`Found::begin`].
-    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, ControllerError> {
+    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, OpenError> {
         let path = data_dir.join(FILE);
-        let (log, kept) = RecordLog::open(disk, &path).await.map_err(failed)?;
+        let (log, kept) = RecordLog::open(disk, &path).await.map_err(|error| match error {
+            StorageError::Corrupt { .. } => OpenError::Corrupt(error.to_string()),
+            error => failed(error).into(),
+        })?;
         let size = Rc::new(JournalSize { bytes: Cell::new(log.size_bytes()), ..JournalSize::default() });
         let mut journal = Journal { log, size };
         let damaged = |error: String| ControllerError::Failed(format!("{}: {error}", path.display()));
@@ -90,6 +105,17 @@ impl<D: Disk> Journal<D> {
         };
         let recovered = recover(records).map_err(|error| damaged(error.to_string()))?;
         Ok(Found { journal, recovered, is_new })
+    }
+
+    /// Sets a corrupt journal aside as `metadata.log.damaged`, and makes an empty one.
+    pub async fn start_over(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, ControllerError> {
+        let mut opened = Self::open(disk.clone(), data_dir, me).await;
+        if let Err(OpenError::Corrupt(_)) = opened {
+            let renamed = disk.rename(&data_dir.join(FILE), &data_dir.join(format!("{FILE}.damaged"))).await;
+            renamed.map_err(|error| failed(error.into()))?;
+            opened = Self::open(disk, data_dir, me).await;
+        }
+        opened.map_err(|error| ControllerError::Failed(error.to_string()))
     }
 
     /// Its sizes, also while it is written to.
@@ -180,7 +206,7 @@ pub fn decode_image(data: &[u8]) -> Result<MetadataImage, ControllerError> {
     Ok(image)
 }
 
-fn failed(error: storage::StorageError) -> ControllerError {
+fn failed(error: StorageError) -> ControllerError {
     ControllerError::Failed(error.to_string())
 }
 

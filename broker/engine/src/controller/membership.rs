@@ -87,6 +87,7 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> 
     loop {
         match try_to_register(shard, is_new).await {
             Ok((Ok(broker_epoch), index)) => {
+                rejoin::confirm_incarnation(&**shard, membership.incarnation_id.get());
                 membership.broker_epoch.set(broker_epoch);
                 membership.heard_ms.set(shard.now_ms());
                 broker_log::info!(broker_epoch, "registered with the active controller");

@@ -3,18 +3,35 @@
 use std::rc::Rc;
 
 use broker_runtime::metrics::Samples;
+use coord::health::ProblemKind;
 use coord::metadata::census::cluster_census;
 
-use super::Quorum;
 use super::host::ControllerHost;
+use super::{Quorum, contact, health};
 
 /// Adds the metrics, if this is shard 0 and it has joined the quorum.
 pub fn collect<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
     let Some(quorum) = shard.metadata().quorum() else { return };
     collect_quorum(shard, &quorum, samples);
+    collect_health(shard, samples);
     // Only controllers tell how the cluster is, so that a sum over all nodes does not count brokers that do not vote.
     if shard.controller_config().is_controller {
         collect_cluster(shard, samples);
+    }
+}
+
+fn collect_health<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
+    let is_excluded = contact::exclusion(shard).is_some_and(|why| !why.stays_ready());
+    let help = "1 if this node is cut off from its cluster, so that it does not report ready.";
+    samples.gauge("broker_node_excluded", help, &[], f64::from(is_excluded));
+    let problems = health::problems(&**shard).unwrap_or_default();
+    for kind in ProblemKind::OF_CONTROLLER {
+        samples.gauge(
+            "broker_cluster_problems",
+            "Problems that `brokerctl cluster --check` reports, by kind. Always 0 on a node that follows an active controller.",
+            &[("kind", kind.name())],
+            problems.iter().filter(|problem| problem.kind == kind).count() as f64,
+        );
     }
 }
 

@@ -13,6 +13,7 @@
 //! - `format`: checks and records the format version;
 //! - `voters`: adds and removes voters; `rejoin`: a voter with a new data directory;
 //! - `watched`: a value that tasks wait on;
+//! - `health`: the cluster's problems as the active controller sees them;
 //! - `metrics`: gauges of the quorum and the cluster.
 //!
 //! A standalone node is a quorum of one: it elects itself at startup, has no links, ticks or heartbeats, and commits an entry as soon as its own
@@ -26,6 +27,7 @@ pub mod contact;
 pub mod control;
 pub mod duties;
 mod format;
+pub mod health;
 mod host;
 mod isr_proposals;
 mod journal;
@@ -48,7 +50,8 @@ pub use commands::{
     alter_configs, alter_partition, auto_create, create_partitions, create_topics, delete_topics,
     elect_leaders, reassign_partitions, unregister_broker, update_features,
 };
-pub use config::ControllerConfig;
+pub(crate) use config::millis;
+pub use config::{AutoRebalance, ControllerConfig};
 pub use host::{ControllerHost, QuorumEvent};
 pub use isr_proposals::propose_isr;
 pub use producer_ids::ProducerIds;

@@ -263,7 +263,7 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// Hands leadership to another voter that is alive, if this node leads and there is one.
     pub fn hand_over(self: &Rc<Self>) -> Option<BrokerId> {
-        let members = self.node.borrow().member_status();
+        let members = self.status().members;
         let others =
             members.iter().filter(|member| member.is_voter && member.is_active && member.id != self.me);
         let heir = others.max_by_key(|member| member.matched)?.id;

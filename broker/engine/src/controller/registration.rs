@@ -13,6 +13,7 @@ use coord::metadata::decide::{
     broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers, report_replicas,
 };
 use coord::metadata::{Endpoint, InSyncProposal, NodeDirectory, PartitionImage, ReplicaCondition};
+use coord::planted::PlantedBug;
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
 use coord::types::{BrokerId, LeaderEpoch, PartitionId};
@@ -109,7 +110,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         let cluster_id = self.controller.look(|image, _| image.cluster_id()).unwrap_or_default();
         let directory = node_directory(&request);
         let is_other = directory.as_ref().is_some_and(|node| self.is_other_directory(node));
-        let is_new = request.previous_broker_epoch < 0 || is_other;
+        let has_data = request.previous_broker_epoch >= 0;
+        let is_new = !has_data || is_other;
         let is_of_another = !request.cluster_id.is_empty()
             && protocol::parse_uuid_text(&request.cluster_id).is_some_and(|theirs| theirs != cluster_id);
         let is_too_old =
@@ -130,11 +132,14 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 let is_voter = self.is_voter()?;
                 let registered = self.controller.commit_view(move |view| {
                     let known = view.image.broker(command.id).map(|known| known.incarnation_id);
-                    let is_restored = !is_new && known.is_some_and(|known| rejoin::is_restored(known, command.incarnation_id));
+                    let continues = known.and_then(|known| rejoin::continues(known, command.incarnation_id));
+                    let is_restored = !is_new && continues == Some(false) && !view.planted.has(PlantedBug::RestoreUnnoticed);
+                    // A directory that has lost only its metadata log has a new id, but its partitions are current.
+                    let is_intact = has_data && !is_restored && (!is_other || continues == Some(true));
                     if is_restored {
                         broker_log::warn!(broker = command.id.0, "a broker's data directory was restored from a backup; its replicas have to catch up before they can lead");
                     }
-                    let mut decision = register_replica_broker(view, command, !is_new && !is_restored, !is_new)?;
+                    let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
                     // Its epoch is the offset of the first of these records.
                     if let Some(node) = directory {
                         decision.records.extend(note_directory(view.image, node, is_voter)?.records);

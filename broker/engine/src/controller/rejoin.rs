@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_config::identity::Identity;
-use broker_transport::cluster::LinkError;
+use broker_transport::cluster::{LinkError, Verdict};
 use coord::metadata::DecideContext;
 use coord::metadata::names::CLUSTER_METADATA_TOPIC;
 use coord::types::BrokerId;
@@ -41,32 +41,77 @@ pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &
     answers.into_iter().flatten().flatten().find(|cluster_id| !cluster_id.is_nil())
 }
 
+/// One of the other `voters` that is running and belongs to another cluster.
+pub(super) async fn foreign_voter<H: ControllerHost>(shard: &Rc<H>, voters: &[BrokerId]) -> Option<BrokerId> {
+    let others = voters.iter().filter(|voter| **voter != shard.broker_id());
+    let checks = others.map(async |voter| match shard.timeout(TIMEOUT, shard.greet(*voter)).await? {
+        Err(LinkError::Refused(Verdict::OtherCluster) | LinkError::Unwanted(Verdict::OtherCluster)) => Some(*voter),
+        _ => None,
+    });
+    join_all(checks).await.into_iter().flatten().next()
+}
+
 /// Gives the data directory a new id, because it is an earlier state of the one that the cluster knows: nobody may count on it.
 pub(super) fn renew_directory(shard: &impl ControllerHost) {
     broker_log::warn!(
         "the data directory is older than the cluster remembers it; rejoining the cluster as a new replica"
     );
+    update_identity(shard, |identity| Identity { registration: 0, pending_registration: 0, ..identity });
+    draw_directory_id(shard);
+}
+
+/// The metadata log is lost, and with it this node's promises. Gives the directory a new id, but only once the other nodes have an active
+/// controller: until then an operator may have to put the file back.
+pub(super) async fn without_log<H: ControllerHost>(shard: &Rc<H>, why: &str) {
+    broker_log::error!(why, "the metadata log is lost; waiting for an active controller to fetch it from");
+    while !shard.is_closing() {
+        if describe_self(shard).await.is_ok() {
+            return draw_directory_id(&**shard);
+        }
+        shard.sleep(RETRY_PAUSE).await;
+    }
+    // The node is stopping.
+    std::future::pending().await
+}
+
+fn draw_directory_id(shard: &impl ControllerHost) {
     let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
     update_identity(shard, |identity| Identity { directory_id, ..identity });
     shard.metadata().directory_id.set(directory_id);
 }
 
-/// The id for a new registration: a version 8 UUID whose last four bytes count the directory's registrations, durably.
+/// The id for a new registration: a version 8 UUID that starts with the token of the directory's last confirmed registration and ends with
+/// that of this one. The new token is durable, and is used until a registration is confirmed.
 pub(super) fn next_incarnation(shard: &impl ControllerHost) -> Uuid {
-    let mut count = 0;
+    let mut tokens = (0, 0);
     update_identity(shard, |identity| {
-        count = identity.registrations.saturating_add(1);
-        Identity { registrations: count, ..identity }
+        let pending_registration = match identity.pending_registration {
+            0 => (shard.random_bits() as u32).max(1),
+            pending => pending,
+        };
+        tokens = (identity.registration, pending_registration);
+        Identity { pending_registration, ..identity }
     });
-    let bits = Uuid::from_u64_pair(shard.random_bits(), shard.random_bits() << 32 | u64::from(count));
-    uuid::Builder::from_custom_bytes(bits.into_bytes()).into_uuid()
+    incarnation(tokens, shard.random_bits())
 }
 
-/// Whether a broker registers from an earlier state of the directory that it was `known` with.
-pub(super) fn is_restored(known: Uuid, new: Uuid) -> bool {
-    // The ids of older releases are random.
-    let count = |id: Uuid| (id.get_version() == Some(uuid::Version::Custom)).then_some(id.as_u128() as u32);
-    known != new && count(known).zip(count(new)).is_some_and(|(known, new)| new <= known && new < u32::MAX)
+fn incarnation((confirmed, pending): (u32, u32), random: u64) -> Uuid {
+    let bits = u128::from(confirmed) << 96 | u128::from(random) << 32 | u128::from(pending);
+    uuid::Builder::from_custom_bytes(bits.to_be_bytes()).into_uuid()
+}
+
+/// The controller has committed the registration. Must precede its first heartbeat.
+pub(super) fn confirm_incarnation(shard: &impl ControllerHost, incarnation: Uuid) {
+    let registration = incarnation.as_u128() as u32;
+    update_identity(shard, |identity| Identity { registration, pending_registration: 0, ..identity });
+}
+
+/// Whether a broker registers from the state of its directory that it is `known` with. `None` if either id is the random one of an
+/// older release.
+pub(super) fn continues(known: Uuid, new: Uuid) -> Option<bool> {
+    let has_tokens = [known, new].iter().all(|id| id.get_version() == Some(uuid::Version::Custom));
+    let (known, new) = (known.as_u128() as u32, new.as_u128());
+    has_tokens.then_some(known == (new >> 96) as u32 || known == new as u32)
 }
 
 /// The quorum has a voter with this node's id and another data directory: removes it, unless it is running.
@@ -83,7 +128,8 @@ pub(super) async fn remove_former_self<H: ControllerHost>(shard: &Rc<H>) {
     }
 }
 
-async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
+/// The directory of the voter with this node's id, and whether that voter is responding.
+async fn describe_self<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<(Uuid, bool)>, ControllerError> {
     let me = shard.broker_id().0;
     let topic = TopicQuery {
         topic_name: CLUSTER_METADATA_TOPIC.into(),
@@ -98,7 +144,12 @@ async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
             .find(|voter| voter.replica_id == me)
             .map(|voter| (voter.replica_directory_id, voter.last_fetch_timestamp >= 0))
     });
-    let voter_directory_id = match described.await.map_err(|error| error.to_string())?.0 {
+    Ok(described.await?.0)
+}
+
+async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
+    let me = shard.broker_id().0;
+    let voter_directory_id = match describe_self(shard).await.map_err(|error| error.to_string())? {
         None => return Err("the active controller does not list it".to_owned()),
         Some((_, true)) => return Err("another node with this node_id is running".to_owned()),
         Some((directory, false)) => directory,
@@ -155,5 +206,19 @@ fn update_identity(shard: &impl ControllerHost, update: impl FnOnce(Identity) ->
     });
     if let Err(error) = written {
         fail(shard, &ControllerError::Failed(format!("cannot update meta.properties: {error}")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registration_continues_the_known_one_or_repeats_it_and_anything_else_is_a_restored_directory() {
+        let known = incarnation((1, 2), 7);
+        assert_eq!(continues(known, incarnation((2, 3), 8)), Some(true));
+        assert_eq!(continues(known, incarnation((1, 2), 8)), Some(true));
+        assert_eq!(continues(known, incarnation((1, 3), 8)), Some(false));
+        assert_eq!(continues(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known), None);
     }
 }

@@ -26,7 +26,7 @@ pub struct ShardMetadata<H: ControllerHost> {
     pub(super) leadership: Cell<LeaderChange>,
     // What follows is used on shard 0 only.
     pub(super) quorum: OnceCell<Rc<Quorum<H>>>,
-    pub(super) controller: OnceCell<Controller<H>>,
+    pub(crate) controller: OnceCell<Controller<H>>,
     /// How far this node's shards have come with what is committed.
     pub applied: apply::Applied,
     pub(super) control: control::ControlLinks<H::PeerLink>,

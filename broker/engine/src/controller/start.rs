@@ -3,6 +3,7 @@
 //! The image that logs are opened by has to be at least as new as what this node had applied before it was stopped: an older one would not know topics whose
 //! data is there. A broker of a cluster gets such an image by its registration: that entry comes after everything that was ever committed before.
 
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -10,15 +11,16 @@ use broker_config::identity::Identity;
 use broker_transport::cluster::Purpose;
 use coord::metadata::decide::{RegisterBroker, create_cluster, register_broker};
 use coord::metadata::{DecideContext, MetadataImage};
+use coord::recovery::recoveries_before;
 use coord::types::BrokerId;
 use futures::future::{Either, select};
-use uuid::Uuid;
 
 use super::apply::{self, Stage};
 use super::host::{ControllerHost, fail};
-use super::journal::{self, Found, Journal, decode_image};
+use super::journal::{self, Found, Journal, OpenError, decode_image};
 use super::quorum::{Quorum, Sender};
 use super::{CONTROLLER_SHARD, Controller, ControllerError, contact, control, membership, peers, rejoin};
+use crate::metadata::table;
 use crate::node::Error;
 use crate::replication::ReplicaLink;
 
@@ -40,6 +42,7 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
         if let Some(quorum) = shard.metadata().quorum() {
             shard.metadata().applied.enter(Stage::Opening, &quorum);
         }
+        keep_strays(shard, &disk).await?;
         shard.remove_deleted(disk).await?;
         shard.metadata().is_loaded.set(true);
         return Ok(());
@@ -57,6 +60,16 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
     shard.metadata().image.replace(Rc::new(image));
     shard.metadata().leadership.set(leadership);
     Ok(())
+}
+
+/// The first start after a recovery of the quorum deletes no partition.
+async fn keep_strays<H: ControllerHost>(shard: &Rc<H>, disk: &H::Disk) -> Result<(), Error> {
+    let recoveries = recoveries_before(shard.metadata().applied.index());
+    let Some(known) = read_identity(shard)?.filter(|known| known.recoveries < recoveries) else { return Ok(()) };
+    let data_dir = &shard.controller_config().data_dir;
+    let kept = table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), recoveries).await;
+    kept.map_err(|error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}")))?;
+    write_identity(shard, &Identity { recoveries, ..known })
 }
 
 /// This shard takes what is published from now on; when all do, publishing begins.
@@ -108,9 +121,21 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     let broken = |error: ControllerError| Error::Unsuitable(format!("cannot load the metadata log: {error}"));
     let first_voters = first_voters(shard);
     let data_dir = &shard.controller_config().data_dir;
-    let mut found = Journal::open(disk, data_dir, shard.broker_id()).await.map_err(broken)?;
     let of_cluster = known.as_ref().filter(|known| known.cluster_id.is_some());
-    if let Some(known) = of_cluster.filter(|_| found.is_new) {
+    let can_rejoin = of_cluster.is_some() && has_other_voters(&**shard);
+    let mut found = match Journal::open(disk.clone(), data_dir, shard.broker_id()).await {
+        Ok(found) if !(found.is_new && can_rejoin) => found,
+        Err(OpenError::Other(error)) => return Err(broken(error)),
+        Err(OpenError::Corrupt(why)) if !can_rejoin => return Err(broken(ControllerError::Failed(why))),
+        lost => {
+            let why = lost.err().map_or("it is missing or empty".to_owned(), |error| error.to_string());
+            rejoin::without_log(shard, &why).await;
+            Journal::start_over(disk, data_dir, shard.broker_id()).await.map_err(broken)?
+        }
+    };
+    // The partitions have survived the metadata log.
+    let has_only_partitions = found.is_new && can_rejoin;
+    if let Some(known) = of_cluster.filter(|_| found.is_new && !can_rejoin) {
         return Err(Error::Unsuitable(format!(
             "the data directory {} belongs to cluster {} (meta.properties), but its metadata log ({}) is missing or \
              empty: starting would discard the topics' data and this node's quorum votes; restore the file, or start \
@@ -120,9 +145,13 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
             journal::FILE
         )));
     }
-    let known = with_directory(shard, known)?;
+    let known = with_directory(shard, if has_only_partitions { read_identity(shard)? } else { known })?;
     shard.metadata().directory_id.set(known.directory_id);
-    let existing = if found.is_new { rejoin::existing_cluster(shard, &first_voters).await } else { None };
+    let existing = match found.is_new {
+        true if has_only_partitions => known.cluster_uuid(),
+        true => rejoin::existing_cluster(shard, &first_voters).await,
+        false => None,
+    };
     match existing {
         // Its log comes from the leader. A majority of empty voters could otherwise elect one of their own.
         Some(cluster_id) => {
@@ -133,11 +162,14 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     }
     let Found { journal, recovered, is_new } = found;
     if let Some(snapshot) = &recovered.snapshot {
-        shard.metadata().image.replace(Rc::new(decode_image(&snapshot.data).map_err(broken)?));
+        let image = decode_image(&snapshot.data).map_err(broken)?;
+        super::format::raise(&**shard, image.format_version()).map_err(broken)?;
+        shard.metadata().image.replace(Rc::new(image));
     }
     let (quorum, persists) =
         Quorum::new(shard, &recovered, journal.size()).map_err(|error| broken(error.into()))?;
-    check_members(shard, &quorum)?;
+    let members = recovered.latest_members().map_err(|error| broken(ControllerError::Failed(error.to_string())))?;
+    check_members(shard, members.voters).await?;
     assert!(shard.metadata().quorum.set(Rc::clone(&quorum)).is_ok(), "the quorum is joined once");
     let controller = Controller::new(shard, &quorum);
     assert!(shard.metadata().controller.set(controller).is_ok(), "the controller is started once");
@@ -152,7 +184,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         quorum.open();
     }
     shard.spawn(Box::pin(Rc::clone(&quorum).run_clock()));
-    introduce(shard, &quorum, is_new || shard.has_lost_logs(), known.cluster_id.is_some())
+    introduce(shard, &quorum, is_new && !has_only_partitions || shard.has_lost_logs(), known.cluster_id.is_some() && !is_new)
         .await
         .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
@@ -176,6 +208,11 @@ fn run_or_fail<H: ControllerHost>(
     }));
 }
 
+/// Whether the metadata can be fetched from other nodes.
+fn has_other_voters(shard: &impl ControllerHost) -> bool {
+    shard.controller_config().voters.iter().any(|voter| *voter != shard.broker_id())
+}
+
 /// Who begins a new quorum: the voters, all in the same way; nobody else.
 fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
     let voters = &shard.controller_config().voters;
@@ -191,9 +228,8 @@ fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
 }
 
 /// The journal knows who belongs to the quorum; the configuration only says where they are.
-fn check_members<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>) -> Result<(), Error> {
+async fn check_members<H: ControllerHost>(shard: &Rc<H>, mut voters: Vec<BrokerId>) -> Result<(), Error> {
     let me = shard.broker_id();
-    let mut voters = quorum.members().voters;
     voters.sort_unstable();
     let configured = first_voters(shard);
     let names = |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
@@ -201,15 +237,21 @@ fn check_members<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>) -> Result
         return Ok(());
     }
     // Neighbours begin with one voter and become more by themselves.
-    let is_by_itself = |ids: &[BrokerId]| ids == [me] && !shard.controller_config().has_local_peers;
-    if is_by_itself(&configured) || is_by_itself(&voters) {
+    if configured == [me] && !shard.controller_config().has_local_peers {
         return Err(Error::Unsuitable(format!(
             "the data directory {} belongs to a metadata quorum of node {}, but controller_quorum_voters lists {}: a \
              quorum formed without this node's metadata would be a different cluster; start with the voters of the \
-             data directory",
+             data directory, or see 'brokerctl quorum recover' if they are lost",
             shard.controller_config().data_dir.display(),
             names(&voters),
             names(&configured)
+        )));
+    }
+    // It was standalone, and the others are meant to join it.
+    if voters == [me] && let Some(other) = rejoin::foreign_voter(shard, &configured).await {
+        return Err(Error::Unsuitable(format!(
+            "this node is the only voter of its cluster, and node {other} of controller_quorum_voters belongs to another \
+             cluster; clusters cannot be merged: start the other voters after this node, with empty data directories"
         )));
     }
     broker_log::warn!(
@@ -280,7 +322,14 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
 fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, Error> {
     let node_id = shard.broker_id().0;
     let data_dir = &shard.controller_config().data_dir;
-    let known = shard.read_identity().map_err(|source| Error::DataDir { path: data_dir.clone(), source })?;
+    let known = match shard.read_identity() {
+        // The cluster then takes the directory for a new one, and its replicas catch up.
+        Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
+            broker_log::warn!(%error, "replacing a damaged meta.properties");
+            None
+        }
+        read => read.map_err(|source| Error::DataDir { path: data_dir.clone(), source })?,
+    };
     match known {
         Some(known) if known.node_id != node_id => Err(Error::Unsuitable(format!(
             "the data directory {} belongs to node {} (meta.properties), but node_id is {}; start with node_id = {}, \
@@ -297,13 +346,7 @@ fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, E
 /// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
 fn with_directory<H: ControllerHost>(shard: &Rc<H>, known: Option<Identity>) -> Result<Identity, Error> {
     let node_id = shard.broker_id().0;
-    let known = known.unwrap_or(Identity {
-        cluster_id: None,
-        node_id,
-        directory_id: Uuid::nil(),
-        is_rejoining: false,
-        registrations: 0,
-    });
+    let known = known.unwrap_or(Identity { node_id, ..Identity::default() });
     if !known.directory_id.is_nil() {
         return Ok(known);
     }

@@ -13,9 +13,12 @@ use std::time::Duration;
 
 use broker_runtime as runtime;
 use broker_transport::cluster::{Link, LinkError, Purpose};
+use broker_transport::net::LENGTH_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::types::BrokerId;
 use futures::future::LocalBoxFuture;
+use protocol::frame::{decode_response, encode_request};
+use protocol::{DecodeError, EncodeError, Message, Request};
 use tokio::sync::{Mutex, oneshot};
 
 use super::{DialHost, NodeLink};
@@ -29,6 +32,16 @@ const CORRELATION_BYTES: usize = 8;
 
 /// How long one node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A Kafka request as nodes send it to each other: without its length.
+pub fn request_frame<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, EncodeError> {
+    Ok(Bytes::from(encode_request(0, None, request, version)?.concat()).slice(LENGTH_BYTES..))
+}
+
+/// Decodes a Kafka response as nodes send it to each other: with its length.
+pub fn response_in<'a, R: Message<'a>>(frame: &'a [u8], version: i16) -> Result<R, DecodeError> {
+    Ok(decode_response(frame.get(LENGTH_BYTES..).unwrap_or_default(), version)?.1)
+}
 
 /// Links to nodes that one shard asks for one purpose.
 pub struct AskedNodes<L = Link> {

@@ -8,6 +8,7 @@ use storage::Offset;
 use uuid::Uuid;
 
 use super::host::LogsHost;
+use crate::data::host::AppendHost;
 
 const LOGGER: &str = "broker::data::scrub";
 
@@ -27,21 +28,25 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     let interval = Duration::from_millis(shard.config().log_scrub_interval_ms.max(1));
     runtime::sleep(interval.min(FIRST_DELAY)).await;
     while !shard.is_closing() {
-        let mut ids = shard.store().partitions();
         // Restarts must not keep the same partitions from their turn.
-        let first = Uuid::new_v4().as_u64_pair().1 as usize % ids.len().max(1);
-        ids.rotate_left(first);
-        for id in ids {
-            let mut from = Some(Offset::ZERO);
-            while let Some((log, at)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing())
-            {
-                from = log.verify_segment(at, &pace).await.unwrap_or_else(|error| {
-                    broker_log::debug!(partition = %id, %error, "cannot scrub a log");
-                    None
-                });
-                pace(SEGMENT_COST_BYTES).await;
-            }
-        }
+        pass(&*shard, Uuid::new_v4().as_u64_pair().1 as usize, &pace).await;
         runtime::sleep(interval).await;
+    }
+}
+
+/// Verifies all logs once, from the one at position `first` on, wrapping around. `pace` is awaited with the size of each read.
+pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usize)) {
+    let mut ids = shard.store().partitions();
+    let first = first % ids.len().max(1);
+    ids.rotate_left(first);
+    for id in ids {
+        let mut from = Some(Offset::ZERO);
+        while let Some((log, at)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing()) {
+            from = log.verify_segment(at, &pace).await.unwrap_or_else(|error| {
+                broker_log::debug!(partition = %id, %error, "cannot scrub a log");
+                None
+            });
+            pace(SEGMENT_COST_BYTES).await;
+        }
     }
 }

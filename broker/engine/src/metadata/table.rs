@@ -7,6 +7,7 @@ use std::rc::Rc;
 use ahash::AHashMap;
 use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
+use coord::types::BrokerId;
 use futures::FutureExt;
 use storage::disk::Disk;
 use storage::store::{HighWatermarkMode, TopicStatus};
@@ -33,6 +34,24 @@ pub async fn remove_deleted(
     }
     for directory in found.unknown {
         broker_log::warn!(directory, "ignoring a directory that belongs to no known topic");
+    }
+    Ok(())
+}
+
+/// After the quorum's recovery number `recoveries`, keeps the partitions that `image` does not give to `me`: the entries that did may be lost.
+pub async fn set_aside_strays(
+    disk: &impl Disk,
+    data_dir: &Path,
+    image: &MetadataImage,
+    me: BrokerId,
+    recoveries: u64,
+) -> Result<(), StorageError> {
+    let is_held = |name: &str, topic_id| {
+        image.topic_by_id(topic_id).is_some()
+            && partition_named(image, name).is_some_and(|state| state.replicas.contains(&me))
+    };
+    for path in storage::store::set_aside_strays(disk, data_dir, recoveries, is_held).await? {
+        broker_log::warn!(path = %path.display(), "set aside a partition that the recovered metadata does not assign to this broker");
     }
     Ok(())
 }

@@ -3,21 +3,24 @@
 //! - `report`: tells the active controller which replicas are damaged, so that intact ones lead;
 //! - `peers`: reads records from the other replicas, and serves such reads;
 //! - `restore`: the task that repairs a shard's logs;
-//! - `accept`: gives up on records that no replica has, at an operator's request.
+//! - `accept`: gives up on records that no replica has, at an operator's request;
+//! - `balance`, `sizes`: replaces the replicas of dead brokers and rebalances the others, if that is enabled.
 //!
-//! All of it needs format version 2. Before that, damage is only detected.
+//! Repairs need format version 2. Before that, damage is only detected.
 
 mod accept;
+mod balance;
 mod peers;
 mod report;
 mod restore;
+mod sizes;
 
 use std::rc::Rc;
 
 use coord::metadata::PartitionImage;
 use storage::TopicIdPartition;
 
-use crate::controller::ControllerHost;
+use crate::controller::{CONTROLLER_SHARD, ControllerHost};
 
 pub use accept::{Loss, accept_loss};
 
@@ -27,6 +30,9 @@ pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     if !shard.controller_config().is_standalone() {
         peers::serve(shard);
         report::at_startup(shard).await;
+        if let Some(settings) = shard.controller_config().auto_rebalance.filter(|_| shard.shard_id() == CONTROLLER_SHARD) {
+            shard.spawn(Box::pin(balance::run(Rc::clone(shard), settings)));
+        }
     }
     shard.spawn(Box::pin(report::run(Rc::clone(shard))));
     shard.spawn(Box::pin(restore::run(Rc::clone(shard))));

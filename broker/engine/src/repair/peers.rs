@@ -7,10 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_transport::cluster::Purpose;
-use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::types::{BrokerId, PartitionId};
-use protocol::frame::{decode_request_header, decode_response, encode_request, encode_response};
+use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::read_replica::{ReadReplicaRequest, ReadReplicaResponse};
 use protocol::records::iter_batches;
 use protocol::wire::Records;
@@ -18,9 +17,9 @@ use protocol::{ApiKey, ErrorCode, Message};
 use storage::partition::{Fetched, RecordSource};
 use storage::{LeaderEpoch, Offset, PartitionLog, ReadError, TopicIdPartition};
 
-use super::state_of;
+use super::{sizes, state_of};
 use crate::controller::ControllerHost;
-use crate::links::asking::{AskedNodes, serve_requests};
+use crate::links::asking::{AskedNodes, request_frame, response_in, serve_requests};
 
 const VERSION: i16 = 0;
 const READ_BYTES: usize = 1 << 20;
@@ -53,9 +52,8 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             return unavailable;
         }
         let frame = self.exchange(peer, offsets).await;
-        let body = frame.as_ref().and_then(|frame| frame.get(LENGTH_BYTES..));
-        let Some((_, response)) =
-            body.and_then(|body| decode_response::<ReadReplicaResponse<'_>>(body, VERSION).ok())
+        let Some((frame, response)) =
+            frame.as_ref().and_then(|frame| Some((frame, response_in::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?)))
         else {
             self.silent.borrow_mut().insert(peer);
             return unavailable;
@@ -66,7 +64,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
                 if self.has_same_history(&response) && (response.is_intact_leader || !from_leader) =>
             {
                 let batches = match response.records {
-                    Some(Records::Borrowed(bytes)) => Bytes::copy_from_slice(bytes),
+                    Some(Records::Borrowed(bytes)) => frame.slice_ref(bytes),
                     _ => Bytes::new(),
                 };
                 Fetched::Records { batches, next_offset }
@@ -88,8 +86,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             end_offset: offsets.end.0,
             ..Default::default()
         };
-        let frame =
-            Bytes::from(encode_request(0, None, &request, VERSION).ok()?.concat()).slice(LENGTH_BYTES..);
+        let frame = request_frame(&request, VERSION).ok()?;
         self.shard.timeout(TIMEOUT, self.links.ask(self.shard, peer, frame)).await?.ok()
     }
 
@@ -158,6 +155,9 @@ pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
 /// Nothing if the request cannot be decoded.
 async fn answer<H: ControllerHost>(shard: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    if header.request_api_key == ApiKey::DescribeLogDirs as i16 {
+        return sizes::describe(&shard).await.into_iter().collect();
+    }
     let request = ReadReplicaRequest::decode(&mut body, header.request_api_version);
     let Some(request) = request.ok().filter(|_| header.request_api_key == ApiKey::ReadReplica as i16) else {
         return Vec::new();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coord::metadata::ReplicaCondition;
 use coord::metadata::decide::report_replicas;
+use coord::planted::PlantedBug;
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 
@@ -67,7 +68,8 @@ fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
         let (log, state) = (store.partition(&id)?, image.topic_by_id(id.topic_id)?.partition(id.partition)?);
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
-        if is_startup && is_damaged && log.damage().is_incomplete {
+        let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);
+        if is_startup && is_damaged && log.damage().is_incomplete && !is_planted {
             return Some((id, ReplicaCondition::Incomplete));
         }
         let condition = if is_damaged { ReplicaCondition::Damaged } else { ReplicaCondition::Intact };

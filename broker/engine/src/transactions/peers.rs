@@ -5,15 +5,15 @@ use std::rc::Rc;
 
 use broker_runtime as runtime;
 use broker_transport::cluster::{LinkError, Purpose};
-use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::types::BrokerId;
-use protocol::frame::{decode_request_header, decode_response, encode_request, encode_response};
+use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::{AddPartitionsToTxnRequest, ListOffsetsRequest, WriteTxnMarkersRequest};
 use protocol::{ApiKey, Message, Request};
 
 use super::host::TransactionHost;
 use super::{add, write};
+use crate::links::asking::{request_frame, response_in};
 use crate::links::ClusterHost;
 use crate::links::asking::answer_all;
 use crate::transactions::lag;
@@ -29,13 +29,9 @@ pub async fn ask<'a, H: TransactionHost, Q: Request<'a>, R>(
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
 ) -> Result<R, LinkError> {
-    let segments = encode_request(0, None, request, version);
-    let segments = segments.map_err(|error| LinkError::Garbage(error.to_string()))?;
-    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let frame = request_frame(request, version).map_err(|error| LinkError::Garbage(error.to_string()))?;
     let answer = host.ask_node(node, frame).await?;
-    let answer = answer.get(LENGTH_BYTES..).unwrap_or_default();
-    let (_, response) = decode_response::<Q::Response<'_>>(answer, version)
-        .map_err(|error| LinkError::Garbage(error.to_string()))?;
+    let response = response_in(&answer, version).map_err(|error| LinkError::Garbage(error.to_string()))?;
     Ok(read(response))
 }
 

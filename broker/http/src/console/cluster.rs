@@ -7,11 +7,13 @@ use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::metrics::history::Point;
 use broker_server::shard::peers;
+use coord::health::{Member, Observation, Problem};
 use coord::types::BrokerId;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use serde_json::json;
+use tokio::time::timeout;
 
-use super::view::Problems;
+use super::view::View;
 use crate::console::operator::Operator;
 use crate::history::{INTERVAL_MS, together};
 use crate::http::{Request, Response};
@@ -19,15 +21,18 @@ use crate::http::{Request, Response};
 /// A broker that does not answer for so long is left out.
 const PATIENCE: Duration = Duration::from_secs(4);
 
+/// How long the overview waits for other nodes.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// `GET /v1/cluster`
 pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
     let view = operator.view().await?;
     let info = &operator.admin.broker;
-    let mut problems = Problems::default();
+    let observation = observe(operator, &view).await;
+    let problem = |problem: Problem| json!({ "kind": problem.kind.name(), "text": problem.text });
     let mut partitions = 0;
     let mut held: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
     for topic in view.topics.iter() {
-        problems.add(view.problems(topic));
         partitions += topic.partitions.len();
         for partition in &topic.partitions {
             partition.replicas.iter().for_each(|replica| held.entry(*replica).or_default().0 += 1);
@@ -56,11 +61,41 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
         "brokers": brokers.collect::<Vec<_>>(),
         "topics": view.topics.len(),
         "partitions": partitions,
-        "offline": problems.offline,
-        "under_replicated": problems.under_replicated,
-        "under_min_isr": problems.under_min_isr,
+        "offline": observation.partitions.offline,
+        "under_replicated": observation.partitions.under_replicated,
+        "under_min_isr": observation.partitions.under_min_isr,
         "refuses_produce": view.produce_refusal,
+        "problems": observation.problems().into_iter().map(problem).collect::<Vec<_>>(),
     })))
+}
+
+/// Adds to the metadata what only the active controller and the other brokers know.
+async fn observe(operator: Operator<'_>, view: &View) -> Observation {
+    let topics = view.topics.iter().map(|topic| &**topic);
+    let mut observation = Observation::of_metadata(view.brokers.iter(), topics, &view.defaults);
+    let quorum = async {
+        view.controller?;
+        timeout(HEALTH_TIMEOUT, operator.client().quorum()).await.ok()?.ok()?
+    };
+    let refusals = view.active().into_iter().map(async |broker| {
+        let cause = match broker == operator.node_id() {
+            true => view.produce_refusal.clone(),
+            false => timeout(HEALTH_TIMEOUT, operator.client().produce_refusal(broker.0)).await.ok()?.ok()?,
+        };
+        Some(Problem::produce_rejected(broker.0, &cause?))
+    });
+    let (quorum, refusals) = join(quorum, join_all(refusals)).await;
+    observation.reported.extend(refusals.into_iter().flatten());
+    observation.lacks_controller = quorum.is_none();
+    if let Some(quorum) = quorum {
+        let members = quorum.members.iter().map(|member| Member {
+            id: member.id,
+            is_voter: member.is_voter,
+            is_responding: quorum.is_responding(member),
+        });
+        observation.members = members.collect();
+    }
+    observation
 }
 
 /// `GET /v1/history`: the last minutes of all brokers together, or of `broker`
@@ -85,5 +120,5 @@ async fn points(operator: Operator<'_>, broker: BrokerId) -> Option<Vec<Point>> 
         let shard = shard.clone();
         async move { peers::history_of(&shard, broker).await }
     });
-    tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()
+    timeout(PATIENCE, asked).await.ok()?.ok()
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use coord::config::{TopicDefaults, replication_config};
-use coord::metadata::{BrokerRegistration, PartitionImage, TopicImage};
+use coord::config::TopicDefaults;
+use coord::health::PartitionProblems;
+use coord::metadata::{BrokerRegistration, TopicImage};
 use coord::types::BrokerId;
 use kafka_client::ClientError;
 use tokio::time::timeout;
@@ -115,43 +116,7 @@ impl View {
     }
 
     /// What is wrong with a topic's partitions.
-    pub fn problems(&self, topic: &TopicImage) -> Problems {
-        let least = replication_config(&topic.configs, &self.defaults).min_insync_replicas;
-        let mut problems = Problems::default();
-        topic.partitions.iter().for_each(|partition| problems.count(partition, least));
-        problems
-    }
-}
-
-/// How many partitions have which problem.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Problems {
-    /// Nobody leads them.
-    pub offline: usize,
-    /// Some replica is not in sync.
-    pub under_replicated: usize,
-    /// Producers with acks=all are refused.
-    pub under_min_isr: usize,
-}
-
-impl Problems {
-    fn count(&mut self, partition: &PartitionImage, min_insync_replicas: usize) {
-        let in_sync = partition.in_sync_replicas.len();
-        let wanted = partition.replicas.len() - partition.adding_replicas.len();
-        self.offline += usize::from(!partition.leader.is_some());
-        self.under_replicated += usize::from(in_sync < wanted);
-        self.under_min_isr += usize::from(in_sync < min_insync_replicas.min(partition.replicas.len()));
-    }
-
-    /// With those of others.
-    pub fn add(&mut self, other: Problems) {
-        self.offline += other.offline;
-        self.under_replicated += other.under_replicated;
-        self.under_min_isr += other.under_min_isr;
-    }
-
-    /// Whether there is any.
-    pub fn is_any(self) -> bool {
-        self != Problems::default()
+    pub fn problems(&self, topic: &TopicImage) -> PartitionProblems {
+        PartitionProblems::of_topic(topic, &self.defaults)
     }
 }

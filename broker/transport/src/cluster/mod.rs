@@ -34,7 +34,7 @@ mod tests;
 
 pub use accept::listen;
 pub use dial::{Backoff, Greeting};
-pub use error::LinkError;
+pub use error::{LinkError, Verdict};
 pub use frame::Limits;
 pub use info::{ClusterInfo, info, listen_address};
 pub use link::Link;

@@ -31,15 +31,16 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The voters that the leader has not heard from lately.
-    pub fn silent_voters(&self) -> impl Iterator<Item = i32> {
+    /// Whether the leader has heard from a member lately.
+    pub fn is_responding(&self, member: &QuorumMember) -> bool {
         let latest_ms =
             self.members.iter().filter_map(|member| member.last_fetch_ms).max().unwrap_or_default();
-        let is_silent = move |member: &&QuorumMember| {
-            member.is_voter
-                && member.id != self.leader
-                && member.last_fetch_ms.is_none_or(|ms| latest_ms - ms > SILENCE_MS)
-        };
+        member.id == self.leader || member.last_fetch_ms.is_some_and(|ms| latest_ms - ms <= SILENCE_MS)
+    }
+
+    /// The voters that the leader has not heard from lately.
+    pub fn silent_voters(&self) -> impl Iterator<Item = i32> {
+        let is_silent = |member: &&QuorumMember| member.is_voter && !self.is_responding(member);
         self.members.iter().filter(is_silent).map(|member| member.id)
     }
 

@@ -143,7 +143,7 @@ enum Command {
     /// Decommission and unregister brokers
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
-    /// Add and remove voters of the metadata quorum
+    /// Add and remove voters of the metadata quorum, or recover it
     #[command(subcommand)]
     Quorum(quorum::QuorumCommand),
     /// Manage SCRAM users

@@ -45,6 +45,8 @@ pub struct Producer {
     /// Everything is sent anew then.
     resend_us: Option<u64>,
     pace_us: u64,
+    /// It makes no batches from then on.
+    quiet_from_us: Option<u64>,
     /// Whether the leader has taken a batch since something went wrong last. Before that one batch goes at a time: a leader that does not know a producer takes whatever
     /// it sees first, as Kafka's do.
     is_confirmed: bool,
@@ -52,7 +54,7 @@ pub struct Producer {
 
 impl Producer {
     /// A producer for the partition of that index.
-    pub fn new(producer_id: i64, index: u64, pace_us: u64) -> Self {
+    pub fn new(producer_id: i64, index: u64, pace_us: u64, quiet_from_us: Option<u64>) -> Self {
         Producer {
             producer_id,
             index,
@@ -62,6 +64,7 @@ impl Producer {
             batches: VecDeque::new(),
             resend_us: None,
             pace_us,
+            quiet_from_us,
             is_confirmed: false,
         }
     }
@@ -78,7 +81,8 @@ impl Producer {
         if !self.base.timed_out(env.now_us).is_empty() {
             self.start_over(env);
         }
-        if !env.is_ending && self.partition.is_some() && self.batches.len() < IN_FLIGHT {
+        let is_quiet = env.is_ending || self.quiet_from_us.is_some_and(|from_us| env.now_us >= from_us);
+        if !is_quiet && self.partition.is_some() && self.batches.len() < IN_FLIGHT {
             let batch = self.make_batch(env);
             self.batches.push_back(batch);
         }

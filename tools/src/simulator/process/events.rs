@@ -61,6 +61,7 @@ impl Process {
             }
             Event::DeletionAcknowledged(id, before) => env.oracle.deleted(id, before),
             Event::Cleaned(id, left) => env.oracle.cleaned(id, self.id, &left),
+            Event::Verified(id, content) => env.oracle.repaired(id, self.id, &content),
             Event::Cut { restart_at, truncate_to, .. } => {
                 env.oracle.count("restarts of a log", u64::from(restart_at.is_some()));
                 env.oracle.count("truncations", u64::from(truncate_to.is_some()));

@@ -165,9 +165,9 @@ impl Process {
 
     fn receive(&mut self, from: Address, message: Message, env: &mut Env<'_>) {
         match (from, message) {
-            (Address::Broker(peer), Message::Opened { connection, takes }) => {
+            (Address::Broker(peer), Message::Opened { connection, takes, cluster_id }) => {
                 self.connected.insert(peer, connection);
-                env.shard.shard().connected(peer, connection, takes);
+                env.shard.shard().connected(peer, connection, takes, cluster_id);
             }
             (Address::Broker(peer), Message::Closed(connection)) => {
                 // The next connection may have been set up before this process heard of the end of the last one.

@@ -87,6 +87,13 @@ impl Content {
         &self.batches[self.batches.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
+    /// What is known of a log that now has these offsets.
+    pub fn within(&self, start: Offset, end: Offset) -> Content {
+        let batches = self.from(start).iter().take_while(|batch| batch.span.end_offset <= end);
+        // Deleted records may have come back, and are not remembered.
+        Content { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
+    }
+
     /// Appends a batch. The first one may hold the start.
     pub fn append(&mut self, batch: StoredBatch) {
         let continues = match self.batches.last() {

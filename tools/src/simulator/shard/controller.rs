@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use broker_config::identity::Identity;
 use broker_engine::controller::{
-    ControllerConfig, ControllerError, ControllerHost, QuorumEvent, ShardMetadata,
+    AutoRebalance, ControllerConfig, ControllerError, ControllerHost, QuorumEvent, ShardMetadata,
 };
 use broker_engine::data::host::AppendHost;
 use broker_engine::links::DialHost;
@@ -20,10 +20,12 @@ use broker_runtime::mesh::{HasMesh, Mesh};
 use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Greeting, LinkError, Purpose};
 use bytes::Bytes;
 use coord::config::TopicDefaults;
+use coord::metadata::decide::InternalTopic;
+use coord::metadata::names::GROUP_METADATA_TOPIC;
 use coord::metadata::{Endpoint, MetadataImage, MetadataRecord};
 use coord::quorum::MessageError;
 use coord::types::BrokerId;
-use futures::future::{LocalBoxFuture, pending, ready};
+use futures::future::{LocalBoxFuture, pending};
 use protocol::wire::Few;
 use storage::data_dir::FormatVersion;
 use storage::disk::{Disk, SimDisk};
@@ -51,10 +53,22 @@ impl MetadataStorage {
     pub fn new(seed: u64) -> Self {
         MetadataStorage { disk: SimDisk::new(seed), identity: Rc::default(), is_replacement: false }
     }
+
+    /// What a restore of a backup puts back. The node must be stopped.
+    pub fn back_up(&mut self) -> Self {
+        let identity = Rc::new(RefCell::new(self.identity.borrow().clone()));
+        MetadataStorage { disk: super::logs::copy_of(&mut self.disk), identity, is_replacement: true }
+    }
+
+    /// The directory id, unless the node is rejoining the quorum.
+    pub fn settled_directory(&self) -> Option<Uuid> {
+        self.identity.borrow().as_ref().filter(|known| !known.is_rejoining).map(|known| known.directory_id)
+    }
 }
 
 /// The controller settings of one node: short timeouts, and limits small enough to split messages and force snapshots.
-pub(super) fn controller_config(me: BrokerId, settings: &Settings) -> ControllerConfig {
+pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: bool) -> ControllerConfig {
+    let offsets = InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
     let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
     let listener = CLUSTER_LISTENER.to_owned();
     ControllerConfig {
@@ -77,7 +91,12 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings) -> Controller
         session_timeout: settings::SESSION_TIMEOUT,
         leader_rebalance_interval: Some(settings::LEADER_REBALANCE_INTERVAL),
         leader_moves_max: 2,
-        internal_topics: Vec::new(),
+        auto_rebalance: rebalances.then_some(AutoRebalance {
+            interval: Duration::from_millis(700),
+            replace_after: Duration::from_millis(1_000),
+            moves_max: 2,
+        }),
+        internal_topics: rebalances.then_some(offsets).into_iter().collect(),
         token_expiry_interval: None,
         bootstrap_users: Vec::new(),
         message_bytes_max: 4_096,
@@ -113,7 +132,8 @@ impl DialHost for Shard {
 
     async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
         self.dial(node, Purpose::Control).await?.close();
-        Ok(Greeting { cluster_id: Uuid::nil(), format_version: FormatVersion::NEWEST })
+        let cluster_id = self.greetings.borrow().get(&node).copied().unwrap_or_default();
+        Ok(Greeting { cluster_id, format_version: FormatVersion::NEWEST })
     }
 
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration {
@@ -201,9 +221,9 @@ impl ControllerHost for Shard {
     fn handle_forwarded(
         self: &Rc<Self>,
         _: BrokerId,
-        _: Bytes,
+        frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
-        Box::pin(ready(None))
+        Box::pin(super::voters::answer(Rc::clone(self), frame))
     }
 
     fn witness_quorum(&self, event: QuorumEvent<'_>) {

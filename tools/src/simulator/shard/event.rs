@@ -46,6 +46,8 @@ pub enum Event {
     Durable(TopicIdPartition, Offset),
     /// Everything below an offset was compacted: what is left of it.
     Cleaned(TopicIdPartition, Content),
+    /// The committed part of a repaired log that is not compacted.
+    Verified(TopicIdPartition, Content),
     /// A log is about to be cut: a crash leaves either of two logs.
     CutBegins(TopicIdPartition),
     /// A log has been cut, durably.

@@ -1,6 +1,7 @@
 //! The one shard of a simulated broker, as the broker's own replication sees it: the host of its replicas.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use broker_engine::replication::links::{self, InboundLinks};
 use broker_engine::replication::throttle::Ends;
 use broker_engine::replication::witness::Seen;
 use broker_engine::replication::{
-    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
+    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, ReplicaLink, Replicas, Route, storing,
 };
 use broker_engine::transactions::Transactions;
 use broker_engine::znodes::Znodes;
@@ -90,6 +91,8 @@ pub struct Shard {
     pub(super) links: Links,
     pub(super) link_handlers: RefCell<Vec<(Purpose, LinkHandler)>>,
     pub(super) cluster_id: Cell<Uuid>,
+    /// The cluster ids that other nodes had when they connected.
+    pub(super) greetings: RefCell<BTreeMap<BrokerId, Uuid>>,
     pub(super) random: RefCell<Random>,
     /// What it has heard of the metadata.
     pub(super) metadata: ShardMetadata<Shard>,
@@ -127,6 +130,7 @@ impl Shard {
             mesh: mesh(&[Arc::default()]).remove(0).plant(),
             link_handlers: RefCell::default(),
             cluster_id: Cell::default(),
+            greetings: RefCell::default(),
             store: OnceCell::new(),
             replicas: Replicas::new(catch_up_bytes_per_second, sizes),
             timers,
@@ -154,7 +158,8 @@ impl Shard {
     }
 
     /// A connection to another broker has been set up. That one takes frames of so many bytes.
-    pub fn connected(&self, peer: BrokerId, connection: u64, takes: usize) {
+    pub fn connected(&self, peer: BrokerId, connection: u64, takes: usize, cluster_id: Uuid) {
+        self.greetings.borrow_mut().insert(peer, cluster_id);
         self.links.connected(peer, connection, takes);
         self.asking.connected(peer, connection);
     }
@@ -183,9 +188,11 @@ impl Shard {
             return self.spawn(Box::pin(links::take_in(Rc::clone(self), link, number)));
         }
         let handlers = self.link_handlers.borrow();
-        let (_, handler) =
-            handlers.iter().find(|(served, _)| *served == purpose).expect("registered at the start");
-        handler(link);
+        match handlers.iter().find(|(served, _)| *served == purpose) {
+            Some((_, handler)) => handler(link),
+            // Repair links are served once the logs are open.
+            None => link.close(),
+        }
     }
 
     /// Tells of something.

@@ -9,7 +9,7 @@ use super::content::{Content, StoredBatch};
 use super::event::Event;
 
 /// What the store has said of one log.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct KnownLog {
     /// Everything that was appended.
     pub memory: Content,

@@ -15,15 +15,17 @@ use futures::executor::LocalPool;
 use storage::disk::SimDisk;
 use storage::{LogConfig, Offset, PartitionLog, ReadError, ShardStore, StorageError, StoreConfig};
 
-use super::cleaning;
 use super::content::{Content, StoredBatch};
 use super::event::{ClientRequest, Event};
 use super::host::{Character, Shard};
 use super::logs::Disks;
 use super::timers::Timers;
+use super::{cleaning, scrub};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 2_000;
+
+const NOT_BATCHES: &str = "a read returns something other than intact batches";
 
 /// The executor of one life, and its shard.
 pub(super) struct Life {
@@ -101,6 +103,9 @@ impl Life {
                 },
                 read => read.and_then(|read| parse(&read.slices)),
             };
+            if result.as_ref().is_err_and(|error| error.to_string().contains(NOT_BATCHES)) {
+                shard.tell(Event::Broken(Some(id), format!("{NOT_BATCHES}, from offset {from}")));
+            }
             let result = result.map_err(|error| error.code());
             shard.events.push(Event::Read { id, request, from, cuts, result, aborted });
         });
@@ -119,12 +124,7 @@ impl Life {
             let _ = ticked.and(shard.store().enforce_retention(now.proven).await.map(drop));
             replicas::log_starts_moved(&shard);
             cleaning::clean(&shard).await;
-            let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
-            for log in logs.filter(PartitionLog::is_damaged) {
-                shard
-                    .events
-                    .push(Event::Broken(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
-            }
+            scrub::scrub(&shard).await;
             is_maintaining.set(false);
             shard.events.push(Event::Trimmed);
         });
@@ -155,6 +155,11 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     let mut found = Vec::new();
     for id in store.partitions() {
         let log = store.partition(&id).expect("it is in the table");
+        if shard.disks.damages.get() > 0 {
+            let offsets = log.offsets();
+            found.push((id, Content::new(offsets.log_start_offset, offsets.log_end_offset, Vec::new())));
+            continue;
+        }
         if log.is_damaged() {
             shard.events.push(Event::Broken(Some(id), format!("recovery finds damage: {:?}", log.damage())));
         }
@@ -170,12 +175,13 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     shard.events.push(Event::Opened(found));
     shard.tell_coordinators(Change::LogsOpened);
     shard.tell_coordinators(Change::AppendsPossible);
+    broker_engine::repair::start(shard).await;
     assert!(broker_engine::metadata::replicas::open(shard), "logs are opened when the broker is registered");
     Ok(())
 }
 
 fn parse(slices: &[bytes::Bytes]) -> Result<Vec<StoredBatch>, ReadError> {
-    StoredBatch::parse_all(slices).ok_or_else(|| ReadError::Offline("what is read is no batch".into()))
+    StoredBatch::parse_all(slices).ok_or_else(|| ReadError::Offline(NOT_BATCHES.into()))
 }
 
 /// Everything that a log holds.

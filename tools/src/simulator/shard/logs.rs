@@ -1,5 +1,6 @@
 //! What outlives a broker's processes: its disks, and what the store has said of its logs.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use broker_engine::controller::ControllerConfig;
@@ -13,6 +14,7 @@ use uuid::Uuid;
 
 use super::content::Content;
 use super::controller::{MetadataStorage, controller_config};
+use super::damage;
 use super::event::{ClientRequest, Event};
 use super::host::{Character, Shard};
 use super::known::{self, Known, KnownLog};
@@ -28,6 +30,22 @@ pub(super) struct Disks {
     pub metadata: MetadataStorage,
     /// The log disk was replaced with an empty one, but the metadata was kept.
     pub has_lost_logs: bool,
+    /// How often the log disk was damaged since all its logs were last found intact.
+    pub damages: Rc<Cell<u64>>,
+}
+
+/// The disks of a stopped node, and what its store had said of them.
+struct Backup {
+    logs: SimDisk,
+    metadata: MetadataStorage,
+    known: Known,
+}
+
+/// A copy of a disk that is not in use.
+pub(super) fn copy_of(disk: &mut SimDisk) -> SimDisk {
+    let copy = disk.crash(Survival::Everything, 0);
+    *disk = disk.crash(Survival::Everything, 1);
+    copy
 }
 
 /// See the module.
@@ -43,6 +61,11 @@ pub struct Logs {
     sync_us: u64,
     life: Option<Life>,
     known: Known,
+    backup: Option<Backup>,
+    /// See [`Disks`].
+    damages: Rc<Cell<u64>>,
+    /// The last wipe spared the metadata.
+    has_kept_metadata: bool,
     /// The disk was told to fail: then the process has to end.
     is_disk_failing: bool,
     is_full: bool,
@@ -90,13 +113,16 @@ impl Logs {
         Logs {
             disk: SimDisk::new(random.bits()),
             metadata: MetadataStorage::new(random.bits()),
-            controller_config: controller_config(me, settings),
+            controller_config: controller_config(me, settings, profile.rebalances),
             config,
             log_config,
             character,
             sync_us: profile.sync_us,
             life: None,
             known: Known::new(),
+            backup: None,
+            damages: Rc::default(),
+            has_kept_metadata: false,
             is_disk_failing: false,
             is_full: false,
         }
@@ -114,8 +140,8 @@ impl Logs {
         self.disk.set_pace(move |op| of_disk.disk_operation(op));
         let of_metadata = timers.clone();
         self.metadata.disk.set_pace(move |op| of_metadata.write_through_operation(op));
-        let has_lost_logs = is_wiped && self.controller_config.is_controller;
-        let disks = Disks { logs: self.disk.clone(), metadata: self.metadata.clone(), has_lost_logs };
+        let has_lost_logs = is_wiped && self.has_kept_metadata;
+        let disks = Disks { logs: self.disk.clone(), metadata: self.metadata.clone(), has_lost_logs, damages: Rc::clone(&self.damages) };
         let character = Character { seed: !seed, ..self.character };
         self.life = Some(Life::new(
             character,
@@ -230,7 +256,7 @@ impl Logs {
             Event::Opened(found) => self.opened(found),
             // Without any room a store cannot be opened.
             Event::Failed(why) if !self.is_disk_failing && !self.is_full => Event::Broken(None, why),
-            Event::NotLoaded(id) if !self.is_disk_failing => {
+            Event::NotLoaded(id) if !self.is_disk_failing && !self.is_damaged() => {
                 Event::Broken(Some(id), format!("the coordinator of {id} cannot be loaded"))
             }
             Event::Read { id, request, from, cuts, result, aborted } => {
@@ -260,6 +286,12 @@ impl Logs {
             let log = self.life().shard.store.get().and_then(|store| store.partition(&id));
             let is_compacted = log.is_some_and(|log| log.config().cleanup_compact);
             let known = former.get(&id);
+            if self.is_damaged() {
+                // Reading it now would reveal the damage to the broker. The scrub compares it in the end.
+                let assumed = known.map(|known| known.memory.within(content.start(), content.end()));
+                self.known.insert(id, KnownLog::found(&assumed.unwrap_or(content)));
+                continue;
+            }
             if let Some(problem) = known.and_then(|known| known.contradicts(&content, is_compacted)) {
                 return Event::Broken(Some(id), format!("recovery of {id}: {problem}"));
             }
@@ -289,13 +321,67 @@ impl Logs {
         self.metadata.disk = self.metadata.disk.crash(Survival::AnySubset, !random);
     }
 
-    /// Replaces the log disk with an empty one. A voter keeps its metadata: without it, an operator would have to remove it from the quorum.
-    pub fn wipe(&mut self, seed: u64) {
-        if !self.controller_config.is_controller {
+    /// Replaces the log disk with an empty one, and the metadata too if the node `loses_metadata`.
+    pub fn wipe(&mut self, seed: u64, loses_metadata: bool) {
+        if loses_metadata {
             self.metadata = MetadataStorage::new(!seed);
             self.metadata.is_replacement = true;
         }
+        self.has_kept_metadata = !loses_metadata;
         self.disk = SimDisk::new(seed);
         self.known.clear();
+    }
+
+    /// Copies the disks of a stopped node.
+    pub fn back_up(&mut self) {
+        let (logs, metadata) = (copy_of(&mut self.disk), self.metadata.back_up());
+        self.backup = Some(Backup { logs, metadata, known: self.known.clone() });
+    }
+
+    /// Whether there is a backup that has not been restored yet.
+    pub fn has_backup(&self) -> bool {
+        self.backup.is_some()
+    }
+
+    /// Puts the backup of a stopped node back.
+    pub fn restore(&mut self) {
+        if let Some(backup) = self.backup.take() {
+            (self.disk, self.metadata, self.known) = (backup.logs, backup.metadata, backup.known);
+            self.has_kept_metadata = false;
+        }
+    }
+
+    /// See [`MetadataStorage::settled_directory`].
+    pub fn settled_directory(&self) -> Option<Uuid> {
+        self.metadata.settled_directory()
+    }
+
+    /// Whether files were damaged, and the logs have not been found intact since.
+    pub fn is_damaged(&self) -> bool {
+        self.damages.get() > 0
+    }
+
+    /// See [`damage::damage_file`].
+    pub fn damage_file(&mut self, random: &mut Random, is_relied_on: bool) -> String {
+        self.damages.set(self.damages.get() + 1);
+        damage::damage_file(&self.disk, is_relied_on, random)
+    }
+
+    /// Flips a bit of a batch below `end`, other than those at the offsets `except`. Returns its offset.
+    pub fn flip_in_batch(
+        &mut self,
+        id: TopicIdPartition,
+        end: Offset,
+        except: &[Offset],
+        random: &mut Random,
+    ) -> Option<Offset> {
+        let (is_compacted, content) = (self.log(id)?.config().cleanup_compact, self.durable(id)?);
+        let batches = content.from(content.start());
+        let batch = random.pick(&batches[..batches.partition_point(|batch| batch.span.end_offset <= end)])?;
+        let offset = Some(batch.span.base_offset).filter(|offset| !except.contains(offset))?;
+        damage::flip_in_batch(&self.disk, batch, is_compacted, random).then(|| {
+            self.damages.set(self.damages.get() + 1);
+            offset
+        })
     }
 }

@@ -5,10 +5,11 @@
 //! | [`logs`] | the disk, and what outlives a process |
 //! | [`life`] | the tasks of one process, and the executor that runs them |
 //! | [`host`] | what the shard is to the broker's replication |
-//! | [`controller`] | what it is to the broker's controller |
+//! | [`controller`], [`voters`] | what it is to the broker's controller |
 //! | [`metadata`] | what it is to the broker's code that follows the metadata |
 //! | [`coordinators`], [`transactions`], [`znodes`] | what it is to the broker's coordinators of groups and of transactions, and to the tree of znodes |
-//! | [`cleaning`] | compaction |
+//! | [`cleaning`], [`scrub`] | compaction and the scrub |
+//! | [`damage`] | what faults do to its files |
 //! | [`link`], [`asking`] | links to other brokers, and what is asked of them about transactions |
 //! | [`event`] | what the shard tells of itself |
 //! | [`known`], [`content`] | what the store has said of its logs, and what logs consist of |
@@ -19,6 +20,7 @@ mod cleaning;
 mod content;
 mod controller;
 mod coordinators;
+mod damage;
 mod event;
 mod host;
 mod known;
@@ -26,10 +28,12 @@ mod life;
 mod link;
 mod logs;
 mod metadata;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod transactions;
+mod voters;
 mod znodes;
 
 pub use content::{Content, StoredBatch};

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coord::health::{PartitionProblems, Replication};
+
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
 /// What there is to say about one partition.
@@ -45,8 +47,18 @@ impl PartitionHealth {
 
 /// Whether some replica is not in sync that no reassignment adds.
 pub fn lacks_replicas(partition: &Partition, moving: Option<&Reassignment>) -> bool {
-    let adding = moving.map_or(0, |moving| moving.adding.len());
-    partition.in_sync_replicas.len() + adding < partition.replicas.len()
+    problems(partition, moving, 1).under_replicated > 0
+}
+
+fn problems(partition: &Partition, moving: Option<&Reassignment>, min_insync_replicas: usize) -> PartitionProblems {
+    let replication = Replication {
+        has_leader: partition.leader >= 0,
+        replicas: partition.replicas.len(),
+        adding: moving.map_or(0, |moving| moving.adding.len()),
+        in_sync: partition.in_sync_replicas.len(),
+        min_insync_replicas,
+    };
+    replication.problems()
 }
 
 /// Judges all partitions; `min_insync_replicas` of topics that lack replicas.
@@ -60,14 +72,14 @@ pub fn judge(
     let judge_one = |topic: &Topic, found: &Partition| {
         let partition = TopicPartition::new(&topic.name, found.index);
         let moving = moving.get(&partition).copied();
-        let least = min_insync_replicas.get(&topic.name).copied().unwrap_or(1).min(found.replicas.len());
+        let problems = problems(found, moving, min_insync_replicas.get(&topic.name).copied().unwrap_or(1));
         PartitionHealth {
             leader: found.leader,
             replicas: found.replicas.clone(),
             in_sync: found.in_sync_replicas.clone(),
-            is_offline: found.leader < 0,
-            is_under_replicated: lacks_replicas(found, moving),
-            is_under_min_isr: found.in_sync_replicas.len() < least,
+            is_offline: problems.offline > 0,
+            is_under_replicated: problems.under_replicated > 0,
+            is_under_min_isr: problems.under_min_isr > 0,
             is_moving: moving.is_some(),
             lags: BTreeMap::new(),
             partition,

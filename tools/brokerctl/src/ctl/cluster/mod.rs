@@ -3,11 +3,10 @@
 //! | file | owns |
 //! |---|---|
 //! | `finalize` | `cluster finalize` |
-//! | `rebalance`, `balance` | `cluster rebalance`, and its plan |
+//! | `rebalance` | `cluster rebalance` |
 //! | `health` | how partitions are, and how far replicas are behind |
 //! | `problems` | what keeps the cluster from being well |
 
-mod balance;
 mod finalize;
 mod health;
 mod problems;
@@ -35,8 +34,8 @@ const NOTES: &str = "\
 A partition is listed if it is offline, under-replicated or being reassigned. LAG shows, as broker:records, how far each follower is \
 behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
 
---check and --wait exit with code 1 if the quorum has no leader, a broker is down, a partition is offline or under-replicated, a \
-broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator.";
+--check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
+a partition is offline or under-replicated, a replica is damaged, a broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator.";
 
 /// Between two looks at a cluster that is waited for.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
@@ -334,7 +333,7 @@ impl Cluster {
         };
         let rows: Vec<Vec<String>> = self.brokers.iter().map(row).collect();
         write_table(out, &["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS"], &rows)?;
-        let complaints = self.complaints.sentences();
+        let complaints: Vec<String> = self.complaints.problems().into_iter().map(|problem| problem.text).collect();
         if !complaints.is_empty() {
             writeln!(out, "\n{}", complaints.join("\n"))?;
         }
@@ -380,6 +379,9 @@ impl Cluster {
         }
         let furthest = quorum.members.iter().map(|member| quorum.lag(member)).max().unwrap_or_default();
         writeln!(out, "   max lag {furthest}")?;
+        if let Some(caveat) = self.observation().caveat() {
+            writeln!(out, "note: {caveat}")?;
+        }
         if !self.shows_all {
             return Ok(());
         }

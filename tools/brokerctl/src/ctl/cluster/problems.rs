@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::client::{
-    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Quorum, Topic, UnavailableCoordinator, code_text,
+    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
 };
+use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind};
 use protocol::error::ErrorCode;
 
 use super::super::log::damage_text;
@@ -41,12 +42,11 @@ impl Complaints {
         Ok(complaints)
     }
 
-    /// One sentence for each broker and kind.
-    pub fn sentences(&self) -> Vec<String> {
+    /// One problem for each broker and kind.
+    pub fn problems(&self) -> Vec<Problem> {
         let refusals = self.produce_refusals.iter();
-        let mut sentences: Vec<String> = refusals
-            .map(|(broker, cause)| format!("broker {broker} is rejecting produce requests: {cause}"))
-            .collect();
+        let mut problems: Vec<Problem> =
+            refusals.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
         for UnavailableCoordinator { partition, broker, code } in &self.uncoordinated {
             by_cause.entry((*broker, code.code())).or_default().push(*partition);
@@ -54,45 +54,48 @@ impl Complaints {
         for ((broker, code), partitions) in by_cause {
             let (count, list) = (count_text(partitions.len(), "partition"), list_text(&partitions));
             let why = code_text(ErrorCode(code), None);
-            sentences.push(format!(
+            let text = format!(
                 "the group coordinator on broker {broker} is unavailable for {count} of {OFFSETS_TOPIC} ({list}): {why}"
-            ));
+            );
+            problems.push(Problem { kind: ProblemKind::CoordinatorUnavailable, text });
         }
         let mut by_broker: BTreeMap<i32, Vec<&DamagedReplica>> = BTreeMap::new();
         self.damaged.iter().for_each(|replica| by_broker.entry(replica.broker).or_default().push(replica));
         for (broker, replicas) in by_broker {
-            let (count, first) = (count_text(replicas.len(), "damaged replica"), replicas[0]);
-            let (partition, what) = (&first.partition, damage_text(first));
-            sentences.push(format!(
-                "broker {broker} has {count} ({partition}: {what}); see 'brokerctl log repair'"
-            ));
+            let example = format!("{}: {}", replicas[0].partition, damage_text(replicas[0]));
+            problems.push(Problem::damaged(broker, replicas.len(), &example));
         }
-        sentences
+        problems
     }
 }
 
 impl Cluster {
+    /// The input of the health model.
+    pub fn observation(&self) -> Observation {
+        let members = self.quorum.iter().flat_map(|quorum| {
+            quorum.members.iter().map(|member| Member {
+                id: member.id,
+                is_voter: member.is_voter,
+                is_responding: quorum.is_responding(member),
+            })
+        });
+        let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);
+        Observation {
+            lacks_controller: self.lacks_controller,
+            brokers_down: down.map(|broker| broker.known.id).collect(),
+            members: members.collect(),
+            partitions: PartitionProblems {
+                offline: self.count(|health| health.is_offline),
+                under_replicated: self.count(|health| health.is_under_replicated),
+                under_min_isr: self.count(|health| health.is_under_min_isr),
+            },
+            reported: self.complaints.problems(),
+        }
+    }
+
     /// Everything that is not as it should be, one sentence each. Replicas that are being moved are no problem.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        if self.lacks_controller {
-            problems.push("the metadata quorum has no leader".to_owned());
-        }
-        let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);
-        problems.extend(down.map(|broker| format!("broker {} is down", broker.known.id)));
-        let is_broker_down =
-            |id: i32| self.brokers.iter().any(|broker| broker.known.id == id && broker.known.is_fenced);
-        let silent = self.quorum.iter().flat_map(Quorum::silent_voters).filter(|id| !is_broker_down(*id));
-        problems.extend(silent.map(|id| format!("voter {id} of the metadata quorum is not responding")));
-        let counts = [
-            (self.count(|health| health.is_offline), "offline"),
-            (self.count(|health| health.is_under_replicated), "under-replicated"),
-            (self.count(|health| health.is_under_min_isr), "under min.insync.replicas"),
-        ];
-        let counts = counts.iter().filter(|(count, _)| *count > 0);
-        problems.extend(counts.map(|(count, what)| format!("{} {what}", count_text(*count, "partition"))));
-        problems.extend(self.complaints.sentences());
-        problems
+        self.observation().problems().into_iter().map(|problem| problem.text).collect()
     }
 }
 
@@ -112,7 +115,7 @@ mod tests {
             ],
             damaged: Vec::new(),
         };
-        let sentences = complaints.sentences();
+        let sentences = complaints.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>();
         assert_eq!(sentences.len(), 3);
         assert_eq!(sentences[0], "broker 1 is rejecting produce requests: the disk is full");
         let start =

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap::Args;
+use coord::metadata::balance::{Load, Placed, balance, loads};
 use serde_json::json;
 
-use super::balance::{Load, Placed, balance, loads};
 use crate::client::{Client, TopicPartition};
 use crate::ctl::partition::moves::{MoveOptions, Moves, carry_out};
 use crate::ctl::table::{bytes_text, count_text, list_text, write_table};
@@ -40,7 +40,7 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
         return show(&before, &after, &racks, global.json, out).map_err(CtlError::stdout);
     }
     let moves: Moves =
-        changes(&before, &after).map(|(_, to)| (to.partition.clone(), to.replicas.clone())).collect();
+        changes(&before, &after).map(|(_, to)| (TopicPartition::new(&*to.topic, to.partition), to.replicas.clone())).collect();
     let moved: Vec<TopicPartition> = moves.keys().cloned().collect();
     if !moves.is_empty() {
         carry_out(&mut client, moves, &args.options, global.json, out)?;
@@ -102,7 +102,7 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
                 return Err(CtlError::Refused(format!("{partition} is offline; see 'brokerctl cluster'")));
             }
             let bytes = sizes.get(&partition).copied().unwrap_or_default();
-            placement.push(Placed { partition, replicas: found.replicas, bytes });
+            placement.push(Placed { topic: topic.name.as_str().into(), partition: found.index, replicas: found.replicas, bytes });
         }
     }
     Ok(placement)
@@ -131,7 +131,7 @@ fn show(
             .keys()
             .map(|id| json!({ "id": id, "now": load(&now[id]), "planned": load(&then[id]) }))
             .collect();
-        let row = |(from, to): (&Placed, &Placed)| json!({ "topic": to.partition.topic, "partition": to.partition.partition, "replicas": from.replicas, "to": to.replicas });
+        let row = |(from, to): (&Placed, &Placed)| json!({ "topic": *to.topic, "partition": to.partition, "replicas": from.replicas, "to": to.replicas });
         let moves: Vec<_> = changes(before, after).map(row).collect();
         return writeln!(
             out,
@@ -141,8 +141,8 @@ fn show(
     }
     let row = |(from, to): (&Placed, &Placed)| {
         vec![
-            to.partition.topic.clone(),
-            to.partition.partition.to_string(),
+            to.topic.to_string(),
+            to.partition.to_string(),
             list_text(&from.replicas),
             list_text(&to.replicas),
         ]

@@ -44,6 +44,12 @@ pub static OF_BROKERS: &[Alert] = &[
         "the broker process is down, or its shard 0 is unresponsive",
     ),
     critical(
+        "NodeExcluded",
+        "broker_node_excluded > 0",
+        "1m",
+        "the node is running but cut off from its cluster; `/health/ready` gives the reason",
+    ),
+    critical(
         "PartitionsDamaged",
         "broker_log_offline_partitions > 0 or broker_log_damaged_partitions > 0",
         "0s",
@@ -232,6 +238,12 @@ pub static OF_CLUSTERS: &[Alert] = &[
         "sum by (job) (kafka_server_replicamanager_under_min_isr_partition_count) > 0",
         "0s",
         "partitions are below `min.insync.replicas` and reject produce requests with acks=all (NOT_ENOUGH_REPLICAS)",
+    ),
+    alert(
+        "ClusterUnhealthy",
+        "max by (job, kind) (broker_cluster_problems) > 0",
+        "10m",
+        "`brokerctl cluster --check` fails and names the problems; stopping another node may make data unavailable",
     ),
     alert(
         "UnderReplicated",

@@ -8,8 +8,7 @@
 //! 4. they are the preferred leaders of the same number of partitions, which only reorders replicas.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-use crate::client::TopicPartition;
+use std::sync::Arc;
 
 /// Disk use counts as similar within this fraction of the larger one,
 const DISK_TOLERANCE: f64 = 0.1;
@@ -21,7 +20,10 @@ const CANDIDATES_MAX: usize = 256;
 /// A partition and where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
-    pub partition: TopicPartition,
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
     /// The preferred leader comes first.
     pub replicas: Vec<i32>,
     /// The size of one replica.
@@ -31,8 +33,11 @@ pub struct Placed {
 /// What a broker holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
+    /// The number of replicas.
     pub replicas: usize,
+    /// How many of them are preferred leaders.
     pub leaders: usize,
+    /// Their total size.
     pub bytes: u64,
 }
 
@@ -50,45 +55,74 @@ pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTree
     loads
 }
 
+/// The rack of each broker that takes part.
+pub type Racks = BTreeMap<i32, Option<String>>;
+
 /// `partitions` after balancing them over the brokers in `racks`, which must include all that hold a replica.
-pub fn balance(partitions: &[Placed], racks: &BTreeMap<i32, Option<String>>) -> Vec<Placed> {
-    let mut plan = Plan {
-        partitions: partitions.to_vec(),
-        racks,
-        held: BTreeMap::new(),
-        bytes: BTreeMap::new(),
-        of_topic: BTreeMap::new(),
-    };
-    for broker in racks.keys() {
-        plan.held.insert(*broker, BTreeSet::new());
-        plan.bytes.insert(*broker, 0);
-    }
-    for (index, placed) in partitions.iter().enumerate() {
-        placed.replicas.iter().for_each(|broker| plan.add(index, *broker));
-    }
-    plan.spread_over_racks();
-    while plan.even_out_replicas() || plan.even_out_bytes() {}
-    while plan.even_out_leaders() {}
-    while plan.pass_leadership_along() {}
-    plan.partitions
+pub fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
+    let mut plan = Plan::new(partitions, racks);
+    while plan.step() {}
+    plan.finish()
 }
 
-/// Partitions are named by their index.
-struct Plan<'a> {
+/// The broker that should take over the replica on `from`: one in an unused rack if possible, with the fewest replicas in `loads`.
+pub fn replacement(replicas: &[i32], from: i32, racks: &Racks, loads: &BTreeMap<i32, Load>) -> Option<i32> {
+    let candidates = racks.keys().copied().filter(|id| !replicas.contains(id));
+    candidates.min_by_key(|id| (shares_rack(replicas, racks, *id, from), loads.get(id).map(|load| load.replicas)))
+}
+
+/// Whether one of `replicas` other than `except` is in the rack of `broker`.
+fn shares_rack(replicas: &[i32], racks: &Racks, broker: i32, except: i32) -> bool {
+    let rack = |id: i32| racks.get(&id).and_then(Option::as_deref);
+    rack(broker).is_some() && replicas.iter().any(|id| *id != except && rack(*id) == rack(broker))
+}
+
+/// [`balance`] in steps, for a caller that has other work to do. Partitions are named by their index.
+pub struct Plan<'a> {
     partitions: Vec<Placed>,
-    racks: &'a BTreeMap<i32, Option<String>>,
+    racks: &'a Racks,
     held: BTreeMap<i32, BTreeSet<usize>>,
     bytes: BTreeMap<i32, u64>,
     /// Replicas by topic and broker.
-    of_topic: BTreeMap<(String, i32), i64>,
+    of_topic: BTreeMap<(Arc<str>, i32), i64>,
+    /// Only the order of replicas is left to change.
+    is_placed: bool,
 }
 
-impl Plan<'_> {
+impl<'a> Plan<'a> {
+    /// A plan that has reached the first goal.
+    pub fn new(partitions: &[Placed], racks: &'a Racks) -> Self {
+        let mut plan = Plan {
+            partitions: partitions.to_vec(),
+            racks,
+            held: racks.keys().map(|broker| (*broker, BTreeSet::new())).collect(),
+            bytes: racks.keys().map(|broker| (*broker, 0)).collect(),
+            of_topic: BTreeMap::new(),
+            is_placed: false,
+        };
+        for (index, placed) in partitions.iter().enumerate() {
+            placed.replicas.iter().for_each(|broker| plan.add(index, *broker));
+        }
+        plan.spread_over_racks();
+        plan
+    }
+
+    /// Improves the plan. Returns false once it is complete.
+    pub fn step(&mut self) -> bool {
+        self.is_placed = self.is_placed || !(self.even_out_replicas() || self.even_out_bytes());
+        !self.is_placed || self.even_out_leaders() || self.pass_leadership_along()
+    }
+
+    /// The partitions in their original order.
+    pub fn finish(self) -> Vec<Placed> {
+        self.partitions
+    }
+
     fn add(&mut self, index: usize, broker: i32) {
         let placed = &self.partitions[index];
         self.held.entry(broker).or_default().insert(index);
         *self.bytes.entry(broker).or_default() += placed.bytes;
-        *self.of_topic.entry((placed.partition.topic.clone(), broker)).or_default() += 1;
+        *self.of_topic.entry((placed.topic.clone(), broker)).or_default() += 1;
     }
 
     fn relocate(&mut self, index: usize, from: i32, to: i32) {
@@ -96,15 +130,12 @@ impl Plan<'_> {
         placed.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
         self.held.entry(from).or_default().remove(&index);
         *self.bytes.entry(from).or_default() -= placed.bytes;
-        *self.of_topic.entry((placed.partition.topic.clone(), from)).or_default() -= 1;
+        *self.of_topic.entry((placed.topic.clone(), from)).or_default() -= 1;
         self.add(index, to);
     }
 
-    /// Whether a replica of the partition other than the one on `except` is in the rack of `broker`.
     fn shares_rack(&self, index: usize, broker: i32, except: i32) -> bool {
-        let rack = |id: i32| self.racks.get(&id).and_then(Option::as_deref);
-        let mut others = self.partitions[index].replicas.iter().filter(|id| **id != except);
-        rack(broker).is_some() && others.any(|id| rack(*id) == rack(broker))
+        shares_rack(&self.partitions[index].replicas, self.racks, broker, except)
     }
 
     fn can_move(&self, index: usize, from: i32, to: i32) -> bool {
@@ -152,7 +183,7 @@ impl Plan<'_> {
                 let rank = |index: &usize| {
                     let placed = &self.partitions[*index];
                     let count = |broker: i32| {
-                        self.of_topic.get(&(placed.partition.topic.clone(), broker)).copied().unwrap_or(0)
+                        self.of_topic.get(&(placed.topic.clone(), broker)).copied().unwrap_or(0)
                     };
                     (count(to) - count(from), placed.bytes.abs_diff(ideal_bytes))
                 };
@@ -247,7 +278,8 @@ mod tests {
     fn topic(name: &str, count: i32, bytes: u64, replicas: impl Fn(i32) -> Vec<i32>) -> Vec<Placed> {
         (0..count)
             .map(|index| Placed {
-                partition: TopicPartition::new(name, index),
+                topic: name.into(),
+ partition: index,
                 replicas: replicas(index),
                 bytes,
             })
@@ -276,6 +308,15 @@ mod tests {
             now.replicas.iter().filter(|id| !was.replicas.contains(id)).count()
         };
         assert_eq!(before.iter().zip(&after).map(is_new).sum::<usize>(), 18);
+    }
+
+    #[test]
+    fn a_replacement_is_in_an_unused_rack_before_it_is_lightly_loaded() {
+        let mut racks = racks(&["a", "b", "c", "a", "c", "c"]);
+        racks.remove(&3);
+        let loads = loads(&topic("t", 3, 0, |index| vec![[5, 5, 6][index as usize]]), racks.keys().copied());
+        assert_eq!(replacement(&[1, 2, 3], 3, &racks, &loads), Some(6));
+        assert_eq!(replacement(&[1, 2, 3, 4, 5, 6], 3, &racks, &loads), None);
     }
 
     #[test]

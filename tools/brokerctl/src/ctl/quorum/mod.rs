@@ -1,5 +1,7 @@
 //! `brokerctl quorum`: who votes on the metadata.
 
+mod recover;
+
 use std::io::Write;
 
 use clap::{Args, Subcommand};
@@ -19,6 +21,8 @@ pub enum QuorumCommand {
     Add(AddArgs),
     /// Remove a voter, before shutting it down permanently or after it has lost its disk
     Remove(RemoveArgs),
+    /// Rebuild the quorum from one stopped node, after a majority of the voters is lost for good
+    Recover(recover::RecoverArgs),
 }
 
 /// Options of `quorum add`.
@@ -38,9 +42,10 @@ pub struct RemoveArgs {
 }
 
 pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let mut client = global.client()?;
     let (id, votes) = match command {
+        QuorumCommand::Recover(args) => return recover::run(args, global, out),
         QuorumCommand::Add(AddArgs { id }) => {
+            let mut client = global.client()?;
             let member = member(&mut client, *id)?;
             let brokers = client.describe_cluster()?.brokers;
             let address = brokers.into_iter().find(|broker| broker.id == *id).map(|broker| broker.address);
@@ -48,6 +53,7 @@ pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) ->
             (*id, true)
         }
         QuorumCommand::Remove(RemoveArgs { id }) => {
+            let mut client = global.client()?;
             let member = member(&mut client, *id)?;
             client.remove_voter(*id, member.directory)?;
             (*id, false)

@@ -1,0 +1,33 @@
+//! The cluster's problems as the active controller sees them. Runs on shard 0.
+
+use coord::health::{Member, Observation, PartitionProblems, Problem};
+use coord::planted::PlantedBug;
+
+use super::host::ControllerHost;
+
+/// Empty if the cluster is healthy. `None` on a node that follows an active controller: only that one hears from the voters.
+pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
+    let (status, image) = (shard.metadata().quorum()?.status(), shard.image());
+    if status.leader.is_some() && status.leader != shard.broker_id() {
+        return None;
+    }
+    let mut observation = shard.with_topic_defaults(|defaults| {
+        Observation::of_metadata(image.brokers(), image.topics().map(|topic| &**topic), defaults)
+    });
+    if shard.controller_config().planted.has(PlantedBug::HealthIgnoresReplicas) {
+        observation.partitions = PartitionProblems::default();
+    }
+    let members = status.members.iter().map(|member| Member {
+        id: member.id.0,
+        is_voter: member.is_voter,
+        is_responding: member.is_active,
+    });
+    observation.members = members.collect();
+    let full = shard.metadata().controller.get()?.look(|_, sessions| sessions.full().clone());
+    observation.lacks_controller = full.is_none();
+    let mut full = full.unwrap_or_default();
+    // A standalone node sends no heartbeats.
+    full.extend(shard.metadata().membership.has_full_disk().then(|| shard.broker_id()));
+    observation.reported.extend(full.iter().map(|id| Problem::produce_rejected(id.0, "the disk is full")));
+    Some(observation.problems())
+}

@@ -1,0 +1,321 @@
+//! The health model: what counts as a problem of a cluster or of one node, and how it is worded.
+//!
+//! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from what they can reach.
+//! Readiness and the four-letter words use [`Exclusion`].
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use crate::config::{TopicDefaults, replication_config};
+use crate::metadata::{BrokerRegistration, PartitionImage, TopicImage};
+
+/// A class of problems.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// The metadata quorum has no leader.
+    NoController,
+    /// A registered broker is fenced.
+    BrokerDown,
+    /// A voter does not answer the leader, or its vote does not count.
+    VoterSilent,
+    /// The quorum needs both of its voters, although an observer could be the third.
+    TwoVoters,
+    /// Partitions have no leader.
+    Offline,
+    /// Partitions have replicas that are not in sync.
+    UnderReplicated,
+    /// Partitions reject writes with `acks=all`.
+    UnderMinIsr,
+    /// A broker has damaged replicas.
+    Damaged,
+    /// A broker rejects produce requests.
+    ProduceRejected,
+    /// A broker leads a partition of `__consumer_offsets` without coordinating its groups.
+    CoordinatorUnavailable,
+}
+
+impl ProblemKind {
+    /// The kinds that the active controller can see. Each broker has a metric of its own for its coordinators.
+    pub const OF_CONTROLLER: [ProblemKind; 9] = [
+        Self::NoController,
+        Self::BrokerDown,
+        Self::VoterSilent,
+        Self::TwoVoters,
+        Self::Offline,
+        Self::UnderReplicated,
+        Self::UnderMinIsr,
+        Self::Damaged,
+        Self::ProduceRejected,
+    ];
+
+    /// The name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoController => "no_controller",
+            Self::BrokerDown => "broker_down",
+            Self::VoterSilent => "voter_silent",
+            Self::TwoVoters => "two_voters",
+            Self::Offline => "offline",
+            Self::UnderReplicated => "under_replicated",
+            Self::UnderMinIsr => "under_min_isr",
+            Self::Damaged => "damaged",
+            Self::ProduceRejected => "produce_rejected",
+            Self::CoordinatorUnavailable => "coordinator_unavailable",
+        }
+    }
+}
+
+/// Something that makes a cluster unhealthy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// Its class.
+    pub kind: ProblemKind,
+    /// One clause for operators.
+    pub text: String,
+}
+
+impl Problem {
+    /// A broker rejects produce requests.
+    pub fn produce_rejected(broker: i32, cause: &str) -> Problem {
+        let text = format!("broker {broker} is rejecting produce requests: {cause}");
+        Problem { kind: ProblemKind::ProduceRejected, text }
+    }
+
+    /// A broker has `count` damaged replicas, of which `example` describes one.
+    pub fn damaged(broker: i32, count: usize, example: &str) -> Problem {
+        let count = counted(count, "damaged replica");
+        let text = format!("broker {broker} has {count} ({example}); see 'brokerctl log repair'");
+        Problem { kind: ProblemKind::Damaged, text }
+    }
+}
+
+/// Why a node is not a working member of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Exclusion {
+    /// Its votes do not count.
+    #[error("the cluster knows this node with another data directory")]
+    OtherDirectory,
+    /// A controller without a leader, or a broker that reaches no other node.
+    #[error("no contact with the rest of the cluster")]
+    Isolated,
+    /// A broker that still serves its partitions, probably like all others.
+    #[error("no contact with an active controller")]
+    NoController,
+}
+
+impl Exclusion {
+    /// Whether the node still reports ready. Without a quorum, taking every broker out of service would help nobody.
+    pub fn stays_ready(self) -> bool {
+        self == Exclusion::NoController
+    }
+}
+
+/// The replicas of one partition, counted.
+#[derive(Debug, Clone, Copy)]
+pub struct Replication {
+    /// Whether it has a leader.
+    pub has_leader: bool,
+    /// All replicas.
+    pub replicas: usize,
+    /// Those of them that a reassignment is adding.
+    pub adding: usize,
+    /// The size of the ISR.
+    pub in_sync: usize,
+    /// The topic's `min.insync.replicas`.
+    pub min_insync_replicas: usize,
+}
+
+impl Replication {
+    /// Of a partition in the metadata.
+    pub fn of(state: &PartitionImage, min_insync_replicas: usize) -> Replication {
+        Replication {
+            has_leader: state.leader.is_some(),
+            replicas: state.replicas.len(),
+            adding: state.adding_replicas.len(),
+            in_sync: state.in_sync_replicas.len(),
+            min_insync_replicas,
+        }
+    }
+
+    /// The partition's problems: each count is 0 or 1.
+    pub fn problems(self) -> PartitionProblems {
+        PartitionProblems {
+            offline: usize::from(!self.has_leader),
+            under_replicated: usize::from(self.in_sync + self.adding < self.replicas),
+            under_min_isr: usize::from(self.in_sync < self.min_insync_replicas.min(self.replicas)),
+        }
+    }
+}
+
+/// How many partitions have each problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PartitionProblems {
+    /// They have no leader.
+    pub offline: usize,
+    /// A replica is not in sync, other than one that a reassignment is adding.
+    pub under_replicated: usize,
+    /// They reject writes with `acks=all`.
+    pub under_min_isr: usize,
+}
+
+impl PartitionProblems {
+    /// Of a topic in the metadata.
+    pub fn of_topic(topic: &TopicImage, defaults: &TopicDefaults) -> PartitionProblems {
+        let least = replication_config(&topic.configs, defaults).min_insync_replicas;
+        let mut problems = PartitionProblems::default();
+        topic.partitions.iter().for_each(|state| problems += Replication::of(state, least).problems());
+        problems
+    }
+
+    /// Whether there is any.
+    pub fn is_any(self) -> bool {
+        self != PartitionProblems::default()
+    }
+}
+
+impl AddAssign for PartitionProblems {
+    fn add_assign(&mut self, other: Self) {
+        self.offline += other.offline;
+        self.under_replicated += other.under_replicated;
+        self.under_min_isr += other.under_min_isr;
+    }
+}
+
+/// A member of the metadata quorum, as its leader sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct Member {
+    /// The node id.
+    pub id: i32,
+    /// Whether it is a voter or an observer.
+    pub is_voter: bool,
+    /// Whether the leader has heard from it recently.
+    pub is_responding: bool,
+}
+
+/// What is known about a cluster at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct Observation {
+    /// The quorum has no leader.
+    pub lacks_controller: bool,
+    /// Registered brokers that are fenced.
+    pub brokers_down: Vec<i32>,
+    /// Empty if the leader did not describe the quorum.
+    pub members: Vec<Member>,
+    /// Of all topics.
+    pub partitions: PartitionProblems,
+    /// What brokers report about themselves.
+    pub reported: Vec<Problem>,
+}
+
+impl Observation {
+    /// The part that the metadata shows.
+    pub fn of_metadata<'a>(
+        brokers: impl Iterator<Item = &'a BrokerRegistration>,
+        topics: impl Iterator<Item = &'a TopicImage>,
+        defaults: &TopicDefaults,
+    ) -> Observation {
+        let mut partitions = PartitionProblems::default();
+        let mut damaged: BTreeMap<i32, (usize, String)> = BTreeMap::new();
+        for topic in topics {
+            partitions += PartitionProblems::of_topic(topic, defaults);
+            for (index, state) in topic.indexed_partitions() {
+                for broker in &state.damaged_replicas {
+                    damaged.entry(broker.0).or_insert_with(|| (0, format!("{}-{index}", topic.name))).0 += 1;
+                }
+            }
+        }
+        let damaged = damaged.into_iter().map(|(broker, (count, first))| Problem::damaged(broker, count, &first));
+        Observation {
+            brokers_down: brokers.filter(|broker| broker.fenced).map(|broker| broker.id.0).collect(),
+            partitions,
+            reported: damaged.collect(),
+            ..Observation::default()
+        }
+    }
+
+    /// Empty if the cluster is healthy.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind: ProblemKind, text: String| problems.push(Problem { kind, text });
+        if self.lacks_controller {
+            add(ProblemKind::NoController, "the metadata quorum has no leader".to_owned());
+        }
+        for id in &self.brokers_down {
+            add(ProblemKind::BrokerDown, format!("broker {id} is down"));
+        }
+        for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding) {
+            if !self.brokers_down.contains(id) {
+                add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
+            }
+        }
+        let observer = self.members.iter().find(|member| !member.is_voter && member.is_responding);
+        if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {
+            let text = format!(
+                "the metadata quorum has two voters and fails if either stops; add a third, for example with 'brokerctl quorum add {id}'"
+            );
+            add(ProblemKind::TwoVoters, text);
+        }
+        let PartitionProblems { offline, under_replicated, under_min_isr } = self.partitions;
+        for (kind, count, what) in [
+            (ProblemKind::Offline, offline, "offline"),
+            (ProblemKind::UnderReplicated, under_replicated, "under-replicated"),
+            (ProblemKind::UnderMinIsr, under_min_isr, "under min.insync.replicas"),
+        ] {
+            if count > 0 {
+                add(kind, format!("{} {what}", counted(count, "partition")));
+            }
+        }
+        problems.extend(self.reported.iter().cloned());
+        problems
+    }
+
+    /// A caveat about a cluster of several nodes whose quorum is too small to survive a failure. Small clusters are set up that way
+    /// on purpose, so it is not a problem.
+    pub fn caveat(&self) -> Option<&'static str> {
+        (self.members.len() > 1 && self.voters().count() < 3)
+            .then_some("with fewer than three voters, the metadata quorum does not survive the failure of a voter")
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `V` is a voter and `O` an observer; lower case is silent. Ids start at 1.
+    fn kinds(members: &str, brokers_down: &[i32]) -> Vec<ProblemKind> {
+        let member = |(id, code): (i32, char)| Member {
+            id,
+            is_voter: code.eq_ignore_ascii_case(&'v'),
+            is_responding: code.is_uppercase(),
+        };
+        let observation = Observation {
+            members: (1..).zip(members.chars()).map(member).collect(),
+            brokers_down: brokers_down.to_vec(),
+            ..Observation::default()
+        };
+        observation.problems().iter().map(|problem| problem.kind).collect()
+    }
+
+    #[test]
+    fn a_silent_voter_is_reported_once_and_a_silent_observer_not_at_all() {
+        assert_eq!(kinds("VVVo", &[]), []);
+        assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterSilent]);
+        assert_eq!(kinds("VVv", &[3]), [ProblemKind::BrokerDown]);
+    }
+
+    #[test]
+    fn two_voters_are_a_problem_only_while_a_third_could_be_added() {
+        assert_eq!(kinds("VVO", &[]), [ProblemKind::TwoVoters]);
+        for members in ["VV", "VVo", "VOO"] {
+            assert_eq!(kinds(members, &[]), [], "{members}");
+        }
+    }
+}

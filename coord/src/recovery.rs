@@ -1,0 +1,146 @@
+//! Rebuilds the metadata quorum from one node's log, after a majority of the voters is lost for good.
+//!
+//! The lost voters may have committed entries that this log lacks. Every counter therefore jumps past anything they can have
+//! reached, so that no epoch or producer id is used twice and other nodes replace their logs with this one.
+
+use uuid::Uuid;
+
+use crate::metadata::{MetadataImage, MetadataRecord, PartitionImage, decode_entry, encode_entry};
+use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
+use crate::quorum::{JournalRecord, LogPosition, Members, Recovered};
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// The bits of a log index above these count the recoveries.
+const INDEX_BITS: u32 = 40;
+const TERM_JUMP: u64 = 1 << 20;
+const EPOCH_JUMP: i32 = 1 << 16;
+/// Of producer ids and metadata offsets, from which broker epochs are taken.
+const ID_JUMP: i64 = 1 << 32;
+
+/// How many recoveries precede the entry at `index`.
+pub fn recoveries_before(index: u64) -> u64 {
+    index >> INDEX_BITS
+}
+
+/// What a node's metadata log holds, including entries that it does not know to be committed.
+#[derive(Debug)]
+pub struct Survivor {
+    /// The last entry.
+    pub last: LogPosition,
+    /// The members after it.
+    pub members: Members,
+    /// The metadata after it.
+    pub image: MetadataImage,
+    term: u64,
+}
+
+impl Survivor {
+    /// Replays a log. The error says what is wrong with it.
+    pub fn read(log: &Recovered) -> Result<Survivor, String> {
+        let mut image = MetadataImage::new();
+        let entries = log.entries.iter().filter(|entry| entry.kind == EntryKind::Data);
+        let data = log.snapshot.iter().map(|snapshot| &snapshot.data).chain(entries.map(|entry| &entry.data));
+        for data in data.filter(|data| !data.is_empty()) {
+            let records = decode_entry(data).map_err(|error| error.to_string())?;
+            image.replay_all(&records).map_err(|error| error.to_string())?;
+        }
+        let Some(snapshot) = log.snapshot.as_ref().filter(|_| !image.cluster_id().is_nil()) else {
+            return Err("it has no cluster metadata".to_owned());
+        };
+        let last = log.entries.last().map_or(snapshot.position, |entry| entry.position);
+        let members = log.latest_members().map_err(|error| error.to_string())?;
+        Ok(Survivor { last, members, image, term: log.vote.term.max(last.term) })
+    }
+
+    /// The log of a quorum in which `me` is the only voter.
+    pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
+        let mut records: Vec<MetadataRecord> = self.image.snapshot().into_iter().map(after_recovery).collect();
+        let producer_ids = MetadataRecord::ProducerIds {
+            broker_id: BrokerId(0),
+            broker_epoch: 0,
+            next_producer_id: self.image.next_producer_id().saturating_add(ID_JUMP),
+        };
+        records.insert(records.len() - 1, producer_ids);
+        let position = LogPosition {
+            term: self.term + TERM_JUMP,
+            index: (recoveries_before(self.last.index) + 1) << INDEX_BITS,
+        };
+        // A broker that is still running does not register again, so it must get the log unasked.
+        let learners = self.image.brokers().map(|broker| broker.id).filter(|id| *id != me).collect();
+        let members = Members { voters: vec![me], learners };
+        vec![
+            JournalRecord::Snapshot(JournalSnapshot { position, members, data: encode_entry(&records).into() }),
+            JournalRecord::Vote(Vote { term: position.term, vote: BrokerId::NONE, commit: position.index }),
+        ]
+    }
+}
+
+fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
+    match &mut record {
+        MetadataRecord::RegisterBroker(broker) => {
+            // A broker that has registered since would look like a restored backup.
+            (broker.fenced, broker.incarnation_id) = (true, Uuid::max());
+        }
+        MetadataRecord::Topic { partitions, .. } => partitions.iter_mut().for_each(await_election),
+        MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
+        _ => {}
+    }
+    record
+}
+
+/// Lets whichever complete replica returns first lead.
+fn await_election(state: &mut PartitionImage) {
+    let is_complete =
+        |id: &BrokerId| state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id);
+    state.eligible_leader_replicas = state.replicas.iter().copied().filter(is_complete).collect();
+    (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
+    state.leader_epoch = LeaderEpoch(state.leader_epoch.0.saturating_add(EPOCH_JUMP));
+    state.partition_epoch = state.partition_epoch.saturating_add(EPOCH_JUMP);
+    // A lost node that returns after all may have committed records that the new leader lacks.
+    state.last_unclean_epoch = state.leader_epoch;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::journal::LogEntry;
+    use crate::quorum::{bootstrap, recover};
+
+    fn log() -> Recovered {
+        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Box<[_]>>();
+        let records = [
+            MetadataRecord::Cluster { cluster_id: Uuid::from_u128(1) },
+            MetadataRecord::ProducerIds { broker_id: BrokerId(1), broker_epoch: 0, next_producer_id: 1000 },
+            MetadataRecord::Topic {
+                topic_id: Uuid::from_u128(2),
+                name: "t".into(),
+                configs: Vec::new(),
+                partitions: vec![PartitionImage::new(BrokerId(1), ids(&[1, 2, 3]), ids(&[1, 3]))],
+            },
+        ];
+        let (position, data) = (LogPosition { term: 4, index: 2 }, encode_entry(&records).into());
+        let entry = JournalRecord::Entry(LogEntry { position, kind: EntryKind::Data, data });
+        recover(bootstrap(&ids(&[1, 2, 3]), Default::default()).into_iter().chain([entry])).unwrap()
+    }
+
+    #[test]
+    fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_number() {
+        let mut before = Survivor::read(&log()).unwrap();
+        for count in 1..3 {
+            let after = Survivor::read(&recover(before.rebuild(BrokerId(3))).unwrap()).unwrap();
+            assert_eq!(after.members.voters, [BrokerId(3)]);
+            assert_eq!(recoveries_before(after.last.index), count);
+            let [old, new] = [&before, &after].map(|it| &it.image.topic("t").unwrap().partitions[0]);
+            assert_eq!(*new.eligible_leader_replicas, [BrokerId(1), BrokerId(3)]);
+            assert!(new.leader_epoch.0 > old.leader_epoch.0 + 1000 && after.last.term > before.last.term + 1000);
+            assert!(after.image.next_producer_id() > before.image.next_producer_id() + 1_000_000);
+            before = after;
+        }
+    }
+
+    #[test]
+    fn a_log_without_a_cluster_cannot_be_recovered_from() {
+        assert!(Survivor::read(&Recovered::default()).is_err());
+        assert!(Survivor::read(&recover(bootstrap(&[BrokerId(1)], Default::default())).unwrap()).is_err());
+    }
+}

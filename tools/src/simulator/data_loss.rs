@@ -1,0 +1,165 @@
+//! Faults that destroy stored data, and when they are allowed: every committed record and metadata entry must keep an intact copy on a
+//! node that the cluster relies on.
+
+use broker_engine::controller::{ControllerHost, QuorumStatus};
+use coord::metadata::PartitionImage;
+use storage::TopicIdPartition;
+
+use super::faults::Fault;
+use super::settings;
+use super::world::{Event, World};
+
+/// What is done to the disks of a stopped node.
+#[derive(Debug, Clone, Copy)]
+pub enum Tampering {
+    /// A file or directory is changed, truncated or removed.
+    DamageFiles,
+    /// The last backup is put back. The node's metadata log had come to this term and index.
+    Restore { term: u64, last: u64 },
+}
+
+impl World {
+    /// Replaces a node's disks with empty ones. A voter keeps its metadata while the quorum cannot do without it.
+    pub(super) fn wipe(&mut self, node: usize) {
+        if !self.may_lose_logs(node) {
+            return;
+        }
+        let loses_metadata = !is_voter(node) || self.whole_quorum().is_some() && !self.random.one_in(4);
+        self.fault(Fault::Crash(node));
+        let seed = self.random.bits();
+        self.nodes[node].shard.wipe(seed, loses_metadata);
+        self.nodes[node].is_wiped = true;
+        self.oracle.count("wipes", 1);
+        self.oracle.count("wipes of voters", u64::from(loses_metadata && is_voter(node)));
+    }
+
+    /// Stops a working node for a backup, or to restore the one that it has.
+    pub(super) fn back_up_or_restore(&mut self, node: usize) {
+        let Some(QuorumStatus { term, last, .. }) = self.quorum_status(node) else { return };
+        if self.nodes[node].shard.has_backup() {
+            self.stop_for(node, Tampering::Restore { term, last });
+        } else if self.is_unfenced(node) && self.is_intact() {
+            self.fault(Fault::CrashBriefly(node));
+            self.nodes[node].shard.back_up();
+        }
+    }
+
+    /// Stops a node, and tampers with its disks right before it starts again.
+    pub(super) fn stop_for(&mut self, node: usize, tampering: Tampering) {
+        if self.nodes[node].process.is_some() && self.is_intact() {
+            self.crash(node);
+            let at_us = self.now_us + (20_000 << self.random.below(7));
+            self.at(at_us, Event::Fault(Fault::Tamper(node, tampering)));
+        }
+    }
+
+    pub(super) fn tamper(&mut self, node: usize, tampering: Tampering) {
+        if self.nodes[node].process.is_none() && self.may_lose_logs(node) {
+            match tampering {
+                Tampering::DamageFiles => self.damage_files(node),
+                Tampering::Restore { term, last } if self.may_forget(node, term, last) => {
+                    self.nodes[node].shard.restore();
+                    self.nodes[node].is_wiped = true;
+                    self.oracle.count("restored backups", 1);
+                }
+                Tampering::Restore { .. } => {}
+            }
+        }
+        self.start(node);
+    }
+
+    fn damage_files(&mut self, node: usize) {
+        let id = self.nodes[node].id;
+        let is_relied_on = self.oracle.truth.is_active(id)
+            || self.partitions().any(|(_, state)| complete_replicas(state).any(|other| other == node));
+        for _ in 0..self.random.between(1, 3) {
+            let done = self.nodes[node].shard.damage_file(&mut self.random, is_relied_on);
+            self.trace.note(|| format!("broker {id}: {done}"));
+        }
+        self.nodes[node].is_unreported = true;
+        self.oracle.count("damaged data directories", 1);
+    }
+
+    /// Flips a byte of a committed batch on one replica, or of a different batch on each.
+    pub(super) fn flip_bytes(&mut self, on_all: bool) {
+        let partitions: Vec<_> = self.partitions().map(|(id, state)| (id, state.clone())).collect();
+        let Some((id, state)) = self.random.pick(&partitions) else { return };
+        let mut nodes: Vec<usize> = complete_replicas(state).collect();
+        if nodes.len() < 2 || !nodes.iter().all(|node| self.may_lose_logs(*node)) {
+            return;
+        }
+        let first = self.random.below(nodes.len() as u64) as usize;
+        nodes.rotate_left(first);
+        let mut damaged = Vec::new();
+        for node in nodes.into_iter().take(if on_all { usize::MAX } else { 1 }) {
+            let end = self.oracle.history(*id).map(|history| history.end()).unwrap_or_default();
+            if let Some(offset) = self.nodes[node].shard.flip_in_batch(*id, end, &damaged, &mut self.random) {
+                self.trace.note_partition(*id, || format!("broker {node} {id}: a byte flips at offset {offset}"));
+                damaged.push(offset);
+            }
+        }
+        self.oracle.count("flipped bytes", damaged.len() as u64);
+        self.oracle.count("partitions damaged on several replicas", u64::from(damaged.len() > 1));
+    }
+
+    /// Logs may get lost only as long as nothing committed has but one copy, on one node at a time, and not during a reassignment.
+    fn may_lose_logs(&self, node: usize) -> bool {
+        // A reassignment that is called off may drop those whom it has added, complete or not, and leave the lost disk as the only one that counts.
+        let survives = |state: &PartitionImage| {
+            complete_replicas(state).any(|other| other != node) && !state.is_reassigning()
+        };
+        !self.profile.lowers_min_insync && self.is_intact() && self.partitions().all(|(_, state)| survives(state))
+    }
+
+    /// A restored voter votes until it is found out, so the others must have everything that it has promised.
+    fn may_forget(&self, node: usize, term: u64, last: u64) -> bool {
+        let covers = |status: QuorumStatus| {
+            let mut others = status.members.iter().filter(|member| member.is_voter && member.id.0 as usize != node);
+            status.term >= term && others.all(|member| member.matched >= last) && status.committed >= last
+        };
+        !is_voter(node) || self.whole_quorum().is_some_and(covers)
+    }
+
+    /// The active controller's view, if all voters are voters with the directories that they have.
+    fn whole_quorum(&self) -> Option<QuorumStatus> {
+        let status = self.quorum_status(self.active_controller()?)?;
+        let voters = status.members.iter().filter(|member| member.is_voter).count();
+        let is_known = |node: usize| {
+            let known = self.oracle.truth.node(self.nodes[node].id).map(|known| known.directory);
+            known.is_some() && known == self.nodes[node].shard.settled_directory()
+        };
+        (voters == settings::CONTROLLERS as usize && (0..voters).all(is_known)).then_some(status)
+    }
+
+    /// Whether all earlier losses are known to the controller, and all damage is repaired.
+    fn is_intact(&self) -> bool {
+        self.nodes.iter().all(|node| !node.is_wiped && !node.is_unreported && !node.shard.is_damaged())
+    }
+
+    fn quorum_status(&self, node: usize) -> Option<QuorumStatus> {
+        self.nodes[node].process.as_ref()?;
+        Some(self.nodes[node].shard.shard().metadata().quorum()?.status())
+    }
+
+    /// The node that is the active controller of the latest term.
+    pub(super) fn active_controller(&self) -> Option<usize> {
+        let running = (0..self.nodes.len()).filter_map(|node| Some((self.quorum_status(node)?.term, node)));
+        let is_active = |node: usize| self.nodes[node].shard.shard().metadata().is_active();
+        running.max_by_key(|(term, node)| (*term, is_active(*node))).map(|(_, node)| node).filter(|node| is_active(*node))
+    }
+
+    /// All partitions in the committed metadata.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (TopicIdPartition, &PartitionImage)> {
+        self.oracle.truth.topics().flat_map(|topic| {
+            topic.indexed_partitions().map(|(index, state)| (TopicIdPartition::new(topic.id, index), state))
+        })
+    }
+}
+
+fn is_voter(node: usize) -> bool {
+    node < settings::CONTROLLERS as usize
+}
+
+fn complete_replicas(state: &PartitionImage) -> impl Iterator<Item = usize> {
+    state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas).map(|id| id.0 as usize)
+}

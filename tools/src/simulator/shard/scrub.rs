@@ -1,0 +1,45 @@
+//! The broker's scrub, and the check that tells when a damaged node is repaired.
+
+use std::rc::Rc;
+
+use broker_engine::logs::scrub;
+use broker_engine::replication::Host;
+use storage::PartitionLog;
+
+use super::event::Event;
+use super::host::Shard;
+use super::life::read_up_to;
+
+/// Runs now and then, so that readers often meet damage first. Must not run beside compaction.
+pub(super) async fn scrub(shard: &Rc<Shard>) {
+    let damages = shard.disks.damages.get();
+    let is_due = shard.random.borrow_mut().one_in(if damages > 0 { 3 } else { 20 });
+    if is_due {
+        scrub::pass(&**shard, 0, async |_| shard.take_turns().await).await;
+    }
+    let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
+    let (damaged, intact): (Vec<_>, Vec<_>) = logs.partition(PartitionLog::is_damaged);
+    if let Some(log) = damaged.first() {
+        if shard.disks.damages.get() == 0 {
+            shard.tell(Event::Broken(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
+        }
+        return;
+    }
+    if !is_due || damages == 0 {
+        return;
+    }
+    for log in intact {
+        let Ok(content) = read_up_to(&log, log.offsets().high_watermark).await else { return };
+        if log.is_damaged() {
+            return;
+        }
+        shard.tell(match log.config().cleanup_compact {
+            true => Event::Cleaned(log.id(), content),
+            false => Event::Verified(log.id(), content),
+        });
+    }
+    if shard.disks.damages.get() == damages {
+        shard.disks.damages.set(0);
+        shard.tell(Event::Count("repaired nodes"));
+    }
+}
