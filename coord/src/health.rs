@@ -224,7 +224,8 @@ impl Observation {
                 }
             }
         }
-        let damaged = damaged.into_iter().map(|(broker, (count, first))| Problem::damaged(broker, count, &first));
+        let damaged =
+            damaged.into_iter().map(|(broker, (count, first))| Problem::damaged(broker, count, &first));
         Observation {
             brokers_down: brokers.filter(|broker| broker.fenced).map(|broker| broker.id.0).collect(),
             partitions,
@@ -272,8 +273,9 @@ impl Observation {
     /// A caveat about a cluster of several nodes whose quorum is too small to survive a failure. Small clusters are set up that way
     /// on purpose, so it is not a problem.
     pub fn caveat(&self) -> Option<&'static str> {
-        (self.members.len() > 1 && self.voters().count() < 3)
-            .then_some("with fewer than three voters, the metadata quorum does not survive the failure of a voter")
+        (self.members.len() > 1 && self.voters().count() < 3).then_some(
+            "with fewer than three voters, the metadata quorum does not survive the failure of a voter",
+        )
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {

@@ -54,7 +54,8 @@ impl Survivor {
 
     /// The log of a quorum in which `me` is the only voter.
     pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
-        let mut records: Vec<MetadataRecord> = self.image.snapshot().into_iter().map(after_recovery).collect();
+        let mut records: Vec<MetadataRecord> =
+            self.image.snapshot().into_iter().map(after_recovery).collect();
         let producer_ids = MetadataRecord::ProducerIds {
             broker_id: BrokerId(0),
             broker_epoch: 0,
@@ -69,7 +70,11 @@ impl Survivor {
         let learners = self.image.brokers().map(|broker| broker.id).filter(|id| *id != me).collect();
         let members = Members { voters: vec![me], learners };
         vec![
-            JournalRecord::Snapshot(JournalSnapshot { position, members, data: encode_entry(&records).into() }),
+            JournalRecord::Snapshot(JournalSnapshot {
+                position,
+                members,
+                data: encode_entry(&records).into(),
+            }),
             JournalRecord::Vote(Vote { term: position.term, vote: BrokerId::NONE, commit: position.index }),
         ]
     }
@@ -132,7 +137,9 @@ mod tests {
             assert_eq!(recoveries_before(after.last.index), count);
             let [old, new] = [&before, &after].map(|it| &it.image.topic("t").unwrap().partitions[0]);
             assert_eq!(*new.eligible_leader_replicas, [BrokerId(1), BrokerId(3)]);
-            assert!(new.leader_epoch.0 > old.leader_epoch.0 + 1000 && after.last.term > before.last.term + 1000);
+            assert!(
+                new.leader_epoch.0 > old.leader_epoch.0 + 1000 && after.last.term > before.last.term + 1000
+            );
             assert!(after.image.next_producer_id() > before.image.next_producer_id() + 1_000_000);
             before = after;
         }

@@ -244,7 +244,9 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         fs::write(path("metadata.log"), "").unwrap();
         ["shards/3/0", "shards/3/1"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
-        for damaged in ["", "version: 1\ngeneration: 2\nshards: 2\n", "version: 1\ngeneration: 3\nshards: 1\n"] {
+        for damaged in
+            ["", "version: 1\ngeneration: 2\nshards: 2\n", "version: 1\ngeneration: 3\nshards: 1\n"]
+        {
             drop(open(dir.path()).unwrap());
             assert_eq!(fs::read_to_string(path("layout")).unwrap(), "version: 1\ngeneration: 3\nshards: 2\n");
             assert_eq!(fs::read_to_string(path(FORMAT_FILE)).unwrap(), "version: 1\n");

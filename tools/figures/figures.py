@@ -22,6 +22,7 @@ from small import small
 from zookeeper import zookeeper
 
 MS, GB = 1e6, 1e9
+SCRUBBED = "broker_log_scrubbed_bytes_total"
 
 
 class Figures:
@@ -212,6 +213,25 @@ def tail(machine, figures, options):
         figures.throughput("catch-up read during produce", scanned, limits["disk_read_bytes_per_second"], "the direct read limit")
 
 
+def scrub(machine, figures, options):
+    """Latency of a producer at 2,000/s with and without a scrub at the default rate, alternating on the same data."""
+    paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "paced", "--partitions", "1", "--producers", "1", "--duration", "8s", "--warmup", "1s"]
+    p99 = {False: [], True: []}
+    for is_scrubbing in (False, True, True, False, False, True):
+        setting = "log_scrub_interval_ms=1" if is_scrubbing else "log_scrub_bytes_per_second=0"
+        with machine.broker("--memory", "1G", "--set", setting) as broker:
+            broker.bench("produce", "--topic", "old", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "512KiB", "--partitions", "1", "--duration", "1s", "--warmup", "0s")
+            time.sleep(2)
+            before = broker.metrics()
+            p99[is_scrubbing].append(broker.bench("produce", *paced)["latency"]["p99_ns"] / MS)
+            if is_scrubbing:
+                figures.add("scrubbed during the measurement", (broker.metrics()[SCRUBBED] - before[SCRUBBED]) / 1e6, "MB")
+    without, beside = (statistics.median(p99[is_scrubbing]) for is_scrubbing in (False, True))
+    figures.add("produce at 2,000/s without a scrub: p99", without, "ms")
+    figures.add("produce at 2,000/s during a scrub: p99", beside, "ms")
+    figures.add("produce during a scrub: p99 relative to no scrub", beside / without, "")
+
+
 def partitions(machine, figures, options):
     """Produce latency with 10,000 active partitions, and the recovery time after kill -9."""
     with machine.broker("--memory", "1G") as broker:
@@ -344,7 +364,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, recycling, cache, tls, million, tail, partitions, placement, transactions, console, kafka, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, recycling, cache, tls, million, tail, scrub, partitions, placement, transactions, console, kafka, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "zookeeper")]
 

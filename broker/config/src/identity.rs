@@ -60,7 +60,10 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
         Err(error) => return Err(error),
     };
     let is_other_version = text.lines().any(|line| {
-        line.trim().strip_prefix("version=").and_then(|version| version.parse::<u32>().ok()).is_some_and(|version| version != 1)
+        line.trim()
+            .strip_prefix("version=")
+            .and_then(|version| version.parse::<u32>().ok())
+            .is_some_and(|version| version != 1)
     });
     let kind = if is_other_version { io::ErrorKind::Unsupported } else { io::ErrorKind::InvalidData };
     parse(&text).map(Some).map_err(|problem| io::Error::new(kind, format!("{} {problem}", path.display())))
@@ -84,7 +87,9 @@ fn parse(text: &str) -> Result<Identity, String> {
         }
     }
     match (version, node_id) {
-        (Some(VERSION), Some(node_id)) if identity.cluster_id.is_some() || !identity.directory_id.is_nil() => {
+        (Some(VERSION), Some(node_id))
+            if identity.cluster_id.is_some() || !identity.directory_id.is_nil() =>
+        {
             Ok(Identity { node_id, ..identity })
         }
         (Some(version), _) if version != VERSION => {
@@ -134,8 +139,8 @@ mod tests {
             directory_id: Uuid::from_u128(3),
             is_rejoining: false,
             registration: 7,
-pending_registration: 8,
-recoveries: 9,
+            pending_registration: 8,
+            recoveries: 9,
         };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
             (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);

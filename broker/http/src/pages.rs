@@ -7,8 +7,8 @@ use broker_config::console::Console;
 use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_runtime::memory;
 use broker_server::shard::figures::ShardFigures;
-use hyper::Method;
 use coord::health::Problem;
+use hyper::Method;
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -163,3 +163,30 @@ fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
     assert!(brokerctl(&broker, "consume t", "") == kept);
     assert_eq!(files(&log, ".lost").len(), 1);
 }
+
+#[test]
+fn a_single_broker_with_corrupt_checkpoints_reports_errors_instead_of_an_empty_log() {
+    let broker = RunningBroker::start(&[]);
+    fill(&broker, "t", 1);
+    let (_, dir) = broker.terminate_keeping_data();
+    fs::write(dir.path().join("data/shards/0/0/checkpoints"), "garbage").unwrap();
+    fs::remove_dir_all(dir.path().join("data/topics/t-0")).unwrap();
+    let broker = RunningBroker::start_in(dir, &[]);
+    let (_, error) = try_brokerctl(&broker, "--timeout 2 consume t", "").unwrap_err();
+    assert!(error.contains("KAFKA_STORAGE_ERROR"), "{error}");
+    assert!(try_brokerctl(&broker, "cluster --check", "").unwrap_err().1.contains("log repair"));
+}
+
+#[test]
+fn a_voter_that_loses_only_its_metadata_log_keeps_the_partitions_that_nobody_else_has() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    wait_until_intact(cluster.node(1));
+    fill(cluster.node(1), "t", 1);
+    brokerctl(cluster.node(1), "partition move t --to 2", "");
+    assert_eq!(cluster.terminate(2), Some(0));
+    fs::write(cluster.data_dir(2).join("metadata.log"), "garbage").unwrap();
+    cluster.restart(2);
+    wait_until_intact(cluster.node(1));
+    assert!(brokerctl(cluster.node(1), "consume t", "") == records());
+    assert_eq!(fs::read(cluster.data_dir(2).join("metadata.log.damaged")).unwrap(), b"garbage");
+}

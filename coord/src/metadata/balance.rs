@@ -68,7 +68,8 @@ pub fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
 /// The broker that should take over the replica on `from`: one in an unused rack if possible, with the fewest replicas in `loads`.
 pub fn replacement(replicas: &[i32], from: i32, racks: &Racks, loads: &BTreeMap<i32, Load>) -> Option<i32> {
     let candidates = racks.keys().copied().filter(|id| !replicas.contains(id));
-    candidates.min_by_key(|id| (shares_rack(replicas, racks, *id, from), loads.get(id).map(|load| load.replicas)))
+    candidates
+        .min_by_key(|id| (shares_rack(replicas, racks, *id, from), loads.get(id).map(|load| load.replicas)))
 }
 
 /// Whether one of `replicas` other than `except` is in the rack of `broker`.
@@ -277,12 +278,7 @@ mod tests {
 
     fn topic(name: &str, count: i32, bytes: u64, replicas: impl Fn(i32) -> Vec<i32>) -> Vec<Placed> {
         (0..count)
-            .map(|index| Placed {
-                topic: name.into(),
- partition: index,
-                replicas: replicas(index),
-                bytes,
-            })
+            .map(|index| Placed { topic: name.into(), partition: index, replicas: replicas(index), bytes })
             .collect()
     }
 

@@ -171,6 +171,15 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
+    /// Whether clients can rely on the log's offsets.
+    ///
+    /// # Errors
+    /// The log is offline, or has lost its end.
+    pub fn check_readable(&self) -> Result<(), crate::ReadError> {
+        let state = self.inner.state.borrow();
+        state.check_read(state.log_start)
+    }
+
     /// The producers that the log remembers, by id.
     pub fn producers(&self) -> Vec<ActiveProducer> {
         let state = self.inner.state.borrow();

@@ -33,10 +33,17 @@ impl<D: Disk> LogInner<D> {
             let find = |among: &[SegmentMeta], base| {
                 among.binary_search_by_key(&base, |s| s.base_offset).ok().map(|at| among[at])
             };
+            let size = |listed: &SegmentMeta| find(&found, listed.base_offset).map_or(0, |file| file.size);
+            let is_swapped = integrity
+                .closed
+                .iter()
+                .all(|listed| listed.size_after_swap.is_none_or(|after| size(listed) == after));
             for listed in &integrity.closed {
                 let file = find(&found, listed.base_offset);
                 let (is_corrupt, has_aborted) = (listed.is_corrupt, listed.has_aborted);
-                if listed.is_being_replaced {
+                // The first segment stays even if it is empty: its name says where the log begins.
+                if listed.size_after_swap.is_some() && is_swapped && (file.is_some() || !segments.is_empty())
+                {
                     segments.extend(file.map(|file| SegmentMeta {
                         is_corrupt,
                         has_aborted: has_aborted || file.has_aborted,

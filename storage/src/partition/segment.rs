@@ -41,8 +41,8 @@ pub struct SegmentMeta {
     pub aborted_crc: Option<u32>,
     /// Its file does not hold what it should. Nothing is appended to it.
     pub is_corrupt: bool,
-    /// Another file is about to take its place, so a start cannot rely on its presence or size.
-    pub is_being_replaced: bool,
+    /// While a swap is announced: the size that its file will have afterward, or 0 if it is merged into an earlier one.
+    pub size_after_swap: Option<u64>,
     /// Tells the file from others that had the same name in the life of this process: compaction puts new files in the place of old ones.
     pub revision: u64,
 }
@@ -61,7 +61,7 @@ impl SegmentMeta {
             has_aborted: false,
             aborted_crc: None,
             is_corrupt: false,
-            is_being_replaced: false,
+            size_after_swap: None,
             revision: 0,
         }
     }

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! record   = kind u8 (1 entries, 2 clean shutdown, 3 in use), count u32, entry*
+//!          | kind u8 (4), commit u64: the records before cover the journal up to this commit; from format version 2 on
 //! entry    = topic id 16 bytes, partition i32, flags u8 (1 deleted: nothing follows, 2 clean end follows),
 //!            log start i64, flushed end i64, high watermark i64, [clean end i64],
 //!            segment base i64 (-1 none), segment size u64, first timestamp i64, largest timestamp i64 (i64::MIN not known),
@@ -41,6 +42,7 @@ use uuid::Uuid;
 const KIND_ENTRIES: u8 = 1;
 const KIND_CLEAN: u8 = 2;
 const KIND_IN_USE: u8 = 3;
+const KIND_COVERS: u8 = 4;
 const FLAG_DELETED: u8 = 1;
 const FLAG_CLEAN_END: u8 = 2;
 const FLAG_JOURNAL_FROM: u8 = 4;
@@ -112,6 +114,10 @@ pub(crate) struct Checkpoints {
     pub were_found: bool,
     /// See [`RecordBuilder::put_guard`].
     pub has_guard: bool,
+    /// The journal shows that there were more records. Any log may have had data.
+    pub are_lost: bool,
+    /// See [`covers_record`].
+    pub covered: Option<u64>,
 }
 
 /// A record that cannot be read.
@@ -230,6 +236,11 @@ pub(crate) fn in_use_record() -> Vec<u8> {
     vec![KIND_IN_USE]
 }
 
+/// The record that lets the journal be released up to `commit`. A journal that was released further shows that later records are lost.
+pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
+    [&[KIND_COVERS][..], &commit.to_le_bytes()].concat()
+}
+
 impl Checkpoints {
     /// Takes over one record, in the order in which they were written.
     pub fn apply(&mut self, record: &[u8]) -> Result<(), Unreadable> {
@@ -237,6 +248,7 @@ impl Checkpoints {
         match r.u8()? {
             KIND_CLEAN => self.is_clean = true,
             KIND_IN_USE => self.is_clean = false,
+            KIND_COVERS => self.covered = Some(r.i64()? as u64),
             KIND_ENTRIES => {
                 self.is_clean = false;
                 for _ in 0..r.u32()? {

@@ -1,12 +1,15 @@
 //! The record log that holds a shard's checkpoints, rewritten when most of it is history.
 
 use crate::{
+    data_dir::FormatVersion,
     disk::Disk,
     error::StorageError,
     partition::state::Availability,
     record_log::RecordLog,
     store::{
-        checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, in_use_record},
+        checkpoint::{
+            Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, covers_record, in_use_record,
+        },
         shared::Shared,
     },
     types::TopicIdPartition,
@@ -29,13 +32,26 @@ pub(crate) struct CheckpointLog<D: Disk> {
     live_bytes: Cell<u64>,
     /// See [`RecordBuilder::put_guard`].
     has_guard: Cell<bool>,
+    /// See [`covers_record`].
+    covered: Cell<u64>,
 }
 
 impl<D: Disk> CheckpointLog<D> {
-    /// Opens the checkpoints in `dir`, which must exist, and reads them.
-    pub async fn open(disk: &D, dir: &Path) -> Result<(Self, Checkpoints), StorageError> {
+    /// Opens the checkpoints in `dir`, which must exist, and reads them. From format version 2 on, a corrupt file is set aside and counts as missing.
+    pub async fn open(
+        disk: &D,
+        dir: &Path,
+        format: FormatVersion,
+    ) -> Result<(Self, Checkpoints), StorageError> {
         let path = dir.join(FILE_NAME);
-        let (log, records) = RecordLog::open(disk.clone(), &path).await?;
+        let (log, records) = match RecordLog::open(disk.clone(), &path).await {
+            Err(error @ StorageError::Corrupt { .. }) if format >= FormatVersion::V2 => {
+                tracing::error!(%error, "setting aside a corrupt checkpoints file");
+                disk.rename(&path, &path.with_extension("damaged")).await?;
+                RecordLog::open(disk.clone(), &path).await?
+            }
+            opened => opened?,
+        };
         let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
         for record in records {
             checkpoints.apply(&record).map_err(|_| unreadable(&path))?;
@@ -46,18 +62,35 @@ impl<D: Disk> CheckpointLog<D> {
                 log: futures::lock::Mutex::new(log),
                 live_bytes,
                 has_guard: Cell::new(checkpoints.has_guard),
+                covered: Cell::new(0),
             },
             checkpoints,
         ))
     }
 
-    /// Makes a record durable. Not after a failure: what counts as written then may not be synced.
-    pub async fn write(&self, shared: &Shared<D>, record: RecordBuilder) -> Result<(), StorageError> {
+    /// The next rewrite says that the journal may be released up to `commit`.
+    pub fn cover(&self, commit: u64) {
+        self.covered.set(commit);
+    }
+
+    /// Makes a record durable, with the commit up to which it `covers` the journal. Not after a failure: what counts as written then may not be synced.
+    pub async fn write(
+        &self,
+        shared: &Shared<D>,
+        record: RecordBuilder,
+        covers: Option<u64>,
+    ) -> Result<(), StorageError> {
+        let covers = covers.filter(|_| shared.format_version.get() >= FormatVersion::V2);
+        if record.is_empty() && covers.is_none() {
+            return Ok(());
+        }
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
-        log.append(&[record.finish()]).await?;
+        let records: Vec<_> = [record.finish()].into_iter().chain(covers.map(covers_record)).collect();
+        log.append(&records).await?;
+        self.covered.set(covers.unwrap_or(self.covered.get()));
         if log.size_bytes() > REWRITE_FROM_BYTES.max(self.live_bytes.get() * 4) {
-            let records = snapshot(shared, self.has_guard.get(), in_use_record());
+            let records = snapshot(shared, self.has_guard.get(), self.covered.get(), in_use_record());
             log.rewrite(&records).await?;
             self.live_bytes.set(log.size_bytes());
         }
@@ -94,15 +127,17 @@ impl<D: Disk> CheckpointLog<D> {
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
         let last = if is_clean { clean_record() } else { in_use_record() };
-        log.rewrite(&snapshot(shared, self.has_guard.get(), last)).await?;
+        log.rewrite(&snapshot(shared, self.has_guard.get(), self.covered.get(), last)).await?;
         self.live_bytes.set(log.size_bytes());
         Ok(())
     }
 }
 
 /// Records of all partitions, and `last` behind them.
-fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, last: Vec<u8>) -> Vec<Vec<u8>> {
-    let mut records = Vec::new();
+fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Vec<u8>) -> Vec<Vec<u8>> {
+    let covers = |commit| (shared.format_version.get() >= FormatVersion::V2).then(|| covers_record(commit));
+    // For a file that loses the rest.
+    let mut records = Vec::from_iter(covers(0));
     let mut record = RecordBuilder::new();
     if has_guard {
         record.put_guard();
@@ -126,6 +161,7 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, last: Vec<u8>) -> Vec<
     if !record.is_empty() {
         records.push(record.finish());
     }
+    records.extend(covers(covered));
     records.push(last);
     records
 }

@@ -70,7 +70,8 @@ pub(crate) async fn flush_round<D: Disk>(
     shared.dirty_since_ms.set(None);
     let flushed = async {
         flush_log_set(shared, &dirty, up_to).await?;
-        checkpoint_logs(shared, checkpoints, &dirty).await
+        let covers = Some(up_to).filter(|up_to| *up_to > shared.released.get());
+        checkpoints.write(shared, checkpoint_of(shared, &dirty), covers).await
     };
     let flushed = flushed.await.inspect_err(|error| shared.note_flush_error(error));
     keep_dirty(shared, &dirty, flushed.is_ok().then_some(up_to));
@@ -140,6 +141,10 @@ pub(crate) async fn checkpoint_logs<D: Disk>(
     checkpoints: &CheckpointLog<D>,
     logs: &[LogIndex],
 ) -> Result<(), StorageError> {
+    checkpoints.write(shared, checkpoint_of(shared, logs), None).await
+}
+
+fn checkpoint_of<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilder {
     let mut record = RecordBuilder::new();
     for &index in logs {
         if let Some(log) = shared.log(index) {
@@ -149,10 +154,7 @@ pub(crate) async fn checkpoint_logs<D: Disk>(
             }
         }
     }
-    if !record.is_empty() {
-        checkpoints.write(shared, record).await?;
-    }
-    Ok(())
+    record
 }
 
 /// Logs that have changed in commits after those that the round has finished stay in the list: the checkpoint does not know of that, also if

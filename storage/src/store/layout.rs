@@ -10,7 +10,11 @@ use crate::{
     error::StorageError,
     partition::directory::write_file,
 };
-use std::{fs, io, path::{Path, PathBuf}, str::FromStr};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
 
 const FILE_NAME: &str = "layout";
 
@@ -94,14 +98,18 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
         read => Layout::parse(&read?),
     };
     let generations: Vec<u64> = numbered(&data_dir.join("shards"));
-    let generation = match (stored.filter(|stored| generations.contains(&stored.generation)), &generations[..]) {
-        (_, []) => return Ok(None),
-        (Some(Layout { generation, .. }), _) | (None, &[generation]) => generation,
-        (None, _) => return Err(io::Error::other("its layout file is lost, and shards/ has several generations")),
-    };
+    let generation =
+        match (stored.filter(|stored| generations.contains(&stored.generation)), &generations[..]) {
+            (_, []) => return Ok(None),
+            (Some(Layout { generation, .. }), _) | (None, &[generation]) => generation,
+            (None, _) => {
+                return Err(io::Error::other("its layout file is lost, and shards/ has several generations"));
+            }
+        };
     let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
     let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
-    let is_right = stored.is_some_and(|stored| stored.generation == generation && stored.shards >= found.shards);
+    let is_right =
+        stored.is_some_and(|stored| stored.generation == generation && stored.shards >= found.shards);
     Ok((!is_right).then(|| (FILE_NAME, found.text())))
 }
 

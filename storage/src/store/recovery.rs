@@ -110,7 +110,7 @@ async fn recover_some<D: Disk>(
             let mut files = directory.iter().flat_map(|found| &found.files);
             let is_orphan = !checkpoints.were_found
                 && log.state.borrow().records_integrity
-                && files.any(|file| parse_file_name(&file.name).is_some());
+                && (checkpoints.are_lost || files.any(|file| parse_file_name(&file.name).is_some()));
             let recovered = async {
                 // Nothing says which segments it should have, or where it began and ended.
                 let why = "the shard's checkpoints are missing or corrupt";

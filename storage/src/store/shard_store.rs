@@ -88,12 +88,21 @@ impl<D: Disk> ShardStore<D> {
             layout.write(&disk, &data_dir).await?;
         }
 
-        let (checkpoint_log, mut checkpoints) = CheckpointLog::open(&disk, &dir).await?;
+        let (checkpoint_log, mut checkpoints) =
+            CheckpointLog::open(&disk, &dir, config.format_version).await?;
         let has_lost_journal =
             checkpoints.were_found && !checkpoints.is_clean && !has_journal(&disk, &dir).await?;
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
         let last = scan.last();
+        let has_lost_checkpoints = config.format_version >= FormatVersion::V2
+            && match checkpoints.were_found {
+                true => checkpoints.covered.is_some_and(|covered| covered < scan.released().0),
+                false => last.0 > 0,
+            };
+        if has_lost_checkpoints {
+            checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
+        }
         let shard = config.shard;
         let shared = Shared::new(disk.clone(), config, journal, now_ms);
         shared.switches.migrating.set(is_migrating);
@@ -135,6 +144,7 @@ impl<D: Disk> ShardStore<D> {
         let flushed = replay.finish(last).await?.map_or(last, |flushed| flushed.max(scan.released()));
         shared.expire_producers();
 
+        checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         release(&shared, last, flushed);
         // A migration that a crash interrupts begins again from the old checkpoints.
@@ -563,7 +573,8 @@ async fn read_old<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<Option<Che
         Err(error) if error.is_not_found() => return Ok(None),
         other => other?,
     };
-    Ok(Some(CheckpointLog::open(disk, dir).await?.1))
+    // Nothing in the old generation is changed.
+    Ok(Some(CheckpointLog::open(disk, dir, FormatVersion::V1).await?.1))
 }
 
 async fn remove_stale<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<(), StorageError> {

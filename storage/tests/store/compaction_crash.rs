@@ -194,3 +194,33 @@ fn these_tests_notice_a_disk_that_lies_about_syncs() {
     };
     assert!((1..20).any(|seed| is_lost(&seed)));
 }
+
+#[test]
+fn the_loss_of_a_new_segment_during_an_interrupted_exchange_is_detected_or_harmless() {
+    let mut detected = 0;
+    for at in 1.. {
+        let (disk, mut model) = (SimDisk::new(3), Keyed::default());
+        let mut run = prepare(&disk, &mut model, 0);
+        disk.crash_at(disk.operations() + at);
+        let _ = run.clean(NOW);
+        if !disk.has_stopped() {
+            break;
+        }
+        drop(run);
+        let disk = disk.crash(Survival::Everything, at);
+        for path in disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "swap"))
+        {
+            futures::executor::block_on(storage::disk::Disk::remove(&disk, path)).unwrap();
+        }
+        let mut run =
+            Run::open(&disk, small_store_config(0, 1), vec![spec(0, &std::rc::Rc::new(compacted()))])
+                .unwrap();
+        let log = only_log(&run);
+        assert_eq!(log.offsets().log_start_offset, Offset::ZERO, "operation {at}");
+        match log.is_damaged() {
+            true => detected += 1,
+            false => model.check(&run.rows(&log), &format!("operation {at}")),
+        }
+    }
+    assert!(detected > 0);
+}

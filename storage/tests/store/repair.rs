@@ -319,3 +319,24 @@ fn retention_does_not_believe_a_damaged_time_index() {
     let report = run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
     assert_eq!((report.deleted_segments, log.offsets().log_start_offset), (0, Offset::ZERO));
 }
+
+#[test]
+fn checkpoints_that_lose_their_end_after_the_journal_was_released_are_detected() {
+    let disk = SimDisk::new(1);
+    let (mut run, log) = open(&disk);
+    let path = disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap();
+    let mut last_byte = 0;
+    for value in 0..3 {
+        last_byte = disk.content(&path).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 100, NOW));
+        run.pool.run_until(run.store.flush()).unwrap();
+    }
+    // This commit records the release.
+    run.append_durably(&log, &batch(BatchOptions::default(), 3, 1, 100, NOW));
+    assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
+    for position in [0, last_byte, last_byte + 40] {
+        let disk = disk.crash(Survival::Everything, 1);
+        disk.corrupt(&path, position as u64, 1);
+        assert!(open(&disk).1.damage().is_incomplete, "byte {position}");
+    }
+}

@@ -122,6 +122,14 @@ def a_group_for_each_coordinator() -> list[str]:
     return [found[coordinator] for coordinator in range(COORDINATORS)]
 
 
+def brokerctl(bootstrap: str, *words: str, typed: str | None = None) -> str:
+    """What the command has printed."""
+    done = subprocess.run([os.environ["BROKERCTL_BIN"], "--bootstrap", bootstrap, *words], check=False, capture_output=True, text=True, input=typed)
+    if done.returncode != 0:
+        raise RuntimeError(f"brokerctl {' '.join(words)}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
 def a_cluster(*arguments: str) -> Cluster:
     """Three nodes that do not run yet, with as many coordinators of groups as there will be groups."""
     return Cluster(NODES, "--set", f"offsets_topic_num_partitions={COORDINATORS}", *arguments)

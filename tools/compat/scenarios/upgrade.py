@@ -1,35 +1,55 @@
 """A cluster of three that runs the program of an older build gets today's, one node after the other, beside the clients of restarts.py.
 
-Every acknowledged record is delivered once and in order, and all groups go on after the upgrade of each node. At the end brokerctl of today's build works with the cluster.
+Every acknowledged record is delivered once and in order, and all groups go on after the upgrade of each node. The upgrade is then finalized, and the old program must refuse the data.
 
 What the first released build cannot do is kept out: while it leads, a consumer that has begun at the end of a partition and has read nothing there since may be told
 that its position is lost. So every consumer has read a record of every partition before the first node is stopped.
-usage: upgrade.py --old PROGRAM [--rate N]
+usage: upgrade.py --old PROGRAM [--first] [--rate N]
 """
 
 import argparse
 import os
-import subprocess
 import sys
 from functools import partial
 
-from broker import Report
-from restarts import Clients, a_cluster
+from confluent_kafka import Producer
+
+from broker import Broker, Report, quiet
+from restarts import Clients, a_cluster, brokerctl, wait_until
 
 RECORDS = 1000
 
 
-def brokerctl(bootstrap: str, *words: str, typed: str | None = None) -> str:
-    """What the command has printed."""
-    done = subprocess.run([os.environ["BROKERCTL_BIN"], "--bootstrap", bootstrap, *words], check=False, capture_output=True, text=True, input=typed)
-    if done.returncode != 0:
-        raise RuntimeError(f"brokerctl {' '.join(words)}: {done.stdout}{done.stderr}")
-    return done.stdout
+def refuses(report: Report, broker: Broker, old: str, what: str, error: str) -> None:
+    """Kills the broker, and starts the old program on its directory."""
+    broker.kill()
+    broker.command[0] = old
+    broker.start_unanswered()
+    wait_until(f"the old release stops on {what}", lambda: not broker.alive())
+    report.check(error in broker.last_words(), f"the old release refuses {what}: {broker.last_words(1).strip()}")
+
+
+def refuses_transactions(report: Report, old: str) -> None:
+    """Release 0.1.0 would take aborted records for committed ones, also before the upgrade is finalized."""
+    broker = Broker()
+    for program in (old, os.environ["BROKER_BIN"]):
+        broker.end()
+        broker.command[0] = program
+        broker.start()
+    producer = quiet(Producer, {"bootstrap.servers": broker.bootstrap, "transactional.id": "aborting"})
+    brokerctl(broker.bootstrap, "topic", "create", "aborted")
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("aborted", b"never committed")
+    producer.flush(60)
+    producer.abort_transaction(60)
+    refuses(report, broker, old, "a directory with transactions", "unknown checkpoint record format")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--old", required=True, help="the program that the cluster begins with")
+    parser.add_argument("--first", action="store_true", help="the old program is release 0.1.0")
     parser.add_argument("--rate", type=float, default=30, help="records per second of each producer")
     options = parser.parse_args()
     report = Report("upgrade")
@@ -48,6 +68,9 @@ def main() -> int:
             clients.settle(f"the upgrade of node {node}")
             if not clients.look(f"the upgrade of node {node}"):
                 break
+        operate("cluster", "finalize")
+        clients.settle("finalizing")
+        clients.look("finalizing")
     clients.conclude()
 
     lines = [str(number) for number in range(RECORDS)]
@@ -56,6 +79,10 @@ def main() -> int:
     read = operate("consume", "upgraded", "--group", "upgraded", "--count", str(RECORDS)).splitlines()
     report.check(sorted(read, key=int) == lines, f"{RECORDS} records went in and out with brokerctl, {len(read)} were read")
     operate("cluster", "--check")
+    operate("log", "verify")
+    refuses(report, cluster.brokers[1], options.old, "a finalized directory", "format version 2")
+    if options.first:
+        refuses_transactions(report, options.old)
     return report.close(cluster)
 
 

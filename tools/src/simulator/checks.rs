@@ -32,7 +32,8 @@ impl World {
     fn is_registered(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         let registered = self.oracle.truth.broker(node.id).map(|broker| broker.incarnation_id);
-        node.process.is_some() && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
+        node.process.is_some()
+            && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
     }
 
     /// Whether the node's present process is unfenced.
@@ -42,8 +43,11 @@ impl World {
 
     /// What the active controller's health check says.
     pub(super) fn unhealthy(&self) -> Option<(Option<TopicIdPartition>, String)> {
-        let problems = self.active_controller().and_then(|node| health::problems(&**self.nodes[node].shard.shard()));
-        let Some(problems) = problems else { return Some((None, "there is no active controller".to_owned())) };
+        let problems =
+            self.active_controller().and_then(|node| health::problems(&**self.nodes[node].shard.shard()));
+        let Some(problems) = problems else {
+            return Some((None, "there is no active controller".to_owned()));
+        };
         problems.into_iter().next().map(|problem| (None, problem.text))
     }
 
@@ -55,7 +59,8 @@ impl World {
         self.partitions().find_map(|(id, state)| {
             let others = state.replicas.len() - state.adding_replicas.len() - 1;
             let configs = &self.oracle.truth.topic_by_id(id.topic_id)?.configs;
-            let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas.min(others);
+            let needed =
+                replication_config(configs, &TopicDefaults::default()).min_insync_replicas.min(others);
             let is_available = state.leader.is_some() && state.in_sync_replicas.len() >= needed;
             (!is_available).then(|| (Some(id), format!("a partition is unavailable: {state:?}")))
         })
@@ -154,6 +159,7 @@ impl World {
                 ));
             }
         }
-        self.unhealthy().or_else(|| self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?))))
+        self.unhealthy()
+            .or_else(|| self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?))))
     }
 }

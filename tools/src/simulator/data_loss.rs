@@ -54,7 +54,7 @@ impl World {
     }
 
     pub(super) fn tamper(&mut self, node: usize, tampering: Tampering) {
-        if self.nodes[node].process.is_none() && self.may_lose_logs(node) {
+        if !self.is_ending && self.nodes[node].process.is_none() && self.may_lose_logs(node) {
             match tampering {
                 Tampering::DamageFiles => self.damage_files(node),
                 Tampering::Restore { term, last } if self.may_forget(node, term, last) => {
@@ -94,7 +94,8 @@ impl World {
         for node in nodes.into_iter().take(if on_all { usize::MAX } else { 1 }) {
             let end = self.oracle.history(*id).map(|history| history.end()).unwrap_or_default();
             if let Some(offset) = self.nodes[node].shard.flip_in_batch(*id, end, &damaged, &mut self.random) {
-                self.trace.note_partition(*id, || format!("broker {node} {id}: a byte flips at offset {offset}"));
+                self.trace
+                    .note_partition(*id, || format!("broker {node} {id}: a byte flips at offset {offset}"));
                 damaged.push(offset);
             }
         }
@@ -108,13 +109,16 @@ impl World {
         let survives = |state: &PartitionImage| {
             complete_replicas(state).any(|other| other != node) && !state.is_reassigning()
         };
-        !self.profile.lowers_min_insync && self.is_intact() && self.partitions().all(|(_, state)| survives(state))
+        !self.profile.lowers_min_insync
+            && self.is_intact()
+            && self.partitions().all(|(_, state)| survives(state))
     }
 
     /// A restored voter votes until it is found out, so the others must have everything that it has promised.
     fn may_forget(&self, node: usize, term: u64, last: u64) -> bool {
         let covers = |status: QuorumStatus| {
-            let mut others = status.members.iter().filter(|member| member.is_voter && member.id.0 as usize != node);
+            let mut others =
+                status.members.iter().filter(|member| member.is_voter && member.id.0 as usize != node);
             status.term >= term && others.all(|member| member.matched >= last) && status.committed >= last
         };
         !is_voter(node) || self.whole_quorum().is_some_and(covers)
@@ -145,7 +149,10 @@ impl World {
     pub(super) fn active_controller(&self) -> Option<usize> {
         let running = (0..self.nodes.len()).filter_map(|node| Some((self.quorum_status(node)?.term, node)));
         let is_active = |node: usize| self.nodes[node].shard.shard().metadata().is_active();
-        running.max_by_key(|(term, node)| (*term, is_active(*node))).map(|(_, node)| node).filter(|node| is_active(*node))
+        running
+            .max_by_key(|(term, node)| (*term, is_active(*node)))
+            .map(|(_, node)| node)
+            .filter(|node| is_active(*node))
     }
 
     /// All partitions in the committed metadata.

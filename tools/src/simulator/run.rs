@@ -78,8 +78,10 @@ impl World {
             let node = self.random.below(self.nodes.len() as u64) as usize;
             self.trace.note(|| format!("the cluster is healthy, so broker {node} can be stopped"));
             self.crash(node);
+            self.held_down = Some(node);
             let when = format!("after broker {node} of a healthy cluster was stopped");
             self.run_until(self.now_us, 200_000, &when, |world| world.unavailable(node));
+            self.held_down = None;
             self.start(node);
         }
         self.run_until(self.now_us, 200_000, "after all faults have ended", World::unsettled);

@@ -87,6 +87,8 @@ pub struct World {
     pub(super) profile: Profile,
     /// No more faults, and nothing new from clients.
     pub(super) is_ending: bool,
+    /// This node is not started, whatever was scheduled.
+    pub(super) held_down: Option<usize>,
     pub(super) events_done: u64,
 }
 
@@ -127,6 +129,7 @@ impl World {
             trace: Trace::new(settings.traces),
             profile,
             is_ending: false,
+            held_down: None,
             events_done: 0,
             random,
             clock_random: Random::new(!seed),
@@ -367,7 +370,7 @@ impl World {
 
     /// A new process on a node, from what is on its disks.
     pub(super) fn start(&mut self, at: usize) {
-        if self.nodes[at].process.is_some() {
+        if self.nodes[at].process.is_some() || self.held_down == Some(at) {
             return;
         }
         let seed = self.random.bits();

@@ -145,7 +145,9 @@ async fn publish_some<H: ControllerHost>(
         && recoveries_before(last) > recoveries_before(shard.metadata().applied.index())
     {
         // Only a start can set aside the partitions that the recovered metadata lacks.
-        return Err(ControllerError::Failed("the metadata quorum was recovered; restart this broker".to_owned()));
+        return Err(ControllerError::Failed(
+            "the metadata quorum was recovered; restart this broker".to_owned(),
+        ));
     }
     match batch {
         Batch::Records(records) if records.is_empty() => {}

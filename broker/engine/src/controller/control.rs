@@ -269,7 +269,7 @@ where
     Q: Request<'a>,
 {
     let frame = request_frame(request, version)
-.map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
+        .map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
     let answered = shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
         async move { ask_here(&shard, frame, patience).await }

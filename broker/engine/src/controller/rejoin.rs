@@ -45,7 +45,9 @@ pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &
 pub(super) async fn foreign_voter<H: ControllerHost>(shard: &Rc<H>, voters: &[BrokerId]) -> Option<BrokerId> {
     let others = voters.iter().filter(|voter| **voter != shard.broker_id());
     let checks = others.map(async |voter| match shard.timeout(TIMEOUT, shard.greet(*voter)).await? {
-        Err(LinkError::Refused(Verdict::OtherCluster) | LinkError::Unwanted(Verdict::OtherCluster)) => Some(*voter),
+        Err(LinkError::Refused(Verdict::OtherCluster) | LinkError::Unwanted(Verdict::OtherCluster)) => {
+            Some(*voter)
+        }
         _ => None,
     });
     join_all(checks).await.into_iter().flatten().next()

@@ -65,7 +65,9 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
 /// The first start after a recovery of the quorum deletes no partition.
 async fn keep_strays<H: ControllerHost>(shard: &Rc<H>, disk: &H::Disk) -> Result<(), Error> {
     let recoveries = recoveries_before(shard.metadata().applied.index());
-    let Some(known) = read_identity(shard)?.filter(|known| known.recoveries < recoveries) else { return Ok(()) };
+    let Some(known) = read_identity(shard)?.filter(|known| known.recoveries < recoveries) else {
+        return Ok(());
+    };
     let data_dir = &shard.controller_config().data_dir;
     let kept = table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), recoveries).await;
     kept.map_err(|error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}")))?;
@@ -168,7 +170,8 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     }
     let (quorum, persists) =
         Quorum::new(shard, &recovered, journal.size()).map_err(|error| broken(error.into()))?;
-    let members = recovered.latest_members().map_err(|error| broken(ControllerError::Failed(error.to_string())))?;
+    let members =
+        recovered.latest_members().map_err(|error| broken(ControllerError::Failed(error.to_string())))?;
     check_members(shard, members.voters).await?;
     assert!(shard.metadata().quorum.set(Rc::clone(&quorum)).is_ok(), "the quorum is joined once");
     let controller = Controller::new(shard, &quorum);
@@ -184,9 +187,14 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         quorum.open();
     }
     shard.spawn(Box::pin(Rc::clone(&quorum).run_clock()));
-    introduce(shard, &quorum, is_new && !has_only_partitions || shard.has_lost_logs(), known.cluster_id.is_some() && !is_new)
-        .await
-        .map_err(broken)?;
+    introduce(
+        shard,
+        &quorum,
+        is_new && !has_only_partitions || shard.has_lost_logs(),
+        known.cluster_id.is_some() && !is_new,
+    )
+    .await
+    .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
     settle_identity(shard, read_identity(shard)?.unwrap_or(known))?;
@@ -248,7 +256,9 @@ async fn check_members<H: ControllerHost>(shard: &Rc<H>, mut voters: Vec<BrokerI
         )));
     }
     // It was standalone, and the others are meant to join it.
-    if voters == [me] && let Some(other) = rejoin::foreign_voter(shard, &configured).await {
+    if voters == [me]
+        && let Some(other) = rejoin::foreign_voter(shard, &configured).await
+    {
         return Err(Error::Unsuitable(format!(
             "this node is the only voter of its cluster, and node {other} of controller_quorum_voters belongs to another \
              cluster; clusters cannot be merged: start the other voters after this node, with empty data directories"

@@ -38,7 +38,8 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>, settings: AutoRebalance
         let Some(controller) = shard.metadata().controller.get() else { continue };
         if term != controller.term() {
             term = controller.term();
-            balancer = Balancer { next_plan_ms: shard.now_ms() + millis(settings.interval), ..Balancer::default() };
+            balancer =
+                Balancer { next_plan_ms: shard.now_ms() + millis(settings.interval), ..Balancer::default() };
         }
         balancer.tick(&shard, controller, settings).await;
     }
@@ -59,10 +60,12 @@ impl Balancer {
         let now_ms = shard.now_ms();
         let since = |key| (key, self.fenced_since.get(&key).copied().unwrap_or(now_ms));
         self.fenced_since = fenced.into_iter().map(since).collect();
-        let dead = self.fenced_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
+        let dead =
+            self.fenced_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
         let dead: BTreeSet<BrokerId> = dead.map(|((id, _), _)| *id).collect();
         if !dead.is_empty() {
-            let replaced = controller.commit_view(|view| Ok(replace_replicas(view, &dead, &full, settings.moves_max)));
+            let replaced =
+                controller.commit_view(|view| Ok(replace_replicas(view, &dead, &full, settings.moves_max)));
             if let (partitions @ 1.., _) = replaced.await.ok()? {
                 broker_log::warn!(brokers = ?dead.iter().map(|id| id.0).collect::<Vec<_>>(), partitions, "replacing replicas of brokers that have been down for auto_replica_replace_after_ms");
             }
@@ -77,7 +80,8 @@ impl Balancer {
             self.planned = plan(shard, controller).await?;
         }
         if !self.planned.is_empty() {
-            let started = controller.commit_view(|view| Ok(start_moves(view, &mut self.planned, settings.moves_max)));
+            let started =
+                controller.commit_view(|view| Ok(start_moves(view, &mut self.planned, settings.moves_max)));
             started.await.ok()?;
         }
         Some(())
@@ -98,7 +102,8 @@ async fn plan<H: ControllerHost>(shard: &Rc<H>, controller: &Controller<H>) -> O
         shard.sleep(PLANNING_PAUSE).await;
     }
     let changes = before.into_iter().zip(plan.finish()).filter(|(from, to)| from != to);
-    let moves: VecDeque<Move> = changes.map(|(from, Placed { replicas: to, .. })| Move { from, to }).collect();
+    let moves: VecDeque<Move> =
+        changes.map(|(from, Placed { replicas: to, .. })| Move { from, to }).collect();
     if !moves.is_empty() {
         broker_log::info!(partitions = moves.len(), "rebalancing replicas");
     }

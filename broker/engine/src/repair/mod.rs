@@ -30,7 +30,9 @@ pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     if !shard.controller_config().is_standalone() {
         peers::serve(shard);
         report::at_startup(shard).await;
-        if let Some(settings) = shard.controller_config().auto_rebalance.filter(|_| shard.shard_id() == CONTROLLER_SHARD) {
+        if let Some(settings) =
+            shard.controller_config().auto_rebalance.filter(|_| shard.shard_id() == CONTROLLER_SHARD)
+        {
             shard.spawn(Box::pin(balance::run(Rc::clone(shard), settings)));
         }
     }

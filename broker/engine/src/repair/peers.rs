@@ -52,8 +52,9 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             return unavailable;
         }
         let frame = self.exchange(peer, offsets).await;
-        let Some((frame, response)) =
-            frame.as_ref().and_then(|frame| Some((frame, response_in::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?)))
+        let Some((frame, response)) = frame
+            .as_ref()
+            .and_then(|frame| Some((frame, response_in::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?)))
         else {
             self.silent.borrow_mut().insert(peer);
             return unavailable;

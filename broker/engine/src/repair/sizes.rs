@@ -25,11 +25,14 @@ pub(super) type Sizes = BTreeMap<String, BTreeMap<i32, u64>>;
 /// The largest replica of each partition on `brokers`. `None` if one of them does not answer.
 pub(super) async fn collect<H: ControllerHost>(shard: &Rc<H>, brokers: &[BrokerId]) -> Option<Sizes> {
     let (links, mut sizes) = (AskedNodes::new(Purpose::Repair), Sizes::new());
-    let request = request_frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, VERSION).ok()?;
+    let request =
+        request_frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, VERSION).ok()?;
     for broker in brokers {
         let frame = match *broker == shard.broker_id() {
             true => describe(shard).await,
-            false => shard.timeout(TIMEOUT, links.ask(shard, *broker, request.clone())).await.and_then(Result::ok),
+            false => {
+                shard.timeout(TIMEOUT, links.ask(shard, *broker, request.clone())).await.and_then(Result::ok)
+            }
         };
         links.close();
         let frame = frame?;

@@ -13,9 +13,9 @@ use protocol::{ApiKey, Message, Request};
 
 use super::host::TransactionHost;
 use super::{add, write};
-use crate::links::asking::{request_frame, response_in};
 use crate::links::ClusterHost;
 use crate::links::asking::answer_all;
+use crate::links::asking::{request_frame, response_in};
 use crate::transactions::lag;
 
 /// Asks another node.

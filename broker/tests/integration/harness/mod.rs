@@ -172,6 +172,7 @@ impl Drop for RunningBroker {
 }
 
 /// Waits for a condition, and fails after [`DEADLINE`].
+#[track_caller]
 pub fn wait_until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !holds() {

@@ -76,7 +76,8 @@ pub fn replace_replicas(
             if records.len() >= room || !state.replicas.iter().any(|id| dead.contains(id)) {
                 continue;
             }
-            let loads = known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
+            let loads =
+                known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
             let mut replicas = target(state);
             for place in 0..replicas.len() {
                 if dead.contains(&BrokerId(replicas[place]))

@@ -137,9 +137,9 @@ struct Announced<'a, D: Disk>(&'a LogInner<D>, &'a [SegmentMeta]);
 impl<D: Disk> Drop for Announced<'_, D> {
     fn drop(&mut self) {
         let mut state = self.0.state.borrow_mut();
-        self.1.iter().for_each(|old| {
-            state.segment_flagged(old.base_offset, |segment| segment.is_being_replaced = false)
-        });
+        self.1
+            .iter()
+            .for_each(|old| state.segment_flagged(old.base_offset, |segment| segment.size_after_swap = None));
     }
 }
 
@@ -236,7 +236,8 @@ impl<D: Disk> LogInner<D> {
             }
             for segment in old {
                 state.segment_flagged(segment.base_offset, |segment| {
-                    segment.is_being_replaced = true;
+                    segment.size_after_swap =
+                        Some(if segment.base_offset == new.base_offset { new.size } else { 0 });
                     segment.has_aborted |= new.has_aborted && repair.is_some();
                 });
             }

@@ -3,9 +3,10 @@
 //! ```text
 //! integrity = gaps below i64, mixed below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
 //!             missing u32 × {first offset i64, end offset i64},
-//!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64]}
+//!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64],
+//!                                    [size after the swap u64]}
 //! ```
-//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so neither its presence nor its size is certain),
+//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of two sizes),
 //! 8 (the checksum follows) and 16 (the timestamp follows).
 
 use super::{Reader, Unreadable};
@@ -59,12 +60,13 @@ impl Integrity {
             out.push(
                 flag(segment.has_aborted, HAS_ABORTED)
                     | flag(segment.is_corrupt, CORRUPT)
-                    | flag(segment.is_being_replaced, BEING_REPLACED)
+                    | flag(segment.size_after_swap.is_some(), BEING_REPLACED)
                     | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM)
                     | flag(segment.max_timestamp.is_some(), HAS_TIMESTAMP),
             );
             out.extend(segment.aborted_crc.into_iter().flat_map(u32::to_le_bytes));
             out.extend(segment.max_timestamp.into_iter().flat_map(i64::to_le_bytes));
+            out.extend(segment.size_after_swap.into_iter().flat_map(u64::to_le_bytes));
         }
     }
 
@@ -81,9 +83,9 @@ impl Integrity {
                 size,
                 has_aborted: flags & HAS_ABORTED != 0,
                 is_corrupt: flags & CORRUPT != 0,
-                is_being_replaced: flags & BEING_REPLACED != 0,
                 aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.u32()?) } else { None },
                 max_timestamp: if flags & HAS_TIMESTAMP != 0 { Some(r.i64()?) } else { None },
+                size_after_swap: if flags & BEING_REPLACED != 0 { Some(r.i64()? as u64) } else { None },
                 ..SegmentMeta::new(base_offset)
             });
         }

@@ -68,7 +68,8 @@ impl MetadataStorage {
 
 /// The controller settings of one node: short timeouts, and limits small enough to split messages and force snapshots.
 pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: bool) -> ControllerConfig {
-    let offsets = InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
+    let offsets =
+        InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
     let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
     let listener = CLUSTER_LISTENER.to_owned();
     ControllerConfig {

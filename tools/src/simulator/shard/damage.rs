@@ -12,11 +12,18 @@ use crate::simulator::random::Random;
 const UNCHECKED_BYTES: usize = 16;
 
 /// Flips a bit of `batch` in the segment that holds it. Returns false if none does yet.
-pub(super) fn flip_in_batch(disk: &SimDisk, batch: &StoredBatch, is_compacted: bool, random: &mut Random) -> bool {
+pub(super) fn flip_in_batch(
+    disk: &SimDisk,
+    batch: &StoredBatch,
+    is_compacted: bool,
+    random: &mut Random,
+) -> bool {
     let bytes = &batch.bytes[..];
     let position = |path: &Path| disk.content(path)?.windows(bytes.len()).position(|window| window == bytes);
     let mut segments = disk.files().into_iter().filter(|path| has_extension(path, "log"));
-    let Some((position, path)) = segments.find_map(|path| Some((position(&path)?, path))) else { return false };
+    let Some((position, path)) = segments.find_map(|path| Some((position(&path)?, path))) else {
+        return false;
+    };
     let within = match is_compacted {
         true => random.between(UNCHECKED_BYTES as u64, bytes.len() as u64 - 1),
         false if random.one_in(3) => random.below(UNCHECKED_BYTES as u64),

@@ -16,7 +16,8 @@ use broker_engine::replication::links::{self, InboundLinks};
 use broker_engine::replication::throttle::Ends;
 use broker_engine::replication::witness::Seen;
 use broker_engine::replication::{
-    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, ReplicaLink, Replicas, Route, storing,
+    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, ReplicaLink, Replicas, Route,
+    storing,
 };
 use broker_engine::transactions::Transactions;
 use broker_engine::znodes::Znodes;

@@ -141,7 +141,12 @@ impl Logs {
         let of_metadata = timers.clone();
         self.metadata.disk.set_pace(move |op| of_metadata.write_through_operation(op));
         let has_lost_logs = is_wiped && self.has_kept_metadata;
-        let disks = Disks { logs: self.disk.clone(), metadata: self.metadata.clone(), has_lost_logs, damages: Rc::clone(&self.damages) };
+        let disks = Disks {
+            logs: self.disk.clone(),
+            metadata: self.metadata.clone(),
+            has_lost_logs,
+            damages: Rc::clone(&self.damages),
+        };
         let character = Character { seed: !seed, ..self.character };
         self.life = Some(Life::new(
             character,

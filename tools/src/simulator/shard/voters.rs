@@ -32,12 +32,21 @@ pub(super) async fn answer(shard: Rc<Shard>, frame: Bytes) -> Option<Few<Bytes>>
         ApiKey::AddRaftVoter => {
             let request = AddRaftVoterRequest::decode(&mut body, version).ok()?;
             let added = voters::add(&shard, BrokerId(request.voter_id), request.voter_directory_id, TIMEOUT);
-            encode_response(0, &AddRaftVoterResponse { error_code: code(added.await), ..Default::default() }, version)
+            encode_response(
+                0,
+                &AddRaftVoterResponse { error_code: code(added.await), ..Default::default() },
+                version,
+            )
         }
         ApiKey::RemoveRaftVoter => {
             let request = RemoveRaftVoterRequest::decode(&mut body, version).ok()?;
-            let removed = voters::remove(&shard, BrokerId(request.voter_id), request.voter_directory_id, TIMEOUT);
-            encode_response(0, &RemoveRaftVoterResponse { error_code: code(removed.await), ..Default::default() }, version)
+            let removed =
+                voters::remove(&shard, BrokerId(request.voter_id), request.voter_directory_id, TIMEOUT);
+            encode_response(
+                0,
+                &RemoveRaftVoterResponse { error_code: code(removed.await), ..Default::default() },
+                version,
+            )
         }
         _ => return None,
     }

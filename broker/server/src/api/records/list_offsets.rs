@@ -155,6 +155,9 @@ fn question(
 
 async fn answer(shard: Rc<Shard>, question: Question) -> Result<Place, ErrorCode> {
     let log = shard.log(&question.held.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    if question.asked != Asked::Replica {
+        log.check_readable().map_err(|error| error.code())?;
+    }
     let offsets = log.offsets();
     let end = match question.asked {
         Asked::Leader(isolation) => isolation.end(&offsets),

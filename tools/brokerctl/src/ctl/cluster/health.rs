@@ -50,7 +50,11 @@ pub fn lacks_replicas(partition: &Partition, moving: Option<&Reassignment>) -> b
     problems(partition, moving, 1).under_replicated > 0
 }
 
-fn problems(partition: &Partition, moving: Option<&Reassignment>, min_insync_replicas: usize) -> PartitionProblems {
+fn problems(
+    partition: &Partition,
+    moving: Option<&Reassignment>,
+    min_insync_replicas: usize,
+) -> PartitionProblems {
     let replication = Replication {
         has_leader: partition.leader >= 0,
         replicas: partition.replicas.len(),

@@ -333,7 +333,8 @@ impl Cluster {
         };
         let rows: Vec<Vec<String>> = self.brokers.iter().map(row).collect();
         write_table(out, &["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS"], &rows)?;
-        let complaints: Vec<String> = self.complaints.problems().into_iter().map(|problem| problem.text).collect();
+        let complaints: Vec<String> =
+            self.complaints.problems().into_iter().map(|problem| problem.text).collect();
         if !complaints.is_empty() {
             writeln!(out, "\n{}", complaints.join("\n"))?;
         }

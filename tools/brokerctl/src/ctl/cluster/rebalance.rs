@@ -39,8 +39,9 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     if !args.execute {
         return show(&before, &after, &racks, global.json, out).map_err(CtlError::stdout);
     }
-    let moves: Moves =
-        changes(&before, &after).map(|(_, to)| (TopicPartition::new(&*to.topic, to.partition), to.replicas.clone())).collect();
+    let moves: Moves = changes(&before, &after)
+        .map(|(_, to)| (TopicPartition::new(&*to.topic, to.partition), to.replicas.clone()))
+        .collect();
     let moved: Vec<TopicPartition> = moves.keys().cloned().collect();
     if !moves.is_empty() {
         carry_out(&mut client, moves, &args.options, global.json, out)?;
@@ -102,7 +103,12 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
                 return Err(CtlError::Refused(format!("{partition} is offline; see 'brokerctl cluster'")));
             }
             let bytes = sizes.get(&partition).copied().unwrap_or_default();
-            placement.push(Placed { topic: topic.name.as_str().into(), partition: found.index, replicas: found.replicas, bytes });
+            placement.push(Placed {
+                topic: topic.name.as_str().into(),
+                partition: found.index,
+                replicas: found.replicas,
+                bytes,
+            });
         }
     }
     Ok(placement)

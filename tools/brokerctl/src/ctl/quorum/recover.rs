@@ -40,7 +40,8 @@ pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     // Opening the directory would create it.
     fs::metadata(&path).map_err(|error| unusable(error.to_string()))?;
     let _lock = data_dir::open(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
-    let identity = broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
+    let identity =
+        broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
     let me = BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
     let survivor = read(&path).map_err(unusable)?;
     if survivor.members.voters == [me] {
@@ -50,7 +51,8 @@ pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     if !global.json {
         report.write(out).map_err(CtlError::stdout)?;
     }
-    let backup = path.with_extension(format!("log.before-recovery-{}", recoveries_before(survivor.last.index) + 1));
+    let backup =
+        path.with_extension(format!("log.before-recovery-{}", recoveries_before(survivor.last.index) + 1));
     if args.execute {
         replace(&path, &backup, &survivor.rebuild(me)).map_err(|error| unusable(error.to_string()))?;
     }
@@ -125,17 +127,34 @@ impl<'a> Report<'a> {
 
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let Survivor { last, image, .. } = self.survivor;
-        let (cluster, topics) = (protocol::uuid_text(image.cluster_id()), count_text(image.topic_count(), "topic"));
-        writeln!(out, "node {}   cluster {cluster}   term {}   index {}   {topics}", self.me, last.term, last.index)?;
+        let (cluster, topics) =
+            (protocol::uuid_text(image.cluster_id()), count_text(image.topic_count(), "topic"));
+        writeln!(
+            out,
+            "node {}   cluster {cluster}   term {}   index {}   {topics}",
+            self.me, last.term, last.index
+        )?;
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
-        writeln!(out, "- Metadata changes that this node did not receive: topics, configs, users, ACLs and reassignments.")?;
-        writeln!(out, "- Records that were acknowledged after a replica left the ISR, if this node did not learn that it left.")?;
+        writeln!(
+            out,
+            "- Metadata changes that this node did not receive: topics, configs, users, ACLs and reassignments."
+        )?;
+        writeln!(
+            out,
+            "- Records that were acknowledged after a replica left the ISR, if this node did not learn that it left."
+        )?;
         if !self.at_risk.is_empty() {
             let count = count_text(self.at_risk.len(), "partition");
             let names = self.at_risk[..self.at_risk.len().min(NAMES_SHOWN)].join(", ");
             let more = if self.at_risk.len() > NAMES_SHOWN { ", and more: see --json" } else { "" };
-            writeln!(out, "- Records of {count} with no in-sync replica outside those voters: {names}{more}.")?;
-            writeln!(out, "  They stay offline until one of those nodes returns, or until an unclean election.")?;
+            writeln!(
+                out,
+                "- Records of {count} with no in-sync replica outside those voters: {names}{more}."
+            )?;
+            writeln!(
+                out,
+                "  They stay offline until one of those nodes returns, or until an unclean election."
+            )?;
         }
         writeln!(out)
     }

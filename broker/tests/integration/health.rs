@@ -1,0 +1,70 @@
+//! `brokerctl cluster --check`, the console and the metrics report the same problems.
+
+use serde_json::{Value, json};
+
+use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::get;
+use crate::harness::{RunningBroker, wait_until};
+
+const SETTINGS: [&str; 3] =
+    ["controller_quorum_election_timeout_ms=1000", "journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+
+/// The kinds that any node's metrics report.
+fn kinds_in_metrics(cluster: &RunningCluster) -> Vec<String> {
+    let pages: String =
+        cluster.running().into_iter().map(|id| cluster.node(id).http_get("/metrics").1).collect();
+    let raised = pages.lines().filter(|line| !line.ends_with(" 0"));
+    raised
+        .filter_map(|line| {
+            Some(line.strip_prefix("broker_cluster_problems{kind=\"")?.split('"').next()?.to_owned())
+        })
+        .collect()
+}
+
+fn wait_for_problems(cluster: &RunningCluster, broker: &RunningBroker, expected: &[(&str, &str)]) {
+    let of_console: Vec<Value> =
+        expected.iter().map(|(kind, text)| json!({ "kind": kind, "text": text })).collect();
+    let (mut kinds, texts): (Vec<&str>, Vec<&str>) = expected.iter().copied().unzip();
+    wait_until(|| json(broker, "cluster")["problems"] == json!(texts));
+    wait_until(|| get(broker, "/v1/cluster")["problems"] == json!(of_console));
+    kinds.sort_unstable();
+    wait_until(|| kinds_in_metrics(cluster) == kinds);
+}
+
+#[test]
+fn the_check_the_console_and_the_metrics_agree() {
+    let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
+    let [broker, other] = [4, 5].map(|id| cluster.join(id, &[]));
+    brokerctl(&broker, "cluster --wait 60", "");
+    brokerctl(&broker, "topic create t --partitions 2 --replication-factor 2", "");
+    wait_for_problems(&cluster, &broker, &[]);
+    cluster.kill(3);
+    let silent = ("voter_silent", "voter 3 of the metadata quorum is not responding");
+    wait_for_problems(&cluster, &broker, &[silent]);
+    drop(other);
+    let expected =
+        [("broker_down", "broker 5 is down"), silent, ("under_replicated", "2 partitions under-replicated")];
+    wait_for_problems(&cluster, &broker, &expected);
+    cluster.kill(2);
+    wait_until(|| kinds_in_metrics(&cluster).contains(&"no_controller".to_owned()));
+    wait_until(|| cluster.node(1).metric("broker_node_excluded") == 1.0);
+    assert_eq!(cluster.node(1).http_get("/health/ready").0, 503);
+}
+
+#[test]
+fn a_new_cluster_and_its_rolling_restart_log_no_warnings() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    brokerctl(cluster.node(1), "topic create t --partitions 3 --replication-factor 3", "");
+    for id in 1..=3 {
+        assert_eq!(cluster.terminate(id), Some(0));
+        cluster.restart(id);
+        brokerctl(cluster.node(id), "cluster --wait 60", "");
+    }
+    let logs: String = (1..=3).map(|id| cluster.log(id)).collect();
+    assert!(logs.contains(" INFO "));
+    let warnings: Vec<&str> =
+        logs.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect();
+    assert!(warnings.is_empty(), "{warnings:#?}");
+}

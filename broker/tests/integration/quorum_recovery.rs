@@ -1,0 +1,150 @@
+//! Changes of the metadata quorum that need no majority: recovery from one node, and growth from a standalone node.
+
+use std::path::Path;
+
+use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, replica_counts, try_brokerctl};
+use crate::harness::cluster::{RunningCluster, SECRET, free_ports, node_flags};
+use crate::harness::{RunningBroker, wait_until};
+
+const SETTINGS: [&str; 4] = [
+    "controller_quorum_election_timeout_ms=1000",
+    "offsets_topic_num_partitions=3",
+    "journal_file_bytes=4MiB",
+    "low_space_bytes=1MiB",
+];
+
+fn recover(data_dir: &Path, flags: &[&str]) -> Result<String, String> {
+    let words = [&["brokerctl", "quorum", "recover", data_dir.to_str().unwrap()], flags].concat();
+    let (cli, mut out) = (clap::Parser::try_parse_from(words).unwrap(), Vec::new());
+    brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).map_err(|error| error.to_string())?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+#[test]
+fn the_last_of_three_voters_serves_its_records_after_a_recovery_and_gets_new_voters() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(3), "cluster --wait 60", "");
+    for topic in ["safe", "single"] {
+        brokerctl(
+            cluster.node(3),
+            &format!("topic create {topic} --partitions 1 --replication-factor 3"),
+            "",
+        );
+    }
+    brokerctl(cluster.node(3), "partition move single --to 1", "");
+    brokerctl(cluster.node(3), "produce safe", &numbers(1..=10));
+    assert!(recover(&cluster.data_dir(3), &["--execute"]).unwrap_err().contains("in use"));
+    [3, 1, 2].into_iter().for_each(|id| cluster.kill(id));
+    [1, 2].into_iter().for_each(|id| cluster.wipe(id));
+
+    let log = || std::fs::read(cluster.data_dir(3).join("metadata.log")).unwrap();
+    let (before, plan) = (log(), recover(&cluster.data_dir(3), &[]).unwrap());
+    assert!(plan.contains("1 partition with no in-sync replica outside those voters: single-0."), "{plan}");
+    assert!(log() == before);
+    recover(&cluster.data_dir(3), &["--execute"]).unwrap();
+    assert!(recover(&cluster.data_dir(3), &["--execute"]).unwrap_err().contains("already the only voter"));
+
+    cluster.restart(3);
+    wait_until(|| try_brokerctl(cluster.node(3), "consume safe", "") == Ok(numbers(1..=10)));
+    for id in [1, 2] {
+        cluster.restart(id);
+        brokerctl(cluster.node(3), &format!("quorum add {id}"), "");
+    }
+    wait_until(|| try_brokerctl(cluster.node(3), "partition elect single --unclean", "").is_ok());
+    brokerctl(cluster.node(3), "cluster --wait 60", "");
+    cluster.kill(3);
+    brokerctl(cluster.node(1), "produce safe", &numbers(11..=20));
+    assert_eq!(brokerctl(cluster.node(1), "consume safe", ""), numbers(1..=20));
+}
+
+#[test]
+fn a_broker_keeps_the_partitions_that_the_recovered_metadata_lacks() {
+    let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
+    let broker = cluster.join(4, &[]);
+    brokerctl(&broker, "topic create early --partitions 1", "");
+    brokerctl(&broker, "produce early", &numbers(1..=10));
+    brokerctl(&broker, "topic create marker", "");
+    wait_until(|| json(&broker, "cluster")["quorum"]["members"][2]["lag"] == 0);
+    cluster.kill(3);
+    wait_until(|| try_brokerctl(&broker, "topic create late --partitions 1", "").is_ok());
+    brokerctl(&broker, "produce late", &numbers(1..=10));
+    let (_, dir) = broker.terminate_keeping_data();
+    let stray = dir.path().join("data/strays/1/late-0/00000000000000000000.log");
+    [1, 2].into_iter().for_each(|id| cluster.kill(id));
+
+    recover(&cluster.data_dir(3), &["--execute"]).unwrap();
+    cluster.restart(3);
+    let broker = cluster.join_in(dir, 4, &[]);
+    brokerctl(&broker, "cluster --wait 60", "");
+    assert_eq!(brokerctl(&broker, "consume early", ""), numbers(1..=10));
+    assert!(try_brokerctl(&broker, "topic describe late", "").is_err());
+    assert!(std::fs::metadata(stray).unwrap().len() > 0);
+}
+
+/// Three voters, of which none runs yet.
+struct Voters {
+    list: String,
+    home: tempfile::TempDir,
+}
+
+impl Voters {
+    fn new() -> Self {
+        let voters: Vec<String> =
+            (1..).zip(free_ports(3)).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
+        let home = tempfile::tempdir().unwrap();
+        std::fs::write(home.path().join("secret"), SECRET).unwrap();
+        Voters { list: voters.join(","), home }
+    }
+
+    fn launch(&self, id: i32, dir: tempfile::TempDir) -> RunningBroker {
+        let mut flags = node_flags(id, &self.list, &self.home.path().join("secret"));
+        flags.extend(SETTINGS.map(|setting| format!("--set={setting}")));
+        RunningBroker::launch_in(dir, &flags.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    fn start(&self, id: i32, dir: tempfile::TempDir) -> RunningBroker {
+        let mut node = self.launch(id, dir);
+        node.wait_until_ready();
+        node
+    }
+}
+
+fn standalone(id: i32) -> RunningBroker {
+    RunningBroker::start(&[&format!("--node-id={id}"), "--set=offsets_topic_num_partitions=3"])
+}
+
+#[test]
+fn a_standalone_node_grows_into_a_cluster_that_survives_it() {
+    let (voters, first) = (Voters::new(), standalone(1));
+    brokerctl(&first, "topic create t --partitions 1", "");
+    brokerctl(&first, "produce t", &numbers(1..=10));
+    brokerctl(&first, "consume t --group g --count 4", "");
+
+    let first = voters.start(1, first.terminate_keeping_data().1);
+    let others =
+        [2, 3].map(|id| voters.start(id, tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()));
+    assert!(brokerctl(&first, "cluster", "").contains("fewer than three voters"));
+    brokerctl(&first, "quorum add 2", "");
+    assert!(try_brokerctl(&first, "cluster --check", "").unwrap_err().1.contains("brokerctl quorum add 3"));
+    brokerctl(&first, "quorum add 3", "");
+    assert_eq!(quorum(&first), (vec![1, 2, 3], vec![]));
+    brokerctl(&first, "partition move t --to 1,2,3", "");
+    wait_until(|| {
+        replica_counts(&first, "__consumer_offsets") == [3; 3]
+            && json(&first, "cluster")["partition_counts"]["moving"] == 0
+    });
+    brokerctl(&first, "cluster --wait 60", "");
+
+    drop(first);
+    wait_until(|| try_brokerctl(&others[0], "consume t --group g --count 6", "") == Ok(numbers(5..=10)));
+}
+
+#[test]
+fn two_standalone_nodes_are_not_merged() {
+    let voters = Voters::new();
+    let [first, second] = [1, 2].map(|id| standalone(id).terminate_keeping_data().1);
+    let _first = voters.start(1, first);
+    let mut second = voters.launch(2, second);
+    wait_until(|| second.has_ended());
+    assert!(!second.ready_file.exists());
+}
