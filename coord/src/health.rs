@@ -258,7 +258,11 @@ impl Observation {
         }
         let PartitionProblems { offline, under_replicated, under_min_isr } = self.partitions;
         for (kind, count, what) in [
-            (ProblemKind::Offline, offline, "offline"),
+            (
+                ProblemKind::Offline,
+                offline,
+                "offline (start their brokers, or see 'brokerctl partition elect --unclean')",
+            ),
             (ProblemKind::UnderReplicated, under_replicated, "under-replicated"),
             (ProblemKind::UnderMinIsr, under_min_isr, "under min.insync.replicas"),
         ] {

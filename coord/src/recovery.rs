@@ -3,7 +3,7 @@
 //! The lost voters may have committed entries that this log lacks. Every counter therefore jumps past anything they can have
 //! reached, so that no epoch or producer id is used twice and other nodes replace their logs with this one.
 
-use uuid::Uuid;
+use uuid::{Builder, Version};
 
 use crate::metadata::{MetadataImage, MetadataRecord, PartitionImage, decode_entry, encode_entry};
 use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
@@ -31,25 +31,40 @@ pub struct Survivor {
     pub members: Members,
     /// The metadata after it.
     pub image: MetadataImage,
+    /// Why the next entry cannot be applied: a leader that was restored from a backup has appended to a history that it did not have.
+    pub conflict: Option<String>,
     term: u64,
 }
 
 impl Survivor {
     /// Replays a log. The error says what is wrong with it.
     pub fn read(log: &Recovered) -> Result<Survivor, String> {
-        let mut image = MetadataImage::new();
-        let entries = log.entries.iter().filter(|entry| entry.kind == EntryKind::Data);
-        let data = log.snapshot.iter().map(|snapshot| &snapshot.data).chain(entries.map(|entry| &entry.data));
-        for data in data.filter(|data| !data.is_empty()) {
-            let records = decode_entry(data).map_err(|error| error.to_string())?;
-            image.replay_all(&records).map_err(|error| error.to_string())?;
-        }
-        let Some(snapshot) = log.snapshot.as_ref().filter(|_| !image.cluster_id().is_nil()) else {
-            return Err("it has no cluster metadata".to_owned());
+        let replay = |image: &mut MetadataImage, data: &[u8]| match data.is_empty() {
+            true => Ok(()),
+            false => {
+                let records = decode_entry(data).map_err(|error| error.to_string())?;
+                image.replay_all(&records).map_err(|error| error.to_string())
+            }
         };
+        let snapshot = log.snapshot.as_ref().ok_or("it is empty")?;
+        let mut image = MetadataImage::new();
+        replay(&mut image, &snapshot.data)?;
+        for (at, entry) in log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data) {
+            // An entry of a newer release is no conflict.
+            if !entry.data.is_empty() {
+                decode_entry(&entry.data).map_err(|error| error.to_string())?;
+            }
+            if let Err(why) = replay(&mut image, &entry.data) {
+                let before = Recovered { entries: log.entries[..at].to_vec(), ..log.clone() };
+                return Ok(Survivor { conflict: Some(why), ..Survivor::read(&before)? });
+            }
+        }
+        if image.cluster_id().is_nil() {
+            return Err("it has no cluster metadata".to_owned());
+        }
         let last = log.entries.last().map_or(snapshot.position, |entry| entry.position);
         let members = log.latest_members().map_err(|error| error.to_string())?;
-        Ok(Survivor { last, members, image, term: log.vote.term.max(last.term) })
+        Ok(Survivor { last, members, image, conflict: None, term: log.vote.term.max(last.term) })
     }
 
     /// The log of a quorum in which `me` is the only voter.
@@ -83,8 +98,10 @@ impl Survivor {
 fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
     match &mut record {
         MetadataRecord::RegisterBroker(broker) => {
-            // A broker that has registered since would look like a restored backup.
-            (broker.fenced, broker.incarnation_id) = (true, Uuid::max());
+            broker.fenced = true;
+            // With its own version, a broker that has registered since would look like a restored backup.
+            let id = Builder::from_bytes(broker.incarnation_id.into_bytes()).with_version(Version::Random);
+            broker.incarnation_id = id.into_uuid();
         }
         MetadataRecord::Topic { partitions, .. } => partitions.iter_mut().for_each(await_election),
         MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
@@ -107,6 +124,8 @@ fn await_election(state: &mut PartitionImage) {
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
     use crate::quorum::journal::LogEntry;
     use crate::quorum::{bootstrap, recover};
@@ -143,6 +162,17 @@ mod tests {
             assert!(after.image.next_producer_id() > before.image.next_producer_id() + 1_000_000);
             before = after;
         }
+    }
+
+    #[test]
+    fn a_log_is_read_up_to_an_entry_that_contradicts_it() {
+        let mut log = log();
+        log.entries.push(LogEntry { position: LogPosition { term: 5, index: 3 }, ..log.entries[0].clone() });
+        let survivor = Survivor::read(&log).unwrap();
+        assert_eq!(
+            (survivor.last.index, survivor.image.topic_count(), survivor.conflict.is_some()),
+            (2, 1, true)
+        );
     }
 
     #[test]

@@ -168,7 +168,9 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
         Ok(Some(FormatVersion(found))) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
         Err(error) if !is_missing => Err(failed(error)),
         // The metadata log has the version, which is raised again before any partition is opened.
-        _ if path.join("metadata.log").exists() => {
+        _ if path.join("metadata.log").exists()
+            || ["shards", "topics"].iter().all(|name| path.join(name).is_dir()) =>
+        {
             tracing::warn!("the file \"{FORMAT_FILE}\" is missing or invalid; rebuilding it");
             write_format(path, FormatVersion::V1).map_err(failed)
         }

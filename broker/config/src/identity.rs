@@ -8,6 +8,8 @@
 //! registration=<number>           (in a cluster)
 //! registration.pending=<number>   (only while a broker registers)
 //! quorum.recoveries=<number>      (after `brokerctl quorum recover`)
+//! strays=<number>                 (only during a start)
+//! stale.logs=1                    (only during a start)
 //! rejoin.as.voter=true            (only while a voter with a new directory rejoins the quorum)
 //! ```
 //!
@@ -42,6 +44,10 @@ pub struct Identity {
     pub pending_registration: u32,
     /// The recoveries of the metadata quorum after which stray partitions have been set aside.
     pub recoveries: u64,
+    /// The directory in `strays/` that a start is filling, or 0.
+    pub strays: u64,
+    /// The partition logs may be from a backup, and a start has yet to act on that.
+    pub has_stale_logs: bool,
 }
 
 impl Identity {
@@ -76,6 +82,7 @@ fn parse(text: &str) -> Result<Identity, String> {
         let invalid = || format!("has an invalid {key}");
         match key {
             "version" => version = Some(value),
+            "cluster.id" if protocol::parse_uuid_text(value).is_none() => return Err(invalid()),
             "cluster.id" => identity.cluster_id = Some(value.to_owned()),
             "directory.id" => identity.directory_id = protocol::parse_uuid_text(value).ok_or_else(invalid)?,
             "node.id" => node_id = value.parse().ok(),
@@ -83,6 +90,8 @@ fn parse(text: &str) -> Result<Identity, String> {
             "registration" => identity.registration = value.parse().map_err(|_| invalid())?,
             "registration.pending" => identity.pending_registration = value.parse().map_err(|_| invalid())?,
             "quorum.recoveries" => identity.recoveries = value.parse().map_err(|_| invalid())?,
+            "strays" => identity.strays = value.parse().map_err(|_| invalid())?,
+            "stale.logs" => identity.has_stale_logs = value != "0",
             _ => {}
         }
     }
@@ -113,6 +122,8 @@ pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
         ("registration", identity.registration.into()),
         ("registration.pending", identity.pending_registration.into()),
         ("quorum.recoveries", identity.recoveries),
+        ("strays", identity.strays),
+        ("stale.logs", identity.has_stale_logs.into()),
     ];
     for (key, number) in numbers.into_iter().filter(|(_, number)| *number > 0) {
         writeln!(file, "{key}={number}")?;
@@ -141,6 +152,8 @@ mod tests {
             registration: 7,
             pending_registration: 8,
             recoveries: 9,
+            strays: 2,
+            has_stale_logs: true,
         };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
             (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::get;
 use crate::harness::{RunningBroker, wait_until};
@@ -50,6 +50,8 @@ fn the_check_the_console_and_the_metrics_agree() {
     wait_until(|| kinds_in_metrics(&cluster).contains(&"no_controller".to_owned()));
     wait_until(|| cluster.node(1).metric("broker_node_excluded") == 1.0);
     assert_eq!(cluster.node(1).http_get("/health/ready").0, 503);
+    let (code, error) = try_brokerctl(&broker, "--timeout 2 cluster --check", "").unwrap_err();
+    assert!(code == 1 && error.contains("the metadata quorum has no leader"), "{error}");
 }
 
 #[test]

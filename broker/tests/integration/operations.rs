@@ -204,9 +204,16 @@ fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
         let broker = cluster.join(4, &[]);
         let id = restore_a_follower(&mut cluster, &broker);
         cluster.restart(id);
-        wait_until(|| cluster.log(id).contains("a voter in the metadata quorum again"));
-        assert_eq!(quorum(&broker).0, [1, 2, 3]);
-        wait_until(|| cluster.node(id).http_get("/health/ready").0 == 200);
+        // Depending on which message reaches it first, it catches up as a voter or as an observer.
+        wait_until(|| {
+            cluster.node(id).metric("kafka_controller_global_topic_count") == 1.0
+                && cluster.node(id).http_get("/health/ready").0 == 200
+                && quorum(&broker).0 == [1, 2, 3]
+        });
+        cluster.kill(id % 3 + 1);
+        wait_until(|| {
+            try_brokerctl(&broker, "topic create with-its-vote --replication-factor 1", "").is_ok()
+        });
     }
 }
 

@@ -42,7 +42,6 @@ fn the_last_of_three_voters_serves_its_records_after_a_recovery_and_gets_new_vot
     assert!(plan.contains("1 partition with no in-sync replica outside those voters: single-0."), "{plan}");
     assert!(log() == before);
     recover(&cluster.data_dir(3), &["--execute"]).unwrap();
-    assert!(recover(&cluster.data_dir(3), &["--execute"]).unwrap_err().contains("already the only voter"));
 
     cluster.restart(3);
     wait_until(|| try_brokerctl(cluster.node(3), "consume safe", "") == Ok(numbers(1..=10)));
@@ -67,9 +66,9 @@ fn a_broker_keeps_the_partitions_that_the_recovered_metadata_lacks() {
     wait_until(|| json(&broker, "cluster")["quorum"]["members"][2]["lag"] == 0);
     cluster.kill(3);
     wait_until(|| try_brokerctl(&broker, "topic create late --partitions 1", "").is_ok());
-    brokerctl(&broker, "produce late", &numbers(1..=10));
-    let (_, dir) = broker.terminate_keeping_data();
-    let stray = dir.path().join("data/strays/1/late-0/00000000000000000000.log");
+    brokerctl(&broker, "produce late", "only in the journal\n");
+    let dir = broker.kill();
+    let strays = dir.path().join("data/strays/1");
     [1, 2].into_iter().for_each(|id| cluster.kill(id));
 
     recover(&cluster.data_dir(3), &["--execute"]).unwrap();
@@ -78,7 +77,60 @@ fn a_broker_keeps_the_partitions_that_the_recovered_metadata_lacks() {
     brokerctl(&broker, "cluster --wait 60", "");
     assert_eq!(brokerctl(&broker, "consume early", ""), numbers(1..=10));
     assert!(try_brokerctl(&broker, "topic describe late", "").is_err());
-    assert!(std::fs::metadata(stray).unwrap().len() > 0);
+    let files = std::fs::read_dir(strays)
+        .unwrap()
+        .flat_map(|entry| std::fs::read_dir(entry.unwrap().path()).unwrap());
+    let kept: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
+    assert!(String::from_utf8_lossy(&kept).contains("only in the journal"));
+}
+
+#[test]
+fn nodes_with_partitions_and_no_metadata_never_found_a_cluster() {
+    let forget = |data: &Path| {
+        ["meta.properties", "metadata.log"].map(|name| std::fs::remove_file(data.join(name)).unwrap())
+    };
+    let alone = standalone(1);
+    brokerctl(&alone, "topic create t", "");
+    brokerctl(&alone, "produce t", "kept\n");
+    let (_, dir) = alone.terminate_keeping_data();
+    forget(&dir.path().join("data"));
+    let mut alone = RunningBroker::launch_at(dir.path(), &["--node-id=1"]);
+    wait_until(|| alone.has_ended());
+    assert!(dir.path().join("data/topics/t-0").exists() && !alone.ready_file.exists());
+
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    brokerctl(cluster.node(1), "topic create t --partitions 1 --replication-factor 3", "");
+    brokerctl(cluster.node(1), "produce t", "kept\n");
+    (1..=3).for_each(|id| assert_eq!(cluster.terminate(id), Some(0)));
+    for id in [1, 2] {
+        forget(&cluster.data_dir(id));
+        cluster.launch(id);
+    }
+    wait_until(|| [1, 2].iter().all(|id| cluster.log(*id).contains("waiting for a voter of their cluster")));
+    recover(&cluster.data_dir(3), &["--execute"]).unwrap();
+    cluster.restart(3);
+    cluster.wait_until_ready(1);
+    wait_until(|| try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|read| read == "kept\n"));
+}
+
+#[test]
+fn a_voter_without_its_identity_rejoins_whoever_wins_the_election() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    // Node 2 falls behind, so that only node 1 can be elected by these two.
+    cluster.kill(2);
+    wait_until(|| try_brokerctl(cluster.node(1), "topic create t --replication-factor 1", "").is_ok());
+    [1, 3].into_iter().for_each(|id| cluster.kill(id));
+    std::fs::remove_file(cluster.data_dir(1).join("meta.properties")).unwrap();
+    let elections =
+        |cluster: &RunningCluster| cluster.log(1).matches("this node is the active controller").count();
+    let before = elections(&cluster);
+    [1, 2].into_iter().for_each(|id| cluster.launch(id));
+    wait_until(|| elections(&cluster) > before);
+    cluster.restart(3);
+    cluster.wait_until_ready(1);
+    wait_until(|| cluster.log(1).contains("a voter in the metadata quorum again"));
 }
 
 /// Three voters, of which none runs yet.
@@ -129,6 +181,7 @@ fn a_standalone_node_grows_into_a_cluster_that_survives_it() {
     brokerctl(&first, "quorum add 3", "");
     assert_eq!(quorum(&first), (vec![1, 2, 3], vec![]));
     brokerctl(&first, "partition move t --to 1,2,3", "");
+    brokerctl(&first, "cluster rebalance --execute", "");
     wait_until(|| {
         replica_counts(&first, "__consumer_offsets") == [3; 3]
             && json(&first, "cluster")["partition_counts"]["moving"] == 0

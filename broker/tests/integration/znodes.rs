@@ -195,3 +195,21 @@ fn a_session_outlives_the_leader_of_the_tree() {
     assert_eq!(get(&mut owner, "/lock", false), Ok("mine".to_owned()));
     create(&mut owner, "/after", "", 0).expect("a majority is there");
 }
+
+#[test]
+fn four_letter_words_describe_the_node_that_is_asked() {
+    let cluster = RunningCluster::start(3, &["zookeeper_listen=127.0.0.1:0"]);
+    let ask = |text: &str, line: &str| {
+        (1..=3).map(|id| word(cluster.node(id), text).contains(line)).collect::<Vec<_>>()
+    };
+    wait_until(|| ask("srvr", "Mode: leader") == [true, false, false]);
+    let mut clients = [1, 1, 2].map(|id| connect(cluster.node(id)));
+    create(&mut clients[0], "/a", "", 0).expect("created");
+    get(&mut clients[2], "/a", true).expect("read");
+    assert_eq!(ask("srvr", "Connections: 2\n"), [true, false, false]);
+    assert_eq!(ask("mntr", "zk_watch_count\t1\n"), [false, true, false]);
+    assert_eq!(ask("conf", "serverId=3\n"), [false, false, true]);
+    wait_until(|| ask("mntr", "zk_synced_followers\t2\n").iter().filter(|leads| **leads).count() == 1);
+    word(cluster.node(2), "srst");
+    assert_eq!(ask("srvr", "Received: 0\n"), [false, true, true]);
+}

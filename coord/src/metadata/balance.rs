@@ -65,6 +65,38 @@ pub fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
     plan.finish()
 }
 
+/// The bytes that each broker may still receive. One that is not listed has no limit.
+#[derive(Debug, Clone, Default)]
+pub struct Room(BTreeMap<i32, u64>);
+
+impl Room {
+    /// Moves leave a tenth of the broker's disk free, or `reserve_bytes` if that is more.
+    pub fn set(&mut self, broker: i32, total_bytes: u64, free_bytes: u64, reserve_bytes: u64) {
+        self.0.insert(broker, free_bytes.saturating_sub(reserve_bytes.max(total_bytes / 10)));
+    }
+
+    /// Whether the broker can take a replica of this size.
+    pub fn fits(&self, broker: i32, bytes: u64) -> bool {
+        self.0.get(&broker).is_none_or(|room| bytes < *room)
+    }
+
+    /// Counts the new replicas among `to`, if all of them fit. Space that a move frees does not count: it may come too late.
+    pub fn take(&mut self, from: &Placed, to: &[i32]) -> bool {
+        let added = || to.iter().filter(|id| !from.replicas.contains(id));
+        let fits = added().all(|id| self.fits(*id, from.bytes));
+        for id in added().filter(|_| fits) {
+            self.0.entry(*id).and_modify(|room| *room -= from.bytes);
+        }
+        fits
+    }
+
+    /// Takes the moves that do not fit out of a plan. Returns how many.
+    pub fn limit(&mut self, before: &[Placed], after: &mut [Placed]) -> usize {
+        let refused = before.iter().zip(after).filter(|(from, to)| !self.take(from, &to.replicas));
+        refused.map(|(from, to)| to.clone_from(from)).count()
+    }
+}
+
 /// The broker that should take over the replica on `from`: one in an unused rack if possible, with the fewest replicas in `loads`.
 pub fn replacement(replicas: &[i32], from: i32, racks: &Racks, loads: &BTreeMap<i32, Load>) -> Option<i32> {
     let candidates = racks.keys().copied().filter(|id| !replicas.contains(id));
@@ -313,6 +345,15 @@ mod tests {
         let loads = loads(&topic("t", 3, 0, |index| vec![[5, 5, 6][index as usize]]), racks.keys().copied());
         assert_eq!(replacement(&[1, 2, 3], 3, &racks, &loads), Some(6));
         assert_eq!(replacement(&[1, 2, 3, 4, 5, 6], 3, &racks, &loads), None);
+    }
+
+    #[test]
+    fn a_small_disk_gets_only_what_leaves_a_tenth_of_it_free() {
+        let before = topic("t", 8, 100, |_| vec![1]);
+        let (mut after, mut room) = (balance(&before, &racks(&[""; 2])), Room::default());
+        room.set(2, 1_000, 350, 0);
+        assert_eq!(room.limit(&before, &mut after), 2);
+        assert_eq!(loads(&after, 1..=2)[&2].bytes, 200);
     }
 
     #[test]

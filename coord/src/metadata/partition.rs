@@ -185,14 +185,15 @@ impl PartitionImage {
         Ok(())
     }
 
-    /// The state with a leader, if there is none and somebody may lead; with `unclean` also somebody who may lack committed records. `None` if
+    /// The state with a leader, if there is none or a damaged one, and somebody else may lead; with `unclean` also somebody who may lack committed records. `None` if
     /// there is nothing to change.
     pub fn elected(&self, rules: &PartitionRules<'_>, unclean: bool) -> Option<PartitionImage> {
-        if self.leader.is_some() {
+        if self.leader.is_some() && !self.damaged_replicas.contains(&self.leader) {
             return None;
         }
         let change = Change { may_be_unclean: unclean, ..self.change() };
-        self.next(change, rules, BrokerId::NONE).filter(|next| next.leader.is_some())
+        self.next(change, rules, BrokerId::NONE)
+            .filter(|next| next.leader.is_some() && next.leader != self.leader)
     }
 
     /// The state in which the first replica leads (preferred election); `None` if it does already or cannot without loss.

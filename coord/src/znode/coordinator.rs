@@ -21,6 +21,7 @@ use super::restore::Restored;
 use super::settings::ZnodeSettings;
 use super::tree::Tree;
 use super::watches::{ConnectionId, Kinds, Watches};
+use super::words::{Packets, Server};
 use crate::coordinator::{Coordinator, Now, do_due};
 use crate::metadata::names::ZNODES_TOPIC;
 use crate::planted::PlantedBug;
@@ -62,6 +63,7 @@ pub(super) struct Session {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) address: SocketAddr,
+    pub(super) server: Server,
     pub(super) who: Identities,
     /// What the identities that it has added take in memory.
     pub(super) identity_bytes: usize,
@@ -128,7 +130,8 @@ pub struct ZnodeCoordinator {
     pub(super) sessions: BTreeMap<i64, Session>,
     pub(super) clients: BTreeMap<ConnectionId, Client>,
     pub(super) received: u64,
-    pub(super) sent: u64,
+    /// For four-letter words.
+    pub(super) packets: BTreeMap<Server, Packets>,
     pub(super) watches: Watches,
     pub(super) outbox: Outbox,
     pub(super) pending: Vec<Pending>,
@@ -194,7 +197,7 @@ impl ZnodeCoordinator {
             sessions: BTreeMap::new(),
             clients: BTreeMap::new(),
             received: 0,
-            sent: 0,
+            packets: BTreeMap::new(),
             watches: Watches::default(),
             outbox: Outbox::default(),
             pending: Vec::new(),
@@ -256,9 +259,9 @@ impl ZnodeCoordinator {
         for pending in std::mem::take(&mut self.pending) {
             if let Some(client) = self.clients.get_mut(&pending.connection) {
                 client.sent += 1;
+                self.packets.entry(client.server).or_default().sent += 1;
                 client.seen_zxid = client.seen_zxid.max(pending.zxid);
             }
-            self.sent += 1;
             let is_early = self.settings.planted.has(PlantedBug::ZnodeAnsweredBeforeCommit);
             let zxid = if is_early { 0 } else { pending.zxid };
             self.outbox.answer(pending.connection, zxid, pending.frame, self.now.monotonic);

@@ -31,6 +31,7 @@ impl ZnodeCoordinator {
         let Some(client) = self.clients.get_mut(&connection) else { return Output::default() };
         client.received += 1;
         self.received += 1;
+        self.packets.entry(client.server).or_default().received += 1;
         let Some(session) = client.session else { return self.connect(connection, frame) };
         let Some(timeout_ms) = self.sessions.get(&session).map(|session| session.timeout_ms) else {
             // It ends, and the client does not know yet.

@@ -57,6 +57,7 @@ impl ZnodeCoordinator {
     pub fn connected(&mut self, connection: ConnectionId, address: SocketAddr, now: Now) {
         let client = Client {
             address: SocketAddr::new(address.ip().to_canonical(), address.port()),
+            server: None,
             who: Identities::new(address.ip()),
             identity_bytes: 0,
             restored: Default::default(),

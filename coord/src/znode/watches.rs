@@ -148,6 +148,18 @@ impl Watches {
         (self.by_path.values().flat_map(BTreeMap::values).map(ones).sum(), self.by_path.len())
     }
 
+    /// The same for some connections.
+    pub fn count_of(&self, counts: impl Fn(ConnectionId) -> bool) -> (usize, usize) {
+        let of_paths = self.by_path.values().map(|watching| {
+            watching
+                .iter()
+                .filter(|(id, _)| counts(**id))
+                .map(|(_, kinds)| kinds.count_ones() as usize)
+                .sum::<usize>()
+        });
+        of_paths.fold((0, 0), |(watches, paths), count| (watches + count, paths + usize::from(count > 0)))
+    }
+
     /// Connections that watch anything, each with its paths.
     pub fn by_connection(&self) -> impl Iterator<Item = (ConnectionId, &BTreeSet<Rc<str>>)> {
         self.by_connection.iter().filter(|(_, paths)| !paths.is_empty()).map(|(id, paths)| (*id, paths))

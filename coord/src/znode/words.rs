@@ -12,40 +12,77 @@ use super::outbox::Latencies;
 pub struct Facts {
     /// Such as `3.9.0-0.2.0, built on 06/25/2026 18:42 GMT`: clients parse both.
     pub version: String,
-    /// `standalone`, `leader` or `follower`.
-    pub mode: String,
+    /// The server that was asked.
+    pub asked: Addressee,
+    /// All servers, those that are up, and those of them that are in sync.
+    pub servers: (usize, usize, usize),
     /// Settings, by the names that ZooKeeper gives them.
     pub settings: Vec<(&'static str, String)>,
     /// What there is to say of the process and its machine.
     pub environment: Vec<(&'static str, String)>,
     /// Bytes that `__znodes` takes on disk.
     pub disk_bytes: u64,
-    /// Open files, and how many there may be.
+}
+
+/// The node that a connection arrived at; `None` for the one that has the tree.
+pub type Server = Option<i32>;
+
+/// The server that a word was sent to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Addressee {
+    /// Only its connections and watches are reported.
+    pub server: Server,
+    /// `standalone`, `leader` or `follower`.
+    pub mode: &'static str,
+    /// Its open files, and how many there may be.
     pub descriptors: (u64, u64),
+    /// How long it has been running.
+    pub uptime_ms: u64,
+}
+
+/// The packets of one server since its last `srst`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Packets {
+    pub received: u64,
+    pub sent: u64,
 }
 
 impl ZnodeCoordinator {
+    /// Notes the server of a new connection.
+    pub fn arrived_at(&mut self, connection: super::ConnectionId, server: Server) {
+        if let Some(client) = self.clients.get_mut(&connection) {
+            client.server = server;
+        }
+    }
+
     /// The answer to a word.
     pub fn word(&mut self, word: Word, facts: &Facts) -> String {
+        let server = facts.asked.server;
         match word {
             Word::Ruok => "imok".to_owned(),
             Word::Isro => "rw".to_owned(),
+            // There is no request tracing, and no digest of the tree.
+            Word::Gtmk | Word::Stmk => "0".to_owned(),
+            Word::Hash => String::new(),
             Word::Srvr => self.server(facts, false),
             Word::Stat => self.server(facts, true),
-            Word::Cons => self.connections(true) + "\n",
+            Word::Cons => self.connections(server, true) + "\n",
             Word::Mntr => self.monitored(facts),
             Word::Conf => lines(&facts.settings),
             Word::Envi => "Environment:\n".to_owned() + &lines(&facts.environment),
             Word::Dirs => format!("datadir_size: {}\nlogdir_size: 0\n", facts.disk_bytes),
             Word::Dump => self.dump(),
             Word::Wchs => {
-                let (watches, paths) = self.watches.count();
-                let connections = self.watches.by_connection().count();
+                let (watches, paths) = self.watches.count_of(|id| self.is_at(server, id));
+                let connections =
+                    self.watches.by_connection().filter(|(id, _)| self.is_at(server, *id)).count();
                 format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
             }
             Word::Wchc => {
                 let mut text = String::new();
-                for (connection, paths) in self.watches.by_connection() {
+                for (connection, paths) in
+                    self.watches.by_connection().filter(|(id, _)| self.is_at(server, *id))
+                {
                     let _ = writeln!(text, "{}", self.session_text(connection));
                     paths.iter().for_each(|path| text += &format!("\t{path}\n"));
                 }
@@ -54,21 +91,39 @@ impl ZnodeCoordinator {
             Word::Wchp => {
                 let mut text = String::new();
                 for (path, connections) in self.watches.by_path() {
-                    let _ = writeln!(text, "{path}");
+                    let mut connections = connections.filter(|id| self.is_at(server, *id)).peekable();
+                    if connections.peek().is_some() {
+                        let _ = writeln!(text, "{path}");
+                    }
                     connections.for_each(|id| text += &format!("\t{}\n", self.session_text(id)));
                 }
                 text
             }
             Word::Srst => {
-                self.outbox.latencies = Latencies::default();
-                (self.received, self.sent) = (0, 0);
+                if server.is_none() {
+                    self.outbox.latencies = Latencies::default();
+                }
+                self.packets.remove(&server);
                 "Server stats reset.\n".to_owned()
             }
             Word::Crst => {
-                self.clients.values_mut().for_each(|client| (client.received, client.sent) = (0, 0));
+                self.clients
+                    .values_mut()
+                    .filter(|client| client.server == server)
+                    .for_each(|client| (client.received, client.sent) = (0, 0));
                 "Connection stats reset.\n".to_owned()
             }
         }
+    }
+
+    fn is_at(&self, server: Server, connection: super::ConnectionId) -> bool {
+        self.clients.get(&connection).is_some_and(|client| client.server == server)
+    }
+
+    /// A server's packets and its number of connections.
+    fn traffic(&self, server: Server) -> (Packets, usize) {
+        let connections = self.clients.values().filter(|client| client.server == server).count();
+        (self.packets.get(&server).copied().unwrap_or_default(), connections)
     }
 
     fn session_text(&self, connection: super::ConnectionId) -> String {
@@ -78,26 +133,30 @@ impl ZnodeCoordinator {
 
     fn server(&self, facts: &Facts, with_clients: bool) -> String {
         let Latencies { min_ms, max_ms, .. } = self.outbox.latencies;
-        let clients =
-            if with_clients { format!("Clients:\n{}\n", self.connections(false)) } else { String::new() };
+        let (packets, connections) = self.traffic(facts.asked.server);
+        let clients = if with_clients {
+            format!("Clients:\n{}\n", self.connections(facts.asked.server, false))
+        } else {
+            String::new()
+        };
         format!(
             "Zookeeper version: {}\n{clients}Latency min/avg/max: {min_ms}/{:.1}/{max_ms}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\n\
              Zxid: 0x{:x}\nMode: {}\nNode count: {}\n",
             facts.version,
             self.outbox.latencies.average_ms(),
-            self.received,
-            self.sent,
-            self.clients.len(),
+            packets.received,
+            packets.sent,
+            connections,
             self.outbox.waiting_connections(),
             self.outbox.committed(),
-            facts.mode,
+            facts.asked.mode,
             self.tree.count(),
         )
     }
 
-    fn connections(&self, with_details: bool) -> String {
+    fn connections(&self, server: Server, with_details: bool) -> String {
         let mut text = String::new();
-        for client in self.clients.values() {
+        for client in self.clients.values().filter(|client| client.server == server) {
             let _ = write!(
                 text,
                 " /{}[{}](queued=0,recved={},sent={}",
@@ -118,23 +177,38 @@ impl ZnodeCoordinator {
     fn monitored(&self, facts: &Facts) -> String {
         let ephemeral: usize = self.sessions.values().map(|session| session.ephemeral.len()).sum();
         let latencies = self.outbox.latencies;
-        let figures = [
+        let Addressee { server, mode, descriptors, uptime_ms } = facts.asked;
+        let (packets, connections) = self.traffic(server);
+        let mut figures = vec![
             ("version", facts.version.clone()),
-            ("server_state", facts.mode.clone()),
+            ("server_state", mode.to_owned()),
             ("avg_latency", format!("{:.1}", latencies.average_ms())),
             ("max_latency", latencies.max_ms.to_string()),
             ("min_latency", latencies.min_ms.to_string()),
-            ("packets_received", self.received.to_string()),
-            ("packets_sent", self.sent.to_string()),
-            ("num_alive_connections", self.clients.len().to_string()),
+            ("packets_received", packets.received.to_string()),
+            ("packets_sent", packets.sent.to_string()),
+            ("num_alive_connections", connections.to_string()),
             ("outstanding_requests", self.outbox.waiting_connections().to_string()),
             ("znode_count", self.tree.count().to_string()),
-            ("watch_count", self.watches.count().0.to_string()),
+            ("watch_count", self.watches.count_of(|id| self.is_at(server, id)).0.to_string()),
             ("ephemerals_count", ephemeral.to_string()),
             ("approximate_data_size", self.tree.data_bytes().to_string()),
-            ("open_file_descriptor_count", facts.descriptors.0.to_string()),
-            ("max_file_descriptor_count", facts.descriptors.1.to_string()),
+            ("open_file_descriptor_count", descriptors.0.to_string()),
+            ("max_file_descriptor_count", descriptors.1.to_string()),
+            ("uptime", uptime_ms.to_string()),
+            ("global_sessions", self.sessions.len().to_string()),
         ];
+        let (all, up, in_sync) = facts.servers;
+        if mode != "standalone" {
+            let state = if mode == "leader" { "leading - broadcast" } else { "following - broadcast" };
+            figures.extend([("peer_state", state.to_owned()), ("quorum_size", all.to_string())]);
+        }
+        if mode == "leader" {
+            figures.extend(
+                [("learners", up), ("synced_followers", in_sync)]
+                    .map(|(name, count)| (name, count.saturating_sub(1).to_string())),
+            );
+        }
         figures.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect()
     }
 

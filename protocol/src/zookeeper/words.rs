@@ -35,6 +35,10 @@ words! {
     Dump = "dump",
     /// The process's surroundings.
     Envi = "envi",
+    /// The trace mask.
+    Gtmk = "gtmk",
+    /// Recent digests of the tree.
+    Hash = "hash",
     /// Whether the server takes writes.
     Isro = "isro",
     /// Figures, one a line, for monitoring.
@@ -47,6 +51,8 @@ words! {
     Srvr = "srvr",
     /// The server and its connections.
     Stat = "stat",
+    /// Sets the trace mask.
+    Stmk = "stmk",
     /// Watches by session.
     Wchc = "wchc",
     /// Watches by path.

@@ -49,8 +49,8 @@ pub trait RecordSource {
     /// The first records of `offsets`, from any replica.
     async fn fetch(&self, offsets: Range<Offset>) -> Fetched;
 
-    /// The same, from a leader that is not damaged.
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched;
+    /// The same, from a leader that is not damaged. `None` if its log ends before `offsets`.
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched>;
 }
 
 impl<D: Disk> ShardStore<D> {
@@ -92,12 +92,36 @@ impl<D: Disk> ShardStore<D> {
                 .find(|(segment, _)| (from..mixed_below).contains(&segment.base_offset));
             let Some((segment, offsets)) = next.filter(|(_, offsets)| !offsets.is_empty()) else { break };
             from = offsets.end;
-            let is_available = matches!(source.fetch_from_leader(offsets).await, Fetched::Records { .. });
+            let Some(fetched) = source.fetch_from_leader(offsets).await else { break };
+            let is_available = matches!(fetched, Fetched::Records { .. });
             if !is_available || !self.rewrite(log, segment.base_offset, source, true).await? {
                 return Ok(());
             }
         }
         self.keep_mixed(&PartitionLog { inner: log.clone() }).await
+    }
+
+    /// Has a compacted log aligned with its leader's, because it has fallen back: other replicas may have removed the tombstones of keys that
+    /// it still has. Does nothing to any other log.
+    ///
+    /// # Errors
+    /// The log cannot be flushed, or the checkpoint cannot be written.
+    pub async fn mark_stale(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
+        let offsets = log.offsets();
+        let is_empty = offsets.log_end_offset == offsets.log_start_offset;
+        if self.format_version() < FormatVersion::V2
+            || !log.config().cleanup_compact
+            || !log.is_replicated()
+            || is_empty
+        {
+            return Ok(());
+        }
+        self.flush().await?;
+        self.checkpoint_log(&log.inner, |state| {
+            let end = state.written_end;
+            state.damage_changed(|damage| damage.mixed_below = end);
+        })
+        .await
     }
 
     /// Accepts a mixed log as it is, because it has become the one that the other replicas follow.
@@ -135,7 +159,7 @@ impl<D: Disk> ShardStore<D> {
         };
         let swapped = async {
             let is_complete = match is_replaced {
-                true => rewrite.copy_leader(source).await?,
+                true => rewrite.copy_leader(&segment, source).await?,
                 false => rewrite.merge(&segment, source).await?,
             };
             if !is_complete {
@@ -327,13 +351,38 @@ impl<'a, D: Disk> Rewrite<'a, D> {
     }
 
     /// Fetches all of the segment's offsets from the leader. False: it does not have them at present.
-    async fn copy_leader(&mut self, source: &impl RecordSource) -> Result<bool, ReadError> {
+    async fn copy_leader(
+        &mut self,
+        segment: &SegmentMeta,
+        source: &impl RecordSource,
+    ) -> Result<bool, ReadError> {
         while !self.rest.is_empty() {
-            let fetched = source.fetch_from_leader(self.rest.clone()).await;
+            let Some(fetched) = source.fetch_from_leader(self.rest.clone()).await else {
+                return self.keep_rest(segment).await;
+            };
             if !self.add_fetched(&fetched, self.rest.clone()).await? {
                 return Ok(false);
             }
         }
+        Ok(true)
+    }
+
+    /// Copies the batches beyond the leader's end. Only replication may remove them: a later leader may have them. False: they are damaged.
+    async fn keep_rest(&mut self, segment: &SegmentMeta) -> Result<bool, ReadError> {
+        let mut local = IntactBatches::open(self.log, segment, segment.base_offset..self.rest.end).await?;
+        loop {
+            match local.next().await? {
+                Stretch::Batches(bytes) => {
+                    let from = self.rest.start.0;
+                    for batch in iter_batches(&bytes).flatten().filter(|batch| batch.base_offset() >= from) {
+                        self.add(&batch).await?;
+                    }
+                }
+                Stretch::Damage(..) => return Ok(false),
+                Stretch::End => break,
+            }
+        }
+        self.skip_to(self.rest.end);
         Ok(true)
     }
 

@@ -75,6 +75,8 @@ pub struct StoreConfig {
     pub read_ahead_bytes: usize,
     /// Data that has been waiting this long in the journal is flushed although nothing asks for room. Milliseconds.
     pub idle_flush_ms: i64,
+    /// Where the start keeps what the journal holds of partitions that are not wanted; without it, that is dropped.
+    pub strays: Option<PathBuf>,
     /// The format version at the start; see [`ShardStore::set_format_version`](crate::ShardStore::set_format_version).
     pub format_version: FormatVersion,
     /// `producer.id.expiration.ms`.
@@ -109,6 +111,7 @@ impl StoreConfig {
             idle_flush_ms: 30_000,
             producer_expiration_ms: 24 * 3_600_000,
             max_producers: 1 << 20,
+            strays: None,
             format_version: FormatVersion::NEWEST,
             opened: WallClockMs(i64::MAX),
             topic_status: Rc::new(|_| TopicStatus::Unknown),

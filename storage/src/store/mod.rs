@@ -55,5 +55,7 @@ pub use config::{
 pub use producers::PRODUCER_STATE_BYTES;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;
-pub use strays::{StrayReport, remove_gone_partitions, set_aside_strays};
+pub use strays::{
+    StrayReport, has_partitions, next_strays, remove_gone_partitions, set_aside_strays, strays_directory,
+};
 pub use unstable::UnstablePartition;

@@ -192,6 +192,8 @@ pub(crate) struct Replay<'a, D: Disk> {
     faults: BTreeMap<LogIndex, String>,
     /// What the journal holds of logs that cannot take it.
     salvage: BTreeMap<LogIndex, Vec<(Offset, Bytes)>>,
+    /// What it holds of partitions that are not wanted, if that is to be kept.
+    strays: BTreeMap<TopicIdPartition, Vec<(Offset, Bytes)>>,
 }
 
 impl<'a, D: Disk> Replay<'a, D> {
@@ -207,6 +209,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             is_damaged: false,
             faults,
             salvage,
+            strays: BTreeMap::new(),
         }
     }
 
@@ -248,6 +251,11 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// none. `last` is the last commit of the shard's own journal.
     pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let waits = self.may_wait();
+        if let Some(target) = &self.shared.config.strays {
+            for (id, batches) in &self.strays {
+                super::strays::write_stray_batches(&self.shared.disk, target, *id, batches).await?;
+            }
+        }
         if self.shared.format_version.get() >= FormatVersion::V2 {
             for (index, why) in std::mem::take(&mut self.faults) {
                 if let Some(log) = self.shared.log(index).filter(|log| log.state.borrow().is_online()) {
@@ -329,6 +337,14 @@ impl<'a, D: Disk> Replay<'a, D> {
         let header = entry.header;
         assert!(header.base_offset <= header.last_offset, "the journal takes no other entry: {header:?}");
         let Some(log) = self.shared.log_by_id(&header.partition) else {
+            // While the number of shards changes, most of them are other shards' partitions.
+            let is_stray = !self.report.is_migrating
+                || self.shared.config.shard == 0
+                    && (self.shared.config.topic_status)(header.partition.topic_id) == TopicStatus::Gone;
+            let is_batch = matches!(header.kind, EntryKind::Batch | EntryKind::BatchAfterGap);
+            if is_stray && is_batch && self.shared.config.strays.is_some() {
+                self.strays.entry(header.partition).or_default().push((header.base_offset, entry.payload));
+            }
             return self.apply_unwanted(&header.partition);
         };
         if self.commit <= log.state.borrow().journal_from {

@@ -70,6 +70,7 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let data_dir = config.data_dir.clone();
         let stored = Layout::read(&disk, &data_dir).await?;
+        let format_version = config.format_version;
         let first = Layout { generation: 0, shards: config.shards };
         let old = stored.unwrap_or(first);
         let is_migrating = old.shards != config.shards;
@@ -95,14 +96,14 @@ impl<D: Disk> ShardStore<D> {
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
         let last = scan.last();
-        let has_lost_checkpoints = config.format_version >= FormatVersion::V2
-            && match checkpoints.were_found {
-                true => checkpoints.covered.is_some_and(|covered| covered < scan.released().0),
-                false => last.0 > 0,
-            };
-        if has_lost_checkpoints {
-            checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
-        }
+        let has_lost = |checkpoints: &Checkpoints, scan: &Scan<D>| {
+            format_version >= FormatVersion::V2
+                && match checkpoints.were_found {
+                    true => checkpoints.covered.is_some_and(|covered| covered < scan.released().0),
+                    false => checkpoints.are_lost || scan.last().0 > 0,
+                }
+        };
+        let mut has_lost_checkpoints = has_lost(&checkpoints, &scan);
         let shard = config.shard;
         let shared = Shared::new(disk.clone(), config, journal, now_ms);
         shared.switches.migrating.set(is_migrating);
@@ -116,14 +117,19 @@ impl<D: Disk> ShardStore<D> {
         if is_migrating {
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
-                let Some(found) = read_old(&disk, &old_dir).await? else { continue };
+                let Some(found) = read_old(&disk, &old_dir, format_version).await? else { continue };
                 if found.has_guard {
                     checkpoint_log.write_guard().await?;
                 }
+                let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
+                has_lost_checkpoints |= has_lost(&found, &old_scan);
                 checkpoints.were_found |= !found.partitions.is_empty();
                 checkpoints.partitions.extend(found.partitions);
-                old_scans.push(Scan::open(disk.clone(), &old_dir.join("journal")).await?);
+                old_scans.push(old_scan);
             }
+        }
+        if has_lost_checkpoints {
+            checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;
         let summary = JournalSummary::of(old_scans.iter().chain([&scan]));
@@ -568,13 +574,22 @@ fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogIn
 }
 
 /// What an old generation's shard has checkpointed; `None` if it never ran.
-async fn read_old<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<Option<Checkpoints>, StorageError> {
+async fn read_old<D: Disk>(
+    disk: &D,
+    dir: &std::path::Path,
+    format: FormatVersion,
+) -> Result<Option<Checkpoints>, StorageError> {
     match disk.list(&dir.join("journal")).await {
         Err(error) if error.is_not_found() => return Ok(None),
         other => other?,
     };
-    // Nothing in the old generation is changed.
-    Ok(Some(CheckpointLog::open(disk, dir, FormatVersion::V1).await?.1))
+    // All shards read the old generation, so none sets a corrupt file aside.
+    match CheckpointLog::open(disk, dir, FormatVersion::V1).await {
+        Err(StorageError::Corrupt { .. }) if format >= FormatVersion::V2 => {
+            Ok(Some(Checkpoints { are_lost: true, ..Checkpoints::default() }))
+        }
+        opened => Ok(Some(opened?.1)),
+    }
 }
 
 async fn remove_stale<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<(), StorageError> {

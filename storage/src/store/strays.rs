@@ -3,9 +3,12 @@
 use crate::{
     disk::Disk,
     error::StorageError,
-    partition::directory::{DELETED_SUFFIX, is_doomed_name, read_metadata, remove_directory},
+    partition::directory::{DELETED_SUFFIX, is_doomed_name, read_metadata, remove_directory, write_file},
+    partition::segment::file_name,
     store::config::TopicStatus,
+    types::{Offset, TopicIdPartition},
 };
+use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
@@ -57,7 +60,44 @@ pub async fn remove_gone_partitions<D: Disk>(
     Ok(report)
 }
 
-/// Moves each partition directory for which `is_held(name, topic id)` is false to `strays/` in the data directory, where nothing deletes it.
+const STRAYS: &str = "strays";
+
+/// Directory `number` of those that hold stray partitions; none for 0.
+pub fn strays_directory(data_dir: &Path, number: u64) -> Option<PathBuf> {
+    (number > 0).then(|| data_dir.join(STRAYS).join(number.to_string()))
+}
+
+/// The number of a new [`strays_directory`].
+///
+/// # Errors
+/// [`StorageError::Disk`].
+pub async fn next_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<u64, StorageError> {
+    let names = directories(disk, &data_dir.join(STRAYS)).await?;
+    Ok(names.iter().filter_map(|name| name.parse::<u32>().ok()).max().map_or(1, |last| u64::from(last) + 1))
+}
+
+/// Whether any partition has a directory.
+///
+/// # Errors
+/// [`StorageError::Disk`].
+pub async fn has_partitions<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, StorageError> {
+    Ok(!directories(disk, &data_dir.join("topics")).await?.is_empty())
+}
+
+/// Other than those that are being deleted.
+async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<String>, StorageError> {
+    let entries = match disk.list(parent).await {
+        Err(error) if error.is_not_found() => Vec::new(),
+        other => other?,
+    };
+    Ok(entries
+        .into_iter()
+        .filter(|entry| entry.is_dir && !is_doomed_name(&entry.name))
+        .map(|entry| entry.name)
+        .collect())
+}
+
+/// Moves each partition directory for which `is_held(name, topic id)` is false to `target`, where nothing deletes it.
 /// Returns the new paths. Call it at start, before [`remove_gone_partitions`].
 ///
 /// # Errors
@@ -65,28 +105,44 @@ pub async fn remove_gone_partitions<D: Disk>(
 pub async fn set_aside_strays<D: Disk>(
     disk: &D,
     data_dir: &Path,
-    generation: u64,
+    target: &Path,
     is_held: impl Fn(&str, Uuid) -> bool,
 ) -> Result<Vec<PathBuf>, StorageError> {
-    let (topics, strays) = (data_dir.join("topics"), data_dir.join("strays"));
-    let target = strays.join(generation.to_string());
-    let entries = match disk.list(&topics).await {
-        Err(error) if error.is_not_found() => return Ok(Vec::new()),
-        other => other?,
-    };
+    let topics = data_dir.join("topics");
     let mut moved = Vec::new();
-    for entry in entries.into_iter().filter(|entry| entry.is_dir && !is_doomed_name(&entry.name)) {
-        let directory = topics.join(&entry.name);
+    for name in directories(disk, &topics).await? {
+        let directory = topics.join(&name);
         // Nothing deletes a directory whose topic id cannot be read.
         let Ok(Some(id)) = read_metadata(disk, &directory).await else { continue };
-        if !is_held(&entry.name, id) {
-            disk.create_dir_all(&target).await?;
-            disk.rename(&directory, &target.join(&entry.name)).await?;
-            moved.push(target.join(&entry.name));
+        if !is_held(&name, id) {
+            disk.create_dir_all(target).await?;
+            disk.rename(&directory, &target.join(&name)).await?;
+            moved.push(target.join(&name));
         }
     }
-    for directory in [&target, &strays, data_dir, &topics].into_iter().filter(|_| !moved.is_empty()) {
+    for directory in
+        [target, &data_dir.join(STRAYS), data_dir, &topics].into_iter().filter(|_| !moved.is_empty())
+    {
         disk.sync_dir(directory).await?;
     }
     Ok(moved)
+}
+
+/// Writes batches from the journal to `<topic id>-<partition>/<base offset>.log` in `target`. The journal knows no topic names.
+pub(super) async fn write_stray_batches<D: Disk>(
+    disk: &D,
+    target: &Path,
+    id: TopicIdPartition,
+    batches: &[(Offset, Bytes)],
+) -> Result<(), StorageError> {
+    let Some((first, _)) = batches.first() else { return Ok(()) };
+    let directory = target.join(format!("{}-{}", protocol::uuid_text(id.topic_id), id.partition));
+    disk.create_dir_all(&directory).await?;
+    let content: Vec<u8> = batches.iter().flat_map(|(_, batch)| batch.iter().copied()).collect();
+    write_file(disk, &directory.join(file_name(*first, "log")), &content).await?;
+    for parent in directory.ancestors().skip(1).take(3) {
+        disk.sync_dir(parent).await?;
+    }
+    tracing::warn!(path = %directory.display(), "set aside records from the journal that belong to no partition of this broker");
+    Ok(())
 }

@@ -34,8 +34,9 @@ impl RecordSource for Peer {
         }
     }
 
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched {
-        self.fetch(offsets).await
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched> {
+        let end = iter_batches(&self.content).flatten().last().map_or(0, |batch| batch.next_offset());
+        if offsets.start.0 >= end { None } else { Some(self.fetch(offsets).await) }
     }
 }
 
@@ -339,4 +340,30 @@ fn checkpoints_that_lose_their_end_after_the_journal_was_released_are_detected()
         disk.corrupt(&path, position as u64, 1);
         assert!(open(&disk).1.damage().is_incomplete, "byte {position}");
     }
+}
+
+#[test]
+fn corrupt_checkpoints_are_noticed_when_the_number_of_shards_changes() {
+    let (disk, _) = killed(&small_store_config(0, 1));
+    disk.corrupt(&disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap(), 0, 1);
+    let run = Run::open(&disk, small_store_config(0, 2), wanted()).unwrap();
+    assert!(run.log(&wanted()[0]).damage().is_incomplete);
+}
+
+#[test]
+fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end() {
+    let (disk, mut peer) = stopped();
+    let all = peer.content.clone();
+    peer.content.truncate(all.len() / BATCHES as usize * 30);
+    let config = storage::LogConfig { cleanup_compact: true, ..small_log_config() };
+    let spec = PartitionSpec {
+        high_watermark: storage::store::HighWatermarkMode::Replicated,
+        ..spec(0, &Rc::new(config))
+    };
+    let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    run.pool.run_until(run.store.mark_stale(&log)).unwrap();
+    assert!(log.damage().is_mixed);
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    assert_eq!((log.is_damaged(), unreadable(&mut run, &log, &all)), (false, vec![]));
 }

@@ -28,6 +28,7 @@ LATENCY = "kafka_network_requestmetrics_totaltimems"
 # For each alert the series that make it fire, without the labels job and instance: name{labels} and values.
 FIRING: dict[str, dict[str, str]] = {
     "BrokerDown": {"up": ZERO},
+    "NodeExcluded": {"broker_node_excluded": ONE},
     "PartitionsDamaged": {'broker_log_offline_partitions{shard="0"}': ONE},
     "DiskFull": {'broker_disk_low_space{shard="0"}': ONE},
     "DiskAlmostFull": {'broker_disk_free_bytes{shard="0"}': f"2000000000+0x{MINUTES}"},
@@ -68,6 +69,7 @@ FIRING: dict[str, dict[str, str]] = {
     "NoActiveController": {f"{CONTROLLER}_active_controller_count": ZERO},
     "PartitionsWithoutLeader": {f"{CONTROLLER}_offline_partitions_count": ONE},
     "TooFewInSync": {f"{REPLICAS}_under_min_isr_partition_count": ONE},
+    "ClusterUnhealthy": {'broker_cluster_problems{kind="voter_silent"}': ONE},
     "UnderReplicated": {f"{REPLICAS}_under_replicated_partitions": ONE},
     "BrokerFenced": {f"{CONTROLLER}_fenced_broker_count": ONE},
     "ReplicasUnsteady": {f"{REPLICAS}_isr_shrinks_total": GROWING},

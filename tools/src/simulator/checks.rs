@@ -48,7 +48,13 @@ impl World {
         let Some(problems) = problems else {
             return Some((None, "there is no active controller".to_owned()));
         };
-        problems.into_iter().next().map(|problem| (None, problem.text))
+        let text = problems.into_iter().next()?.text;
+        let lagging =
+            self.partitions().find(|(_, state)| state.in_sync_replicas.len() < state.replicas.len());
+        let Some((id, state)) = lagging else { return Some((None, text)) };
+        let logs = state.replicas.iter().map(|broker| self.nodes[broker.0 as usize].shard.log(id));
+        let logs: Vec<_> = logs.map(|log| log.map(|log| (log.offsets(), log.damage()))).collect();
+        Some((Some(id), format!("{text}: {state:?} with logs {logs:?}")))
     }
 
     /// What is not available while the node `stopped` is down, although it is replicated.
@@ -86,7 +92,9 @@ impl World {
             if node.shard.log(id).is_some_and(|log| log.offsets().log_start_offset < start) {
                 return Some((*candidate, format!("the deletion of the records below {start}")));
             }
-            if let Some(lacking) = history.lacking(durable, from) {
+            // A repair leaves out deleted records, so a replica that is copied from a repaired one never gets them.
+            let start = node.shard.log(id).map_or(start, |log| log.offsets().log_start_offset);
+            if let Some(lacking) = history.lacking(durable, from.max(start)) {
                 return Some((*candidate, format!("{:?}", lacking.span)));
             }
         }

@@ -285,6 +285,10 @@ impl World {
             self.nodes[node].slow_until_us = 0;
             self.nodes[node].full_until_us = 0;
             self.nodes[node].clock_ahead_ms = 0;
+            // A repair retries without end on a disk that nothing else writes to.
+            if self.nodes[node].shard.is_disk_failing() {
+                self.crash(node);
+            }
             self.start(node);
         }
     }

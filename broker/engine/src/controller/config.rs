@@ -23,6 +23,8 @@ pub struct AutoRebalance {
     pub replace_after: Duration,
     /// No move starts while this many reassignments are ongoing.
     pub moves_max: usize,
+    /// The free space that moves leave on a disk, at least.
+    pub reserve_bytes: u64,
 }
 
 /// Settings that do not change while the node runs.
@@ -109,6 +111,7 @@ impl ControllerConfig {
                 interval: Duration::from_millis(config.auto_replica_rebalance_interval_ms),
                 replace_after: Duration::from_millis(config.auto_replica_replace_after_ms),
                 moves_max: config.auto_replica_rebalance_max_moves as usize,
+                reserve_bytes: config.low_space_bytes.0.saturating_mul(2),
             }),
             internal_topics: internal_topics(config),
             token_expiry_interval: info

@@ -18,6 +18,7 @@ use coord::types::BrokerId;
 use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
 use storage::data_dir::FormatVersion;
+use storage::disk::FileSystemSpace;
 use uuid::Uuid;
 
 use super::{ControllerConfig, ControllerError, ShardMetadata};
@@ -77,6 +78,9 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
 
     /// Raises the format version of the data directory durably, unless it is at least that.
     fn raise_format_version(&self, version: FormatVersion) -> io::Result<()>;
+
+    /// The size of the data directory's file system, if it is known.
+    fn disk_space(&self) -> Option<FileSystemSpace>;
 
     /// Whether the partition logs are lost although the metadata log is intact. A broker keeps both in one directory; the simulator keeps
     /// them on separate disks.

@@ -79,7 +79,10 @@ impl Membership {
 
 /// Registers this broker, however long it takes until somebody can answer; `is_new` says that its disk has nothing of former times. Returns the entry with
 /// which that is committed.
-pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> u64 {
+pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool) -> u64 {
+    if is_new {
+        rejoin::suspect_logs(&**shard);
+    }
     let membership = &shard.metadata().membership;
     membership.incarnation_id.set(rejoin::next_incarnation(&**shard));
     let began_ms = shard.now_ms();
@@ -94,6 +97,13 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, is_new: bool) -> 
                 return index;
             }
             Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => rejoin::remove_former_self(shard).await,
+            Ok((Err(ErrorCode::INVALID_REGISTRATION), _)) if !is_new => {
+                broker_log::warn!(
+                    "the data directory was restored from a backup; its replicas have to catch up before they can lead"
+                );
+                rejoin::suspect_logs(&**shard);
+                is_new = true;
+            }
             Ok((Err(error), _)) => broker_log::warn!(
                 error = error.name(),
                 "the active controller rejected this broker's registration; retrying"

@@ -12,7 +12,7 @@ use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
     broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers, report_replicas,
 };
-use coord::metadata::{Endpoint, InSyncProposal, NodeDirectory, PartitionImage, ReplicaCondition};
+use coord::metadata::{Decision, Endpoint, InSyncProposal, NodeDirectory, PartitionImage, ReplicaCondition};
 use coord::planted::PlantedBug;
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
@@ -133,20 +133,24 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 let registered = self.controller.commit_view(move |view| {
                     let known = view.image.broker(command.id).map(|known| known.incarnation_id);
                     let continues = known.and_then(|known| rejoin::continues(known, command.incarnation_id));
-                    let is_restored = !is_new && continues == Some(false) && !view.planted.has(PlantedBug::RestoreUnnoticed);
+                    let is_restored = !is_new
+                        && continues == Some(false)
+                        && !view.planted.has(PlantedBug::RestoreUnnoticed);
                     // A directory that has lost only its metadata log has a new id, but its partitions are current.
-                    let is_intact = has_data && !is_restored && (!is_other || continues == Some(true));
+                    let is_intact = has_data && (!is_other || continues == Some(true));
                     if is_restored {
-                        broker_log::warn!(broker = command.id.0, "a broker's data directory was restored from a backup; its replicas have to catch up before they can lead");
+                        // It registers again as new, once it has recorded that.
+                        return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
                     }
                     let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
                     // Its epoch is the offset of the first of these records.
                     if let Some(node) = directory {
                         decision.records.extend(note_directory(view.image, node, is_voter)?.records);
                     }
-                    Ok(decision)
+                    Ok(Decision { records: decision.records, reply: Ok(decision.reply) })
                 });
-                told(registered.await)?
+                let (outcome, index) = told(registered.await)?;
+                (outcome.flatten(), index)
             }
         };
         if outcome.0.is_ok() {
@@ -172,9 +176,11 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         known.flatten().is_some_and(|known| known != node.directory)
     }
 
+    /// Whether other voters count on the asker's promises.
     fn is_voter(&self) -> Result<bool, ControllerError> {
         let quorum = self.shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
-        Ok(quorum.members().voters.contains(&self.asker))
+        let voters = quorum.members().voters;
+        Ok(voters.len() > 1 && voters.contains(&self.asker))
     }
 
     /// A controller that is no broker says where it keeps its data, and learns if it does not vote.

@@ -108,16 +108,39 @@ pub(super) fn confirm_incarnation(shard: &impl ControllerHost, incarnation: Uuid
     update_identity(shard, |identity| Identity { registration, pending_registration: 0, ..identity });
 }
 
-/// Whether a broker registers from the state of its directory that it is `known` with. `None` if either id is the random one of an
-/// older release.
+/// Whether a broker registers from the state of its directory that it is `known` with. `None` if the ids do not tell: those of older
+/// releases are random, and one that has been through a recovery may be outdated.
 pub(super) fn continues(known: Uuid, new: Uuid) -> Option<bool> {
-    let has_tokens = [known, new].iter().all(|id| id.get_version() == Some(uuid::Version::Custom));
-    let (known, new) = (known.as_u128() as u32, new.as_u128());
-    has_tokens.then_some(known == (new >> 96) as u32 || known == new as u32)
+    let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
+    let matches =
+        [new.as_u128() >> 96, new.as_u128()].iter().any(|token| *token as u32 == known.as_u128() as u32);
+    (has_tokens(new) && (matches || has_tokens(known))).then_some(matches)
+}
+
+/// The partition logs may be older than what this broker has acknowledged. It stays recorded until all shards have acted on it.
+pub(super) fn suspect_logs(shard: &impl ControllerHost) {
+    update_identity(shard, |identity| Identity { has_stale_logs: true, ..identity });
+}
+
+/// All shards have acted on what the start has found.
+pub(super) fn finish_start(shard: &impl ControllerHost) {
+    if shard
+        .read_identity()
+        .is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs || known.strays > 0))
+    {
+        update_identity(shard, |identity| Identity { has_stale_logs: false, strays: 0, ..identity });
+    }
 }
 
 /// The quorum has a voter with this node's id and another data directory: removes it, unless it is running.
 pub(super) async fn remove_former_self<H: ControllerHost>(shard: &Rc<H>) {
+    // With its metadata log it can win an election, but a leader cannot be removed.
+    if let Some(quorum) =
+        shard.metadata().quorum().filter(|quorum| quorum.leadership().leader == shard.broker_id())
+    {
+        quorum.hand_over();
+        return shard.sleep(RETRY_PAUSE).await;
+    }
     match try_to_remove(shard).await {
         Ok(()) => broker_log::info!("removed this node's former data directory from the metadata quorum"),
         Err(why) => {

@@ -14,6 +14,8 @@ use coord::metadata::{DecideContext, MetadataImage};
 use coord::recovery::recoveries_before;
 use coord::types::BrokerId;
 use futures::future::{Either, select};
+use storage::store::{has_partitions, next_strays, strays_directory};
+use uuid::Uuid;
 
 use super::apply::{self, Stage};
 use super::host::{ControllerHost, fail};
@@ -42,7 +44,6 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
         if let Some(quorum) = shard.metadata().quorum() {
             shard.metadata().applied.enter(Stage::Opening, &quorum);
         }
-        keep_strays(shard, &disk).await?;
         shard.remove_deleted(disk).await?;
         shard.metadata().is_loaded.set(true);
         return Ok(());
@@ -62,16 +63,25 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
     Ok(())
 }
 
-/// The first start after a recovery of the quorum deletes no partition.
-async fn keep_strays<H: ControllerHost>(shard: &Rc<H>, disk: &H::Disk) -> Result<(), Error> {
+/// The first start in a cluster, or after a recovery of its quorum, deletes no partition.
+async fn keep_strays<H: ControllerHost>(
+    shard: &Rc<H>,
+    disk: &H::Disk,
+    mut known: Identity,
+) -> Result<Identity, Error> {
     let recoveries = recoveries_before(shard.metadata().applied.index());
-    let Some(known) = read_identity(shard)?.filter(|known| known.recoveries < recoveries) else {
-        return Ok(());
-    };
     let data_dir = &shard.controller_config().data_dir;
-    let kept = table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), recoveries).await;
-    kept.map_err(|error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}")))?;
-    write_identity(shard, &Identity { recoveries, ..known })
+    let failed = |error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}"));
+    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries < recoveries) {
+        known = Identity { recoveries, strays: next_strays(disk, data_dir).await.map_err(failed)?, ..known };
+        write_identity(shard, &known)?;
+    }
+    if let Some(target) = strays_directory(data_dir, known.strays) {
+        table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), &target)
+            .await
+            .map_err(failed)?;
+    }
+    Ok(known)
 }
 
 /// This shard takes what is published from now on; when all do, publishing begins.
@@ -83,6 +93,7 @@ pub async fn follow<H: ControllerHost>(shard: &Rc<H>) {
         if open == config.shards
             && let Some(quorum) = controller.metadata().quorum()
         {
+            rejoin::finish_start(&**controller);
             controller.metadata().applied.enter(Stage::Open, &quorum);
             if !config.is_standalone() && config.is_broker {
                 controller.spawn(Box::pin(membership::keep_alive(Rc::clone(controller))));
@@ -132,7 +143,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         lost => {
             let why = lost.err().map_or("it is missing or empty".to_owned(), |error| error.to_string());
             rejoin::without_log(shard, &why).await;
-            Journal::start_over(disk, data_dir, shard.broker_id()).await.map_err(broken)?
+            Journal::start_over(disk.clone(), data_dir, shard.broker_id()).await.map_err(broken)?
         }
     };
     // The partitions have survived the metadata log.
@@ -151,7 +162,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     shard.metadata().directory_id.set(known.directory_id);
     let existing = match found.is_new {
         true if has_only_partitions => known.cluster_uuid(),
-        true => rejoin::existing_cluster(shard, &first_voters).await,
+        true => find_cluster(shard, &disk, &first_voters).await?,
         false => None,
     };
     match existing {
@@ -197,7 +208,8 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
-    settle_identity(shard, read_identity(shard)?.unwrap_or(known))?;
+    let known = keep_strays(shard, &disk, read_identity(shard)?.unwrap_or(known)).await?;
+    settle_identity(shard, known)?;
     if shard.controller_config().is_broker {
         shard.spawn(Box::pin(rejoin::regain_vote(Rc::clone(shard))));
     }
@@ -214,6 +226,35 @@ fn run_or_fail<H: ControllerHost>(
             fail(&*failing, &error);
         }
     }));
+}
+
+/// The cluster that a node without a metadata log joins; `None` if it may found one. A directory with partitions never does.
+async fn find_cluster<H: ControllerHost>(
+    shard: &Rc<H>,
+    disk: &H::Disk,
+    voters: &[BrokerId],
+) -> Result<Option<Uuid>, Error> {
+    let data_dir = &shard.controller_config().data_dir;
+    let has_data =
+        has_partitions(disk, data_dir).await.map_err(|error| Error::Unsuitable(error.to_string()))?;
+    if has_data && !has_other_voters(&**shard) {
+        return Err(Error::Unsuitable(format!(
+            "the data directory {} has partitions, but no metadata log ({}); restore the file, or start with an empty data directory",
+            data_dir.display(),
+            journal::FILE
+        )));
+    }
+    let mut existing = rejoin::existing_cluster(shard, voters).await;
+    if existing.is_none() && has_data && !voters.is_empty() {
+        broker_log::warn!(
+            "the data directory has partitions, but no metadata log; waiting for a voter of their cluster"
+        );
+        while existing.is_none() {
+            shard.sleep(shard.controller_config().election_timeout).await;
+            existing = rejoin::existing_cluster(shard, voters).await;
+        }
+    }
+    Ok(existing)
 }
 
 /// Whether the metadata can be fetched from other nodes.
@@ -356,7 +397,7 @@ fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, E
 /// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
 fn with_directory<H: ControllerHost>(shard: &Rc<H>, known: Option<Identity>) -> Result<Identity, Error> {
     let node_id = shard.broker_id().0;
-    let known = known.unwrap_or(Identity { node_id, ..Identity::default() });
+    let known = known.unwrap_or(Identity { node_id, has_stale_logs: true, ..Identity::default() });
     if !known.directory_id.is_nil() {
         return Ok(known);
     }

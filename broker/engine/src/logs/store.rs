@@ -31,7 +31,11 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     let unusable = |error: StorageError| {
         Error::Unsuitable(format!("shard {}: cannot open logs: {error}", shard.shard_id()))
     };
-    let config = store_config(shard);
+    let data_dir = shard.info().data_dir();
+    let identity = broker_config::identity::read(data_dir)
+        .map_err(|source| Error::DataDir { path: data_dir.into(), source })?;
+    let strays = identity.and_then(|identity| storage::store::strays_directory(data_dir, identity.strays));
+    let config = StoreConfig { strays, ..store_config(shard) };
     let wanted = table::wanted(shard, &shard.image());
     let began = std::time::Instant::now();
     let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;

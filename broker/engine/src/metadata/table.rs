@@ -38,20 +38,20 @@ pub async fn remove_deleted(
     Ok(())
 }
 
-/// After the quorum's recovery number `recoveries`, keeps the partitions that `image` does not give to `me`: the entries that did may be lost.
+/// Moves the partitions that `image` does not give to `me` to `target`: the entries that did may be lost.
 pub async fn set_aside_strays(
     disk: &impl Disk,
     data_dir: &Path,
     image: &MetadataImage,
     me: BrokerId,
-    recoveries: u64,
+    target: &Path,
 ) -> Result<(), StorageError> {
     let is_held = |name: &str, topic_id| {
         image.topic_by_id(topic_id).is_some()
             && partition_named(image, name).is_some_and(|state| state.replicas.contains(&me))
     };
-    for path in storage::store::set_aside_strays(disk, data_dir, recoveries, is_held).await? {
-        broker_log::warn!(path = %path.display(), "set aside a partition that the recovered metadata does not assign to this broker");
+    for path in storage::store::set_aside_strays(disk, data_dir, target, is_held).await? {
+        broker_log::warn!(path = %path.display(), "set aside a partition that the metadata does not assign to this broker");
     }
     Ok(())
 }

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::balance::{Placed, Plan};
-use coord::metadata::decide::{Move, is_settled, placement, racks, replace_replicas, start_moves};
+use coord::metadata::balance::{Placed, Plan, Racks, Room};
+use coord::metadata::decide::{
+    Move, cancel_moves, is_settled, placement, racks, replace_replicas, start_moves,
+};
 use coord::types::BrokerId;
 use storage::MonotonicMs;
 
-use super::sizes;
+use super::sizes::{self, Sizes};
 use crate::controller::{AutoRebalance, Controller, ControllerHost, millis};
 
 const LOGGER: &str = "broker::repair::balance";
@@ -26,6 +28,7 @@ const PLANNING_PAUSE: Duration = Duration::from_millis(1);
 struct Balancer {
     /// When each fenced broker was first seen so, with its epoch.
     fenced_since: BTreeMap<(BrokerId, i64), MonotonicMs>,
+    usage: Option<(Sizes, Room)>,
     planned: VecDeque<Move>,
     next_plan_ms: MonotonicMs,
 }
@@ -53,7 +56,7 @@ impl Balancer {
         controller: &Controller<H>,
         settings: AutoRebalance,
     ) -> Option<()> {
-        let (fenced, full): (Vec<_>, _) = controller.look(|image, sessions| {
+        let (fenced, full): (Vec<_>, BTreeSet<BrokerId>) = controller.look(|image, sessions| {
             let fenced = image.brokers().filter(|broker| broker.fenced);
             (fenced.map(|broker| (broker.id, broker.broker_epoch)).collect(), sessions.full().clone())
         })?;
@@ -63,21 +66,51 @@ impl Balancer {
         let dead =
             self.fenced_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
         let dead: BTreeSet<BrokerId> = dead.map(|((id, _), _)| *id).collect();
+        if !full.is_empty()
+            && let (partitions @ 1.., _) =
+                controller.commit_view(|view| Ok(cancel_moves(view, &full))).await.ok()?
+        {
+            broker_log::warn!(partitions, "canceled reassignments to brokers whose disks are full");
+        }
+        // Sizes are measured while nothing is being copied, and the moves that start are then deducted from the room.
+        let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
+        let racks = controller.look(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
+        if let Some(racks) = &racks {
+            self.next_plan_ms = now_ms + millis(settings.interval);
+            self.usage = sizes::collect(
+                shard,
+                &racks.keys().copied().map(BrokerId).collect::<Vec<_>>(),
+                settings.reserve_bytes,
+            )
+            .await;
+        }
+        let (sizes, room) = self.usage.as_mut()?;
+        full.iter().for_each(|id| room.set(id.0, 0, 0, 0));
         if !dead.is_empty() {
-            let replaced =
-                controller.commit_view(|view| Ok(replace_replicas(view, &dead, &full, settings.moves_max)));
+            let size = |topic: &str, partition| sizes.of(topic, partition);
+            let replaced = controller
+                .commit_view(|view| Ok(replace_replicas(view, &dead, room, size, settings.moves_max)));
             if let (partitions @ 1.., _) = replaced.await.ok()? {
-                broker_log::warn!(brokers = ?dead.iter().map(|id| id.0).collect::<Vec<_>>(), partitions, "replacing replicas of brokers that have been down for auto_replica_replace_after_ms");
+                let brokers: Vec<i32> = dead.iter().map(|id| id.0).collect();
+                broker_log::warn!(
+                    ?brokers,
+                    partitions,
+                    "replacing replicas of brokers that have been down for auto_replica_replace_after_ms"
+                );
+                self.planned.clear();
+                return Some(());
             }
         }
-        // A broker that restarts keeps its replicas, and one with a full disk can take none.
+        // A broker that restarts keeps its replicas.
         if dead.len() < self.fenced_since.len() || !full.is_empty() {
             self.planned.clear();
             return None;
         }
-        if self.planned.is_empty() && now_ms >= self.next_plan_ms {
-            self.next_plan_ms = now_ms + millis(settings.interval);
-            self.planned = plan(shard, controller).await?;
+        if let Some(racks) = &racks {
+            let mut placed = controller.look(|image, _| placement(image))?;
+            placed.retain(|placed| placed.replicas.iter().all(|id| racks.contains_key(id)));
+            placed.iter_mut().for_each(|placed| placed.bytes = sizes.of(&placed.topic, placed.partition));
+            self.planned = plan(&**shard, placed, racks, room).await;
         }
         if !self.planned.is_empty() {
             let started =
@@ -88,24 +121,22 @@ impl Balancer {
     }
 }
 
-async fn plan<H: ControllerHost>(shard: &Rc<H>, controller: &Controller<H>) -> Option<VecDeque<Move>> {
-    let racks = controller.look(|image, _| is_settled(image).then(|| racks(image)))??;
-    let sizes = sizes::collect(shard, &racks.keys().copied().map(BrokerId).collect::<Vec<_>>()).await?;
-    let mut before = controller.look(|image, _| placement(image))?;
-    before.retain(|placed| placed.replicas.iter().all(|id| racks.contains_key(id)));
-    for placed in &mut before {
-        let size = sizes.get(&*placed.topic).and_then(|topic| topic.get(&placed.partition));
-        placed.bytes = size.copied().unwrap_or_default();
-    }
-    let mut plan = Plan::new(&before, &racks);
+async fn plan(
+    shard: &impl ControllerHost,
+    before: Vec<Placed>,
+    racks: &Racks,
+    room: &mut Room,
+) -> VecDeque<Move> {
+    let mut plan = Plan::new(&before, racks);
     while (0..STEPS_AT_ONCE).all(|_| plan.step()) {
         shard.sleep(PLANNING_PAUSE).await;
     }
-    let changes = before.into_iter().zip(plan.finish()).filter(|(from, to)| from != to);
-    let moves: VecDeque<Move> =
-        changes.map(|(from, Placed { replicas: to, .. })| Move { from, to }).collect();
+    let mut after = plan.finish();
+    let without_room = room.limit(&before, &mut after);
+    let changes = before.into_iter().zip(after).filter(|(from, to)| from != to);
+    let moves: VecDeque<Move> = changes.map(|(from, to)| Move { from, to: to.replicas }).collect();
     if !moves.is_empty() {
-        broker_log::info!(partitions = moves.len(), "rebalancing replicas");
+        broker_log::info!(partitions = moves.len(), without_room, "rebalancing replicas");
     }
-    Some(moves)
+    moves
 }

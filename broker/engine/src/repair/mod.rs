@@ -29,6 +29,10 @@ pub use accept::{Loss, accept_loss};
 pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     if !shard.controller_config().is_standalone() {
         peers::serve(shard);
+        if let Err(error) = mark_stale_logs(&**shard).await {
+            shard.fail(format!("cannot prepare restored partitions for repair: {error}"));
+            return std::future::pending().await;
+        }
         report::at_startup(shard).await;
         if let Some(settings) =
             shard.controller_config().auto_rebalance.filter(|_| shard.shard_id() == CONTROLLER_SHARD)
@@ -38,6 +42,17 @@ pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     }
     shard.spawn(Box::pin(report::run(Rc::clone(shard))));
     shard.spawn(Box::pin(restore::run(Rc::clone(shard))));
+}
+
+/// After a restore from a backup.
+async fn mark_stale_logs(shard: &impl ControllerHost) -> Result<(), Box<dyn std::error::Error>> {
+    if shard.read_identity()?.is_some_and(|identity| identity.has_stale_logs) {
+        let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
+        for log in logs.filter(|log| log.offline_reason().is_none()) {
+            shard.store().mark_stale(&log).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The partition's state in the shard's metadata.

@@ -46,8 +46,9 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         self.silent.borrow().union(&self.failed.borrow()).copied().collect()
     }
 
-    async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Fetched {
-        let unavailable = Fetched::Unavailable { until: offsets.end };
+    /// `None` if the peer is asked as the leader, and its log ends before `offsets`.
+    async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Option<Fetched> {
+        let unavailable = Some(Fetched::Unavailable { until: offsets.end });
         if self.silent.borrow().contains(&peer) {
             return unavailable;
         }
@@ -68,9 +69,12 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
                     Some(Records::Borrowed(bytes)) => frame.slice_ref(bytes),
                     _ => Bytes::new(),
                 };
-                Fetched::Records { batches, next_offset }
+                Some(Fetched::Records { batches, next_offset })
             }
-            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => Fetched::Unavailable { until: next_offset },
+            ErrorCode::OFFSET_OUT_OF_RANGE if from_leader && response.is_intact_leader => None,
+            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => {
+                Some(Fetched::Unavailable { until: next_offset })
+            }
             _ => {
                 self.failed.borrow_mut().insert(peer);
                 unavailable
@@ -111,7 +115,7 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
         peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
         let mut gap = None;
         for peer in peers {
-            match self.ask(*peer, &offsets, false).await {
+            match self.ask(*peer, &offsets, false).await.unwrap_or(Fetched::Unavailable { until }) {
                 Fetched::Unavailable { until: theirs } => until = until.min(theirs),
                 // Without compaction a gap is a loss that this replica has accepted, and another one may not share.
                 records if !self.log.config().cleanup_compact && begins_with_gap(&records, offsets.start) => {
@@ -123,11 +127,11 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
         gap.unwrap_or(Fetched::Unavailable { until })
     }
 
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Fetched {
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched> {
         let leader = state_of(&**self.shard, self.log.id()).map(|state| state.leader);
         match leader.filter(|leader| leader.is_some() && *leader != self.shard.broker_id()) {
             Some(leader) => self.ask(leader, &offsets, true).await,
-            None => Fetched::Unavailable { until: offsets.end },
+            None => Some(Fetched::Unavailable { until: offsets.end }),
         }
     }
 }
@@ -188,6 +192,11 @@ async fn read(
     let Some(log) = shard.store().partition(&id) else {
         return refusal(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
     };
+    let is_intact_leader =
+        || state_of(shard, id).is_some_and(|state| state.leader == shard.broker_id()) && !log.is_damaged();
+    if offsets.start >= log.offsets().log_end_offset {
+        return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..lacks(offsets.end) };
+    }
     let truncations = log.truncations();
     // Only a later batch shows that there is a gap up to the end of `offsets`.
     let upper = log.offsets().durable_end_offset;
@@ -222,7 +231,7 @@ async fn read(
         next_offset: next_offset.0,
         leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
         is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,
-        is_intact_leader: state.is_some_and(|state| state.leader == me) && !log.is_damaged(),
+        is_intact_leader: is_intact_leader(),
         records: Some(Records::from(bytes.slice(..length))),
         ..Default::default()
     }

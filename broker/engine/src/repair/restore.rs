@@ -75,6 +75,7 @@ async fn restore<H: ControllerHost>(
         && !state.in_sync_replicas.contains(&me)
         && !state.eligible_leader_replicas.contains(&me);
     if damage.is_incomplete && follows {
+        store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;
     }
     if log.damage() != before {

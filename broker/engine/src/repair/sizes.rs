@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use broker_transport::cluster::Purpose;
 use bytes::Bytes;
+use coord::metadata::balance::Room;
 use coord::types::BrokerId;
 use protocol::frame::encode_response;
 use protocol::messages::describe_log_dirs::{
@@ -16,15 +17,28 @@ use protocol::messages::describe_log_dirs::{
 use crate::controller::ControllerHost;
 use crate::links::asking::{AskedNodes, request_frame, response_in};
 
-const VERSION: i16 = 2;
+const VERSION: i16 = 4;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes by topic and partition.
-pub(super) type Sizes = BTreeMap<String, BTreeMap<i32, u64>>;
+/// The size of each partition's largest replica.
+#[derive(Default)]
+pub(super) struct Sizes(BTreeMap<String, BTreeMap<i32, u64>>);
 
-/// The largest replica of each partition on `brokers`. `None` if one of them does not answer.
-pub(super) async fn collect<H: ControllerHost>(shard: &Rc<H>, brokers: &[BrokerId]) -> Option<Sizes> {
-    let (links, mut sizes) = (AskedNodes::new(Purpose::Repair), Sizes::new());
+impl Sizes {
+    /// In bytes; 0 if it is unknown.
+    pub fn of(&self, topic: &str, partition: i32) -> u64 {
+        self.0.get(topic).and_then(|topic| topic.get(&partition)).copied().unwrap_or_default()
+    }
+}
+
+/// What `brokers` hold, and have room for. `None` if one of them does not answer.
+pub(super) async fn collect<H: ControllerHost>(
+    shard: &Rc<H>,
+    brokers: &[BrokerId],
+    reserve_bytes: u64,
+) -> Option<(Sizes, Room)> {
+    let (links, mut sizes) = (AskedNodes::new(Purpose::Repair), Sizes::default());
+    let mut room = Room::default();
     let request =
         request_frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, VERSION).ok()?;
     for broker in brokers {
@@ -37,15 +51,20 @@ pub(super) async fn collect<H: ControllerHost>(shard: &Rc<H>, brokers: &[BrokerI
         links.close();
         let frame = frame?;
         let response: DescribeLogDirsResponse<'_> = response_in(&frame, VERSION).ok()?;
+        for result in &response.results {
+            if let (Ok(total), Ok(free)) = (result.total_bytes.try_into(), result.usable_bytes.try_into()) {
+                room.set(broker.0, total, free, reserve_bytes);
+            }
+        }
         for topic in response.results.iter().flat_map(|result| &result.topics) {
-            let of_topic = sizes.entry(topic.name.to_string()).or_default();
+            let of_topic = sizes.0.entry(topic.name.to_string()).or_default();
             for partition in &topic.partitions {
                 let known = of_topic.entry(partition.partition_index).or_default();
                 *known = partition.partition_size.unsigned_abs().max(*known);
             }
         }
     }
-    Some(sizes)
+    Some((sizes, room))
 }
 
 /// This broker's response. All shards must have opened their logs.
@@ -64,7 +83,16 @@ pub(super) async fn describe<H: ControllerHost>(shard: &Rc<H>) -> Option<Bytes> 
         let name = image.topic_by_id(id)?.name.as_ref().into();
         Some(DescribeLogDirsTopic { name, partitions, ..Default::default() })
     });
-    let results = vec![DescribeLogDirsResult { topics: topics.collect(), ..Default::default() }];
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let (total_bytes, usable_bytes) = shard
+        .disk_space()
+        .map_or((-1, -1), |space| (signed(space.total_bytes), signed(space.available_bytes)));
+    let results = vec![DescribeLogDirsResult {
+        topics: topics.collect(),
+        total_bytes,
+        usable_bytes,
+        ..Default::default()
+    }];
     let response = DescribeLogDirsResponse { results, ..Default::default() };
     Some(encode_response(0, &response, VERSION).ok()?.concat().into())
 }

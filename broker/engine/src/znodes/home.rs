@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coord::types::LeaderEpoch;
+use coord::znode::words::{Addressee, Server};
 use coord::znode::{ConnectionId, Delivery, Output, ZnodeCoordinator};
 use futures::FutureExt;
 use protocol::zookeeper::{ErrorCode, LENGTH_BYTES, Word};
@@ -41,13 +42,13 @@ pub struct Home {
 #[derive(Debug)]
 pub enum Incoming {
     /// It is new.
-    Connected(SocketAddr),
+    Connected(SocketAddr, Server),
     /// Whole frames, each with its length.
     Frames(Bytes),
     /// It is gone.
     Gone,
-    /// It wants to know something and no more. With it comes what the server is that was asked: `standalone`, `leader`, `follower`.
-    Word(Word, &'static str),
+    /// It wants to know something and no more.
+    Word(Word, Addressee),
 }
 
 /// Takes what comes from a connection. One that the tree does not know, because it was here in another leader's time, is ended.
@@ -59,7 +60,7 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
         let mut state = partition.state.borrow_mut();
         let home = &host.znodes().home;
         match &incoming {
-            Incoming::Connected(_) => {
+            Incoming::Connected(..) => {
                 home.epoch.set(Some(partition.leader_epoch));
                 home.connected.borrow_mut().insert(connection);
             }
@@ -78,8 +79,9 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
         };
         home.is_in_turn.set(true);
         match incoming {
-            Incoming::Connected(address) => {
+            Incoming::Connected(address, server) => {
                 coordinator.connected(connection, address, host.now());
+                coordinator.arrived_at(connection, server);
             }
             Incoming::Frames(frames) => {
                 each_frame(&frames, |frame| {
@@ -89,8 +91,8 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
                 });
             }
             Incoming::Gone => coordinator.disconnected(connection),
-            Incoming::Word(word, mode) => {
-                let bytes = coordinator.word(word, &host.facts(mode)).into_bytes();
+            Incoming::Word(word, asked) => {
+                let bytes = coordinator.word(word, &host.facts(asked)).into_bytes();
                 host.hand_out(connection, Delivery { bytes, answers: 1, is_end: true });
             }
         }
@@ -108,8 +110,9 @@ fn take_later<H: ZnodeHost>(
 ) {
     let later = |news: News<ZnodeCoordinator>| tell(host, Rc::clone(partition), news);
     match incoming {
-        Incoming::Connected(address) => later(Box::new(move |tree, now| {
+        Incoming::Connected(address, server) => later(Box::new(move |tree, now| {
             tree.connected(connection, address, now);
+            tree.arrived_at(connection, server);
             Output::default()
         })),
         Incoming::Frames(frames) => each_frame(&frames, |frame| {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use coord::znode::words::Facts;
+use coord::znode::words::{Addressee, Facts};
 use coord::znode::{Asked, ConnectionId, Delivery, ZnodeCoordinator};
 
 use super::Znodes;
@@ -17,7 +17,7 @@ pub trait ZnodeHost: CoordinatorHost<ZnodeCoordinator> {
     fn hand_out(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery);
 
     /// What there is to say of this server, which is `mode`.
-    fn facts(&self, mode: &str) -> Facts;
+    fn facts(&self, asked: Addressee) -> Facts;
 
     /// Has the cluster do what a client has asked for through znodes, and brings the answer back with [`super::home::answered`].
     fn ask_cluster(self: &Rc<Self>, connection: ConnectionId, asked: Asked);

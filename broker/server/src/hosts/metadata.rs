@@ -27,7 +27,7 @@ use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
 use storage::LogConfig;
 use storage::data_dir::{self, FormatVersion};
-use storage::disk::DirectDisk;
+use storage::disk::{DirectDisk, FileSystemSpace, file_system_space};
 use storage::store::CommitEvent;
 use uuid::Uuid;
 
@@ -110,6 +110,10 @@ impl ControllerHost for Shard {
 
     fn write_identity(&self, identity: &Identity) -> io::Result<()> {
         identity::write(self.broker.data_dir(), identity)
+    }
+
+    fn disk_space(&self) -> Option<FileSystemSpace> {
+        file_system_space(self.broker.data_dir()).ok()
     }
 
     fn raise_format_version(&self, version: FormatVersion) -> io::Result<()> {

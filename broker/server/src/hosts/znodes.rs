@@ -9,7 +9,7 @@ use broker_engine::znodes::{ZnodeHost, Znodes, home};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use coord::coordinator::Now;
-use coord::znode::words::Facts;
+use coord::znode::words::{Addressee, Facts};
 use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord};
 
 use crate::shard::Shard;
@@ -40,8 +40,8 @@ impl ZnodeHost for Shard {
         });
     }
 
-    fn facts(&self, mode: &str) -> Facts {
-        words::facts(self, mode)
+    fn facts(&self, asked: Addressee) -> Facts {
+        words::facts(self, asked)
     }
 }
 

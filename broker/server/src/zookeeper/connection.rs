@@ -241,7 +241,7 @@ async fn connect(
         Some(Place::There(node)) => Upstream::Node(relay::to(shard, node).await.ok_or(End::NoTree)?),
         None => return Err(End::NoTree),
     };
-    upstream.tell(shard, id, Incoming::Connected(peer));
+    upstream.tell(shard, id, Incoming::Connected(peer, None));
     Ok(upstream)
 }
 

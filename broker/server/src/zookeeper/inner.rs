@@ -66,7 +66,7 @@ pub async fn ask(
         hearing.more.wake();
     };
     shard.znodes.fronts.open(id, Sink::Relay(Rc::new(take)));
-    upstream.tell(shard, id, Incoming::Connected(peer));
+    upstream.tell(shard, id, Incoming::Connected(peer, None));
     let expected = requests.count as usize;
     requests.add(&Request::Close);
     let new = ConnectRequest {

@@ -25,6 +25,7 @@ use broker_runtime as runtime;
 use broker_transport::cluster::{Link, Purpose};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::types::BrokerId;
+use coord::znode::words::{Addressee, Server};
 use coord::znode::{ConnectionId, Delivery};
 use protocol::zookeeper::Word;
 
@@ -56,7 +57,7 @@ impl Upward {
     /// Passes on what comes from the connection.
     pub fn tell(&self, connection: ConnectionId, incoming: Incoming) {
         let (kind, content) = match incoming {
-            Incoming::Connected(address) => {
+            Incoming::Connected(address, _) => {
                 self.line.connections.borrow_mut().insert(connection);
                 (CONNECTED, Bytes::from(address.to_string()))
             }
@@ -65,9 +66,9 @@ impl Upward {
                 self.line.connections.borrow_mut().remove(&connection);
                 (GONE, Bytes::new())
             }
-            Incoming::Word(word, mode) => {
+            Incoming::Word(word, Addressee { mode, descriptors: (open, most), uptime_ms, .. }) => {
                 self.line.connections.borrow_mut().insert(connection);
-                (WORD, Bytes::from(format!("{}{mode}", word.text())))
+                (WORD, Bytes::from(format!("{}{mode} {open} {most} {uptime_ms}", word.text())))
             }
         };
         let mut head = BytesMut::with_capacity(9);
@@ -132,6 +133,7 @@ pub fn serve(shard: &Rc<Shard>) {
 
 /// Clients of another node, as connections of this shard.
 async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
+    let server = Some(link.peer().0);
     let line = Line::new(link);
     let mut clients: BTreeMap<u64, (ConnectionId, Upstream)> = BTreeMap::new();
     while let Ok(mut frame) = line.link.recv().await {
@@ -139,13 +141,13 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
         let incoming = match kind {
             CONNECTED => {
                 match std::str::from_utf8(&frame).ok().and_then(|text| text.parse::<SocketAddr>().ok()) {
-                    Some(address) => Incoming::Connected(address),
+                    Some(address) => Incoming::Connected(address, server),
                     None => break,
                 }
             }
             FRAMES => Incoming::Frames(frame),
             GONE => Incoming::Gone,
-            WORD => match word(&frame) {
+            WORD => match word(&frame, server) {
                 Some(incoming) => incoming,
                 None => break,
             },
@@ -153,7 +155,7 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
             _ => break,
         };
         let is_gone = matches!(incoming, Incoming::Gone);
-        if matches!(incoming, Incoming::Connected(_) | Incoming::Word(..)) {
+        if matches!(incoming, Incoming::Connected(..) | Incoming::Word(..)) {
             let Some(Place::Here(owner)) = locate::place(&shard) else {
                 tell(&line, theirs, Delivery { is_end: true, ..Delivery::default() });
                 continue;
@@ -182,9 +184,16 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
     }
 }
 
-fn word(frame: &[u8]) -> Option<Incoming> {
-    let (word, mode) = frame.split_first_chunk()?;
-    Some(Incoming::Word(Word::parse(*word)?, if mode == b"leader" { "leader" } else { "follower" }))
+/// The word and its mode, and then numbers that release 0.2.0 does not send.
+fn word(frame: &[u8], server: Server) -> Option<Incoming> {
+    let (word, rest) = frame.split_first_chunk()?;
+    let mut numbers = std::str::from_utf8(rest).ok()?.split(' ').skip(1);
+    let [open, most, uptime_ms] =
+        [(); 3].map(|()| numbers.next().and_then(|text| text.parse().ok()).unwrap_or_default());
+    Some(Incoming::Word(
+        Word::parse(*word)?,
+        Addressee { server, mode: "follower", descriptors: (open, most), uptime_ms },
+    ))
 }
 
 fn sink(line: Weak<Line>, theirs: u64) -> Rc<dyn Fn(Delivery)> {

@@ -7,7 +7,7 @@ use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_engine::znodes::front::Front;
 use broker_engine::znodes::home::Incoming;
 use broker_runtime::limits;
-use coord::znode::words::Facts;
+use coord::znode::words::{Addressee, Facts};
 use coord::znode::{ConnectionId, Delivery, ZnodeCoordinator};
 use protocol::zookeeper::Word;
 use time::OffsetDateTime;
@@ -33,7 +33,7 @@ fn version() -> String {
 }
 
 /// What this server says of itself.
-pub fn facts(shard: &Shard, mode: &str) -> Facts {
+pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
     let config = shard.config();
     let settings = znode_settings(config);
     let port = shard.broker.zookeeper_address.get().map_or(0, |address| address.port());
@@ -42,9 +42,15 @@ pub fn facts(shard: &Shard, mode: &str) -> Facts {
     let sizes = shard.store.get().map(|store| store.sizes().into_iter());
     let of_tree =
         sizes.into_iter().flatten().filter(|(id, _)| Some(id.topic_id) == topic.map(|topic| topic.id));
+    let image = shard.image();
+    let up = || image.brokers().filter(|broker| !broker.fenced);
+    let state = topic.and_then(|topic| image.topic_by_id(topic.id)?.partitions.first());
+    let lags =
+        |id| state.is_some_and(|state| state.replicas.contains(&id) && !state.in_sync_replicas.contains(&id));
     Facts {
         version: version(),
-        mode: mode.to_owned(),
+        asked,
+        servers: (image.brokers().len(), up().count(), up().filter(|broker| !lags(broker.id)).count()),
         settings: vec![
             ("clientPort", port.to_string()),
             ("dataDir", data_dir.clone()),
@@ -62,7 +68,6 @@ pub fn facts(shard: &Shard, mode: &str) -> Facts {
             ("os.arch", std::env::consts::ARCH.to_owned()),
         ],
         disk_bytes: of_tree.map(|(_, bytes)| bytes).sum(),
-        descriptors: limits::open_files(),
     }
 }
 
@@ -79,7 +84,7 @@ pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Wo
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
         return front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
     }
-    if !matches!(word, Word::Ruok | Word::Envi) && !is_serving(shard).await {
+    if !matches!(word, Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk) && !is_serving(shard).await {
         let text = if word == Word::Isro {
             "null"
         } else {
@@ -87,21 +92,30 @@ pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Wo
         };
         return front.take(Delivery { bytes: text.into(), answers: 0, is_end: true });
     }
-    let upstream = match locate::place(shard) {
+    let place = locate::place(shard);
+    // Until the first client creates the tree, nobody leads it; monitoring expects one leader all the same.
+    let first = shard.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
+    let mode = match place {
+        _ if shard.broker.cluster.is_none() => "standalone",
+        Some(Place::Here(_)) => "leader",
+        None if first == Some(shard.broker_id()) => "leader",
+        _ => "follower",
+    };
+    let uptime_ms = u64::try_from(shard.broker.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let asked = Addressee { server: None, mode, descriptors: limits::open_files(), uptime_ms };
+    let is_local = matches!(
+        word,
+        Word::Ruok | Word::Isro | Word::Conf | Word::Envi | Word::Gtmk | Word::Stmk | Word::Hash
+    );
+    let upstream = match place.filter(|_| !is_local) {
         Some(Place::Here(owner)) => Some(Upstream::Shard(owner)),
         Some(Place::There(node)) => relay::to(shard, node).await.map(Upstream::Node),
         None => None,
     };
-    let mode = match (&upstream, &shard.broker.cluster) {
-        (_, None) => "standalone",
-        (Some(Upstream::Shard(_)), _) => "leader",
-        _ => "follower",
-    };
     match upstream {
-        Some(upstream) => upstream.tell(shard, id, Incoming::Word(word, mode)),
-        // Nobody has used it yet.
+        Some(upstream) => upstream.tell(shard, id, Incoming::Word(word, asked)),
         None => {
-            let text = ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &facts(shard, mode));
+            let text = ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &facts(shard, asked));
             front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
         }
     }

@@ -90,6 +90,15 @@ mod tests {
     }
 
     #[test]
+    fn a_damaged_leader_yields_to_an_intact_eligible_replica_that_returns() {
+        let alone = PartitionRules { is_active: &|id| id == BrokerId(1), ..rules() };
+        let state = [2, 3].iter().fold(after(&[]), |state, id| state.without(BrokerId(*id), &alone).unwrap());
+        let state = state.with_condition(BrokerId(1), Damaged, &alone).unwrap();
+        assert_eq!((shown(&state), state.elected(&alone, true)), ((1, vec![1], vec![3]), None));
+        assert_eq!(shown(&state.elected(&rules(), false).unwrap()), (3, vec![3], vec![1]));
+    }
+
+    #[test]
     fn an_incomplete_replica_is_not_an_eligible_leader_unless_it_is_the_only_one() {
         assert_eq!(shown(&after(&[(1, Incomplete), (2, Incomplete), (3, Incomplete)])), (-1, vec![], vec![]));
         let sole = PartitionImage::new(BrokerId(1), [BrokerId(1)].into(), [BrokerId(1)].into());

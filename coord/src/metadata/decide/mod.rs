@@ -36,7 +36,7 @@ pub use partitions::{
 };
 pub use producer_ids::{PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock, allocate_producer_ids};
 pub use reassignments::{Reassignment, check_reassignment, reassign_partitions};
-pub use rebalance::{Move, is_settled, placement, racks, replace_replicas, start_moves};
+pub use rebalance::{Move, cancel_moves, is_settled, placement, racks, replace_replicas, start_moves};
 pub use replication::{
     BrokerHeartbeat, BrokerHeartbeatReply, ClusterView, alter_partitions, alter_replica_configs,
     balance_leaders, broker_heartbeat, elect_missing_leaders, elect_replica_leader, fence_broker,

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use storage::TopicIdPartition;
 
 use super::{ClusterView, Decision, Reassignment, reassign_partition};
-use crate::metadata::balance::{Placed, Racks, loads, replacement};
+use crate::metadata::balance::{Placed, Racks, Room, loads, replacement};
 use crate::metadata::{MetadataImage, PartitionImage};
 use crate::types::{BrokerId, PartitionId};
 
@@ -59,15 +59,30 @@ pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_ma
     Decision { records, reply: () }
 }
 
-/// Moves replicas from `dead` brokers to others whose disks are not `full`. Replies with the number of partitions.
+/// Calls off the reassignments that add a replica on a broker whose disk is `full`.
+pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
+    let mut records = Vec::new();
+    for topic in view.image.topics() {
+        for (index, state) in topic.indexed_partitions() {
+            if state.adding_replicas.iter().any(|id| full.contains(id)) {
+                let id = TopicIdPartition::new(topic.id, index);
+                let decision = reassign_partition(view, id, &Reassignment::Cancel, true);
+                records.extend(decision.into_iter().flat_map(|decision| decision.records));
+            }
+        }
+    }
+    Decision { reply: records.len(), records }
+}
+
+/// Moves replicas from `dead` brokers to others that have `space` for their `size`. Replies with the number of partitions.
 pub fn replace_replicas(
     view: ClusterView<'_>,
     dead: &BTreeSet<BrokerId>,
-    full: &BTreeSet<BrokerId>,
+    space: &mut Room,
+    size: impl Fn(&str, i32) -> u64,
     moves_max: usize,
 ) -> Decision<usize> {
-    let mut racks = racks(view.image);
-    racks.retain(|id, _| !full.contains(&BrokerId(*id)));
+    let racks = racks(view.image);
     let (mut records, mut known_loads) = (Vec::new(), None);
     let room = moves_max.saturating_sub(ongoing(view.image));
     for topic in view.image.topics() {
@@ -78,7 +93,12 @@ pub fn replace_replicas(
             }
             let loads =
                 known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
-            let mut replicas = target(state);
+            let bytes = size(&topic.name, index.0);
+            let from =
+                Placed { topic: topic.name.clone(), partition: index.0, replicas: target(state), bytes };
+            let mut racks = racks.clone();
+            racks.retain(|id, _| from.replicas.contains(id) || space.fits(*id, bytes));
+            let mut replicas = from.replicas.clone();
             for place in 0..replicas.len() {
                 if dead.contains(&BrokerId(replicas[place]))
                     && let Some(to) = replacement(&replicas, replicas[place], &racks, loads)
@@ -88,7 +108,10 @@ pub fn replace_replicas(
                 }
             }
             // A reassignment with a dead broker among its targets would never complete.
-            if replicas != target(state) && replicas.iter().all(|id| !dead.contains(&BrokerId(*id))) {
+            if replicas != from.replicas
+                && replicas.iter().all(|id| !dead.contains(&BrokerId(*id)))
+                && space.take(&from, &replicas)
+            {
                 let decision = reassign(view, TopicIdPartition::new(topic.id, index), &replicas);
                 records.extend(decision.into_iter().flat_map(|decision| decision.records));
             }

@@ -239,7 +239,7 @@ fn write_repair(
         let action = if replica.offline_reason.is_some() {
             "none: see the broker's log"
         } else {
-            "none: it is repaired from the other replicas"
+            "none: it is repaired from the other replicas once the partition has a leader"
         };
         row(replica, damage_text(replica), action)
     }));

@@ -28,7 +28,7 @@ use coord::types::BrokerId;
 use futures::future::{LocalBoxFuture, pending};
 use protocol::wire::Few;
 use storage::data_dir::FormatVersion;
-use storage::disk::{Disk, SimDisk};
+use storage::disk::{Disk, FileSystemSpace, SimDisk};
 use uuid::Uuid;
 
 use super::event::Event;
@@ -96,6 +96,7 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
             interval: Duration::from_millis(700),
             replace_after: Duration::from_millis(1_000),
             moves_max: 2,
+            reserve_bytes: 0,
         }),
         internal_topics: rebalances.then_some(offsets).into_iter().collect(),
         token_expiry_interval: None,
@@ -179,6 +180,10 @@ impl ControllerHost for Shard {
     /// Simulated disks have no format file.
     fn raise_format_version(&self, _: FormatVersion) -> io::Result<()> {
         Ok(())
+    }
+
+    fn disk_space(&self) -> Option<FileSystemSpace> {
+        None
     }
 
     fn has_lost_logs(&self) -> bool {

@@ -108,6 +108,8 @@ pub struct Shard {
     pub asking: Asking,
     /// The last one that was given out.
     pub(super) last_producer_id: Cell<i64>,
+    /// The store's count of repaired segments when the node was last known to be intact.
+    pub(super) repaired_segments: Cell<Option<u64>>,
     pub(super) me: BrokerId,
     traces: bool,
 }
@@ -151,6 +153,7 @@ impl Shard {
             znodes: Znodes::new(znode_settings(planted)),
             asking,
             last_producer_id: Cell::new(0),
+            repaired_segments: Cell::new(None),
             me,
             traces,
         });

@@ -311,6 +311,11 @@ impl Logs {
         self.is_disk_failing = true;
     }
 
+    /// Whether [`Logs::fail_disk`] is in effect.
+    pub fn is_disk_failing(&self) -> bool {
+        self.is_disk_failing
+    }
+
     /// The process ends without warning, or the power fails: of what was not synced any sectors have reached the disk.
     pub fn crash(&mut self, random: u64) {
         // A start that has moved may be on the disk before anybody is told of it.
@@ -353,6 +358,8 @@ impl Logs {
         if let Some(backup) = self.backup.take() {
             (self.disk, self.metadata, self.known) = (backup.logs, backup.metadata, backup.known);
             self.has_kept_metadata = false;
+            // Its compacted logs are repaired.
+            self.damages.set(self.damages.get() + 1);
         }
     }
 

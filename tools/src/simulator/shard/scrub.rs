@@ -13,6 +13,11 @@ use super::life::read_up_to;
 /// Runs now and then, so that readers often meet damage first. Must not run beside compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
     let damages = shard.disks.damages.get();
+    // A repair may have hidden false damage since the last time.
+    let repaired = (damages == 0).then(|| shard.store().stats().repaired_segments);
+    if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
+        shard.tell(Event::Broken(None, "a log was taken for damaged".to_owned()));
+    }
     let is_due = shard.random.borrow_mut().one_in(if damages > 0 { 3 } else { 20 });
     if is_due {
         scrub::pass(&**shard, 0, async |_| shard.take_turns().await).await;

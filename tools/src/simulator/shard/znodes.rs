@@ -9,7 +9,7 @@ use broker_engine::znodes::home::{self, Incoming};
 use broker_engine::znodes::{ZnodeHost, Znodes};
 use coord::coordinator::Now;
 use coord::planted::Planted;
-use coord::znode::words::Facts;
+use coord::znode::words::{Addressee, Facts};
 use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings};
 
 use super::host::Shard;
@@ -36,7 +36,7 @@ impl Shard {
         let take = |incoming| home::take(self, connection, incoming);
         match traffic {
             ZnodeTraffic::First(frames) => {
-                take(Incoming::Connected(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
+                take(Incoming::Connected(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None));
                 take(Incoming::Frames(frames));
             }
             ZnodeTraffic::More(frames) => take(Incoming::Frames(frames)),
@@ -55,7 +55,7 @@ impl ZnodeHost for Shard {
         self.answer(client, connection.0 & ((1 << NUMBER_BITS) - 1), Response::Znodes(delivery));
     }
 
-    fn facts(&self, _: &str) -> Facts {
+    fn facts(&self, _: Addressee) -> Facts {
         unreachable!("no client sends a four-letter word")
     }
 

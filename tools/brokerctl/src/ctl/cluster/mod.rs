@@ -40,6 +40,9 @@ a partition is offline or under-replicated, a replica is damaged, a broker rejec
 /// Between two looks at a cluster that is waited for.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
+/// A broker that has not found the active controller by then is taken to have none.
+const QUORUM_TIMEOUT_SECONDS: u64 = 10;
+
 /// Options of `cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES, args_conflicts_with_subcommands = true)]
@@ -142,7 +145,9 @@ fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, C
             let left = deadline.saturating_duration_since(Instant::now()).as_secs();
             attempt.timeout = attempt.timeout.min(left.max(1));
         }
-        let looked = look(args, attempt.client()?);
+        let impatient =
+            GlobalArgs { timeout: attempt.timeout.min(QUORUM_TIMEOUT_SECONDS), ..attempt.clone() };
+        let looked = look(args, attempt.client()?, impatient.client()?);
         let is_settled = match &looked {
             Ok(cluster) => cluster.problems().is_empty(),
             Err(error) => !error.is_retriable(),
@@ -154,12 +159,13 @@ fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, C
     }
 }
 
-fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> {
+fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result<Cluster, ClientError> {
     let described = client.describe_cluster()?;
     let topics = client.topics()?;
-    let (quorum, lacks_controller) = match settled_quorum(&mut client) {
+    let (quorum, lacks_controller) = match settled_quorum(&mut impatient) {
         // A cluster without an active controller is what somebody wants to see who asks.
         Err(ClientError::Refused { .. }) => (None, true),
+        Err(error) if error.is_retriable() => (None, true),
         outcome => (outcome?, false),
     };
     let brokers: Vec<Broker> = described
@@ -170,7 +176,7 @@ fn look(args: &ClusterArgs, mut client: Client) -> Result<Cluster, ClientError> 
             Broker { known, leads, replicas }
         })
         .collect();
-    let reassignments = client.reassignments_if_supported()?;
+    let reassignments = if lacks_controller { Vec::new() } else { client.reassignments_if_supported()? };
     let min_insync_replicas = min_insync_replicas(&mut client, &topics, &reassignments)?;
     let judged = health::judge(&topics, &reassignments, &min_insync_replicas);
     let (mut shown, rest): (Vec<_>, Vec<_>) =

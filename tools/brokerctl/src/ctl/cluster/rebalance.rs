@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap::Args;
-use coord::metadata::balance::{Load, Placed, balance, loads};
+use coord::metadata::balance::{Load, Placed, Room, balance, loads};
+use coord::metadata::names::is_internal;
 use serde_json::json;
 
-use crate::client::{Client, TopicPartition};
+use crate::client::{Client, Topic, TopicPartition};
 use crate::ctl::partition::moves::{MoveOptions, Moves, carry_out};
 use crate::ctl::table::{bytes_text, count_text, list_text, write_table};
 use crate::ctl::{CtlError, GlobalArgs};
@@ -34,8 +35,20 @@ pub struct RebalanceArgs {
 pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let racks = racks(&mut client, &args.exclude)?;
-    let before = placement(&mut client, &racks)?;
-    let after = balance(&before, &racks);
+    let (before, mut room) = placement(&mut client, &racks)?;
+    let mut after = balance(&before, &racks);
+    let left_out = room.limit(&before, &mut after);
+    if left_out > 0 {
+        let moves = count_text(left_out, "move");
+        if before == after {
+            return Err(CtlError::Refused(format!(
+                "the cluster cannot be balanced further: no disk has room for the remaining {moves}"
+            )));
+        }
+        if !global.json {
+            writeln!(out, "The plan leaves out {moves} for lack of disk space.").map_err(CtlError::stdout)?;
+        }
+    }
     if !args.execute {
         return show(&before, &after, &racks, global.json, out).map_err(CtlError::stdout);
     }
@@ -51,7 +64,7 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
         // One that fails leaves the partition with its present leader, until the controller's next leader balancing.
         client.elect(Some(&moved), false)?;
     }
-    match global.json {
+    match global.json || left_out > 0 {
         true => Ok(()),
         false => writeln!(out, "The cluster is balanced.").map_err(CtlError::stdout),
     }
@@ -69,7 +82,7 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
             "broker {id} is down; start it, run 'brokerctl broker decommission {id}', or add --exclude {id}"
         )));
     }
-    if !client.reassignments()?.is_empty() {
+    if client.reassignments()?.iter().any(|moving| !is_internal(&moving.partition.topic)) {
         return Err(CtlError::Refused(
             "reassignments are in progress; see 'brokerctl partition list'".to_owned(),
         ));
@@ -77,11 +90,21 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
     Ok(brokers.into_iter().map(|broker| (broker.id, broker.rack)).collect())
 }
 
-/// The partitions that have all their replicas on these brokers.
-fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Result<Vec<Placed>, CtlError> {
+/// The partitions that have all their replicas on these brokers, and the room on their disks.
+fn placement(
+    client: &mut Client,
+    racks: &BTreeMap<i32, Option<String>>,
+) -> Result<(Vec<Placed>, Room), CtlError> {
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
+    let mut room = Room::default();
     for broker in racks.keys() {
-        for replica in client.log_dirs(*broker, None)?.into_iter().flat_map(|directory| directory.replicas) {
+        let directories = client.log_dirs(*broker, None)?;
+        let total: Option<u64> = directories.iter().map(|directory| directory.total_bytes).sum();
+        let free: Option<u64> = directories.iter().map(|directory| directory.usable_bytes).sum();
+        if let Some((total, free)) = total.zip(free) {
+            room.set(*broker, total, free, 0);
+        }
+        for replica in directories.into_iter().flat_map(|directory| directory.replicas) {
             let size = sizes.entry(replica.partition).or_default();
             *size = replica.bytes.max(*size);
         }
@@ -92,7 +115,14 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
     if sizes.keys().any(|partition| !names.contains(partition.topic.as_str())) {
         return Err(CtlError::Refused("the brokers hold topics that you may not describe, or that are being deleted; a plan needs all topics".to_owned()));
     }
-    for topic in topics {
+    let moving = client.reassignments()?;
+    // The controller may be adding replicas to these.
+    let is_growing = |topic: &Topic| {
+        is_internal(&topic.name)
+            && (moving.iter().any(|moving| moving.partition.topic == topic.name)
+                || topic.partitions.iter().any(|found| found.replicas.len() < racks.len().min(3)))
+    };
+    for topic in topics.into_iter().filter(|topic| !is_growing(topic)) {
         for found in topic
             .partitions
             .into_iter()
@@ -111,7 +141,7 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
             });
         }
     }
-    Ok(placement)
+    Ok((placement, room))
 }
 
 fn changes<'a>(before: &'a [Placed], after: &'a [Placed]) -> impl Iterator<Item = (&'a Placed, &'a Placed)> {

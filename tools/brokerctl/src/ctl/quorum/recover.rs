@@ -44,9 +44,6 @@ pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
         broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
     let me = BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
     let survivor = read(&path).map_err(unusable)?;
-    if survivor.members.voters == [me] {
-        return Err(CtlError::Refused(format!("node {me} is already the only voter; start it")));
-    }
     let report = Report::new(&survivor, me);
     if !global.json {
         report.write(out).map_err(CtlError::stdout)?;
@@ -134,6 +131,9 @@ impl<'a> Report<'a> {
             "node {}   cluster {cluster}   term {}   index {}   {topics}",
             self.me, last.term, last.index
         )?;
+        if let Some(why) = &self.survivor.conflict {
+            writeln!(out, "later entries are dropped: {why}")?;
+        }
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
         writeln!(
             out,
