@@ -171,7 +171,7 @@ impl QuorumNode {
     }
 
     /// A message has come from `from`.
-    pub fn receive(&mut self, from: BrokerId, message: QuorumMessage) -> Result<(), MessageError> {
+    pub fn receive(&mut self, from: BrokerId, mut message: QuorumMessage) -> Result<(), MessageError> {
         if message.to() != self.config.me {
             return Err(MessageError::NotForMe(message.to()));
         }
@@ -181,19 +181,30 @@ impl QuorumNode {
         if self.is_restoring() && message.raft.get_msg_type() == MessageType::MsgTimeoutNow {
             return Ok(());
         }
-        let last = self.raft.raft.raft_log.last_index();
         // A deposed leader may remember an earlier disk of this node.
-        let is_current = message.raft.term >= self.term();
-        if message.raft.get_msg_type() == MessageType::MsgHeartbeat
-            && message.raft.commit > last
-            && is_current
-        {
-            return Err(MessageError::LostEntries { acknowledged: message.raft.commit, last });
+        if message.raft.get_msg_type() == MessageType::MsgHeartbeat && message.raft.term >= self.term() {
+            message.raft.commit = self.verified_commit(&message.raft)?;
         }
         // An answer from somebody who has left the quorum is of no use, and no harm.
         let _ = self.raft.step(message.raft);
         self.draw_election_timeout();
         Ok(())
+    }
+
+    /// The commit index of a heartbeat. The crate takes it on trust, but a restored log may lack that entry or have another.
+    fn verified_commit(&self, heartbeat: &raft::eraftpb::Message) -> Result<u64, MessageError> {
+        let (log, acknowledged) = (&self.raft.raft.raft_log, heartbeat.commit);
+        if acknowledged > log.last_index() {
+            return Err(MessageError::LostEntries { acknowledged, last: log.last_index() });
+        }
+        match heartbeat.commit_term {
+            _ if acknowledged <= log.committed => Ok(acknowledged),
+            // Older releases do not send the term.
+            0 if log.last_term() == heartbeat.term => Ok(acknowledged),
+            0 => Ok(log.committed),
+            term if log.match_term(acknowledged, term) => Ok(acknowledged),
+            _ => Err(MessageError::LostEntries { acknowledged, last: log.committed }),
+        }
     }
 
     /// Proposes an entry. It is committed when it comes out with the position that this returns; if another one does at its index, it is lost. Between the two nobody
@@ -363,7 +374,12 @@ impl QuorumNode {
             self.persist_given += 1;
             output.persist.push(Persist { number: self.persist_given, rewrites: false, records });
         }
-        output.messages.extend(travelling(ready.take_messages()));
+        for mut message in travelling(ready.take_messages()) {
+            if message.raft.get_msg_type() == MessageType::MsgHeartbeat {
+                message.raft.commit_term = self.raft.raft.raft_log.term(message.raft.commit).unwrap_or(0);
+            }
+            output.messages.push(message);
+        }
         let messages = travelling(ready.take_persisted_messages());
         self.waiting.push_back(Waiting { ready: ready.number(), after: self.persist_given, messages });
         self.raft.advance_append_async(ready);

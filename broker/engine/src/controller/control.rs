@@ -224,7 +224,9 @@ fn leader<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
 /// Returns when another node than this one leads the quorum.
 async fn replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
     let Some(quorum) = shard.metadata().quorum() else { return std::future::pending().await };
-    quorum.wait_for_leadership(move |now| now.leader.is_some() && now.leader != node).await;
+    // This may be older than the hint that named `node`: a node outside the quorum hears of no new leader.
+    let known = quorum.leadership();
+    quorum.wait_for_leadership(move |now| now != known && now.leader.is_some() && now.leader != node).await;
 }
 
 async fn wait_for_news<H: ControllerHost>(shard: &Rc<H>) {

@@ -110,6 +110,16 @@ impl Cluster {
         self.carry_out(id);
     }
 
+    pub(super) fn back_up(&self, id: BrokerId) -> Vec<Vec<u8>> {
+        self.controllers[&id].durable.clone()
+    }
+
+    pub(super) fn restore(&mut self, id: BrokerId, backup: Vec<Vec<u8>>) {
+        self.crash(id, 0);
+        self.controllers.get_mut(&id).expect("a controller").durable = backup;
+        self.restart(id);
+    }
+
     /// Of the records that were not synced the first `kept` appends are on disk.
     pub(super) fn crash(&mut self, id: BrokerId, kept: usize) {
         let controller = self.controllers.get_mut(&id).expect("a controller");

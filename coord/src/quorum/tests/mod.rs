@@ -300,3 +300,23 @@ fn who_has_lost_what_it_has_acknowledged_is_told_and_does_not_break() {
     }
     assert!(told > 0);
 }
+
+#[test]
+fn a_restored_voter_does_not_commit_the_entry_that_another_has_replaced() {
+    let mut cluster = Cluster::new(3, 1);
+    let restored = cluster.elect();
+    cluster.settle(5);
+    cluster.cut_off = Some(restored);
+    let replaced = cluster.propose(restored, 7).unwrap();
+    cluster.settle(60);
+    let (backup, leader) = (cluster.back_up(restored), cluster.elect());
+    cluster.cut_off = None;
+    cluster.settle(10);
+    assert_eq!(cluster.applied(restored), replaced.index);
+    cluster.restore(restored, backup);
+    (0..2).for_each(|_| cluster.tick(leader));
+    let (_, _, heartbeat) = cluster.network.iter().find(|(_, to, _)| *to == restored).unwrap().clone();
+    let received = cluster.receive(restored, leader, QuorumMessage::decode(&heartbeat).unwrap());
+    assert!(matches!(received, Err(MessageError::LostEntries { .. })), "{received:?}");
+    assert!(cluster.image(restored).is_empty());
+}
