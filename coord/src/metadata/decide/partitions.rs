@@ -1,7 +1,10 @@
 //! New partitions, of new topics and of old ones.
 
+use std::collections::BTreeMap;
+
 use super::topics::decide_each;
 use super::{DecideContext, Decision};
+use crate::config::{TopicDefaults, replication_config};
 use crate::error::CoordError;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::partition::PartitionImage;
@@ -93,7 +96,7 @@ fn add_partitions(
         }
         None => placement::place(image, additional, factor as i16, context.random)?,
     };
-    let partitions = new_partitions(image, placed, current)?;
+    let partitions = with_eligible_leaders(new_partitions(image, placed, current)?, &topic.configs);
     if validate_only {
         return Ok(None);
     }
@@ -164,6 +167,20 @@ pub(super) fn new_partitions(
     (first_index..).zip(placed).map(|(index, replicas)| new_partition(image, replicas, index)).collect()
 }
 
+/// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders. Without the brokers'
+/// defaults `min.insync.replicas` can only be underestimated, which is safe.
+pub(super) fn with_eligible_leaders(
+    mut partitions: Vec<PartitionImage>,
+    configs: &BTreeMap<String, String>,
+) -> Vec<PartitionImage> {
+    let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas;
+    for state in partitions.iter_mut().filter(|state| state.in_sync_replicas.len() < needed) {
+        let others = state.replicas.iter().filter(|id| !state.in_sync_replicas.contains(id));
+        state.eligible_leader_replicas = others.copied().collect();
+    }
+    partitions
+}
+
 /// The first state of a partition: every active replica is in sync (all are empty), the first of them leads.
 pub(super) fn new_partition(
     image: &MetadataImage,
@@ -179,4 +196,19 @@ pub(super) fn new_partition(
         )));
     };
     Ok(PartitionImage::new(leader, replicas, in_sync_replicas))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_absent_replicas_of_a_new_partition_are_eligible_only_below_the_minimum_isr() {
+        let [a, b, c] = [1, 2, 3].map(BrokerId);
+        for (minimum, eligible) in [("1", vec![]), ("2", vec![b, c])] {
+            let configs = BTreeMap::from([("min.insync.replicas".to_owned(), minimum.to_owned())]);
+            let new = PartitionImage::new(a, [a, b, c].into(), [a].into());
+            assert_eq!(*with_eligible_leaders(vec![new], &configs)[0].eligible_leader_replicas, *eligible);
+        }
+    }
 }

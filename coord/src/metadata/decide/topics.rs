@@ -97,7 +97,7 @@ pub fn create_topics(
                     topic_id: created.id,
                     name: Arc::from(topic.name.as_str()),
                     configs: created.configs.clone().into_iter().collect(),
-                    partitions: plan.partitions,
+                    partitions: super::partitions::with_eligible_leaders(plan.partitions, &created.configs),
                 });
             }
             Ok(created)
