@@ -6,6 +6,7 @@
 //! node.id=<number>
 //! directory.id=<22 characters>
 //! registration=<number>           (in a cluster)
+//! registration.epoch=<number>     (in a cluster)
 //! registration.pending=<number>   (only while a broker registers)
 //! quorum.recoveries=<number>      (after `brokerctl quorum recover`)
 //! strays=<number>                 (only during a start)
@@ -24,8 +25,9 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-const FILE: &str = "meta.properties";
-const VERSION: &str = "1";
+/// The file's name in the data directory.
+pub const FILE: &str = "meta.properties";
+const VERSION: u32 = 1;
 
 /// What `meta.properties` says.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub struct Identity {
     pub is_rejoining: bool,
     /// A random token of the last registration that the controller confirmed, or 0. A restored backup has an earlier one.
     pub registration: u32,
+    /// The broker epoch of that registration, or 0.
+    pub broker_epoch: u64,
     /// The token of a registration that may have been committed since, or 0.
     pub pending_registration: u32,
     /// The recoveries of the metadata quorum after which stray partitions have been set aside.
@@ -55,6 +59,11 @@ impl Identity {
     pub fn cluster_uuid(&self) -> Option<Uuid> {
         protocol::parse_uuid_text(self.cluster_id.as_deref()?)
     }
+
+    /// Whether a start is known to have opened the partition logs. A new identity has stale logs until one has.
+    pub fn has_opened_logs(&self) -> bool {
+        !self.has_stale_logs
+    }
 }
 
 /// Reads the file; `None` if there is none. A damaged file gives [`io::ErrorKind::InvalidData`].
@@ -65,13 +74,12 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let is_other_version = text.lines().any(|line| {
-        line.trim()
-            .strip_prefix("version=")
-            .and_then(|version| version.parse::<u32>().ok())
-            .is_some_and(|version| version != 1)
-    });
-    let kind = if is_other_version { io::ErrorKind::Unsupported } else { io::ErrorKind::InvalidData };
+    let version = text.lines().find_map(|line| line.trim().strip_prefix("version=")?.parse::<u32>().ok());
+    if let Some(version) = version.filter(|version| *version != VERSION) {
+        let problem = format!("has version {version}, but this broker supports version {VERSION}");
+        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("{} {problem}", path.display())));
+    }
+    let kind = io::ErrorKind::InvalidData;
     parse(&text).map(Some).map_err(|problem| io::Error::new(kind, format!("{} {problem}", path.display())))
 }
 
@@ -81,13 +89,14 @@ fn parse(text: &str) -> Result<Identity, String> {
         let Some((key, value)) = line.split_once('=') else { continue };
         let invalid = || format!("has an invalid {key}");
         match key {
-            "version" => version = Some(value),
+            "version" => version = value.parse().ok(),
             "cluster.id" if protocol::parse_uuid_text(value).is_none() => return Err(invalid()),
             "cluster.id" => identity.cluster_id = Some(value.to_owned()),
             "directory.id" => identity.directory_id = protocol::parse_uuid_text(value).ok_or_else(invalid)?,
             "node.id" => node_id = value.parse().ok(),
             "rejoin.as.voter" => identity.is_rejoining = value == "true",
             "registration" => identity.registration = value.parse().map_err(|_| invalid())?,
+            "registration.epoch" => identity.broker_epoch = value.parse().map_err(|_| invalid())?,
             "registration.pending" => identity.pending_registration = value.parse().map_err(|_| invalid())?,
             "quorum.recoveries" => identity.recoveries = value.parse().map_err(|_| invalid())?,
             "strays" => identity.strays = value.parse().map_err(|_| invalid())?,
@@ -100,9 +109,6 @@ fn parse(text: &str) -> Result<Identity, String> {
             if identity.cluster_id.is_some() || !identity.directory_id.is_nil() =>
         {
             Ok(Identity { node_id, ..identity })
-        }
-        (Some(version), _) if version != VERSION => {
-            Err(format!("has version {version}, but this broker supports version {VERSION}"))
         }
         _ => Err("must contain version, cluster.id and node.id".to_owned()),
     }
@@ -120,6 +126,7 @@ pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
     write!(file, "node.id={node_id}\ndirectory.id={}\n", protocol::uuid_text(*directory_id))?;
     let numbers = [
         ("registration", identity.registration.into()),
+        ("registration.epoch", identity.broker_epoch),
         ("registration.pending", identity.pending_registration.into()),
         ("quorum.recoveries", identity.recoveries),
         ("strays", identity.strays),
@@ -150,6 +157,7 @@ mod tests {
             directory_id: Uuid::from_u128(3),
             is_rejoining: false,
             registration: 7,
+            broker_epoch: 1 << 40,
             pending_registration: 8,
             recoveries: 9,
             strays: 2,

@@ -178,6 +178,20 @@ fn a_single_broker_with_corrupt_checkpoints_reports_errors_instead_of_an_empty_l
 }
 
 #[test]
+fn a_single_broker_that_keeps_only_its_metadata_is_not_healthy() {
+    let broker = RunningBroker::start(&[]);
+    fill(&broker, "t", 1);
+    let (_, dir) = broker.terminate_keeping_data();
+    for name in ["data/shards", "data/topics"] {
+        fs::remove_dir_all(dir.path().join(name)).unwrap();
+    }
+    let broker = RunningBroker::start_in(dir, &[]);
+    let (_, error) = try_brokerctl(&broker, "--timeout 2 consume t", "").unwrap_err();
+    assert!(error.contains("KAFKA_STORAGE_ERROR"), "{error}");
+    assert!(try_brokerctl(&broker, "cluster --check", "").unwrap_err().1.contains("log repair"));
+}
+
+#[test]
 fn a_voter_that_loses_only_its_metadata_log_keeps_the_partitions_that_nobody_else_has() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     wait_until_intact(cluster.node(1));

@@ -9,7 +9,7 @@ use storage::Offset;
 
 use super::follower::Fitting;
 use super::message::Append;
-use super::partition::Replica;
+use super::partition::{Replica, State};
 use super::state::PartitionState;
 use crate::types::LeaderEpoch;
 
@@ -41,7 +41,16 @@ impl Replica {
         (has_tail && fitting.restart_at.is_none()).then_some(common_end)
     }
 
-    /// The log was truncated after [`AppendOutcome::Diverged`](super::AppendOutcome::Diverged), and ends at `end`.
+    /// Where the records of earlier epochs begin that lie beyond the leader's end, if there are any. They were never committed.
+    pub fn start_of_stale_tail(&self) -> Option<Offset> {
+        let State::Follower(follower) = &self.state else { return None };
+        let end = follower.match_end?;
+        let is_stale =
+            end >= follower.leader_positions.log_end_offset && self.log.last_epoch() < self.leader_epoch;
+        (is_stale && (self.high_watermark..self.log.end()).contains(&end)).then_some(end)
+    }
+
+    /// The log is truncated to `end`, after [`AppendOutcome::Diverged`](super::AppendOutcome::Diverged) or to drop a stale tail.
     pub fn truncated_to(&mut self, end: Offset) {
         self.store(None, Some(end), &[]);
         self.check();

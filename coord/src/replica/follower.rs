@@ -96,6 +96,21 @@ impl Fitting {
         let match_end = batches.last().map_or(append.previous_end, |last| last.end_offset);
         Fitting { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
     }
+
+    /// Keeps the committed records that lie in a gap of the leader's compacted log.
+    pub(super) fn keeping_committed(
+        self,
+        log: &LogPositions,
+        committed: Offset,
+        batches: &[BatchSpan],
+    ) -> Self {
+        let (Some(to), Some(next)) = (self.truncate_to, batches.get(self.skip)) else { return self };
+        let kept = committed.min(next.base_offset);
+        match kept > to && log.epoch_before(kept) <= next.leader_epoch {
+            true => Fitting { truncate_to: (kept < log.end()).then_some(kept), ..self },
+            false => self,
+        }
+    }
 }
 
 /// Compares a message of the current leader with the log, of which everything below `proved` is known to be the leader's. A stretch of the log agrees with
@@ -214,5 +229,20 @@ mod tests {
         assert_eq!(truncate_to(Some(Offset(9)), &[batch(7), batch(27)]), None);
         assert_eq!(truncate_to(Some(Offset(8)), &[batch(7), batch(27)]), Some(Offset(8)));
         assert_eq!(truncate_to(None, &[batch(27)]), Some(Offset(7)));
+    }
+
+    #[test]
+    fn committed_records_stay_where_a_compacted_leader_has_a_gap() {
+        let first = EpochEntry { epoch: LeaderEpoch(1), start_offset: Offset(0) };
+        let truncate_to = |end: i64, next: i64| {
+            let log = LogPositions::recovered(Offset(0), Offset(end), [first]);
+            let (base_offset, end_offset) = (Offset(next), Offset(next + 1));
+            let fitting =
+                Fitting { restart_at: None, truncate_to: Some(Offset(0)), skip: 0, match_end: end_offset };
+            let batch = BatchSpan { leader_epoch: LeaderEpoch(2), base_offset, end_offset };
+            fitting.keeping_committed(&log, Offset(6), &[batch]).truncate_to
+        };
+        assert_eq!((truncate_to(6, 12), truncate_to(8, 12)), (None, Some(Offset(6))));
+        assert_eq!(truncate_to(6, 3), Some(Offset(3)), "a conflict below the high watermark stays one");
     }
 }

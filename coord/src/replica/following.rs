@@ -7,7 +7,7 @@ use super::message::{Append, BatchSpan, ReplyBody};
 use super::partition::{Effect, Replica, State};
 use super::readded;
 use crate::planted::PlantedBug;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, LeaderEpoch};
 
 impl Replica {
     /// The leader's message, with the batches in it. What the outcome says is as good as done: the shell must do it before the next input, and stop if it cannot.
@@ -39,7 +39,8 @@ impl Replica {
         let fit =
             if is_replaced { replace(append, batches) } else { fit(&self.log, proved, append, batches) };
         let fitting = match fit {
-            Fit::Fits(fitting) => fitting,
+            Fit::Fits(fitting) if is_unverified => fitting,
+            Fit::Fits(fitting) => fitting.keeping_committed(&self.log, self.high_watermark, batches),
             Fit::Malformed(problem) => return AppendOutcome::Corrupt(problem),
             Fit::Position(epoch, end) => {
                 self.reply(ReplyBody::Position { round: Some(append.round), epoch, end }, effects);
@@ -62,6 +63,12 @@ impl Replica {
         }
         self.check();
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset }
+    }
+
+    /// Whether this follower's log is proved to be that of the leader of `epoch` below `end`.
+    pub fn matches_leader(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        let State::Follower(follower) = &self.state else { return false };
+        epoch == self.leader_epoch && follower.match_end.is_some_and(|matched| end <= matched)
     }
 
     fn planted_ack(&self) -> bool {

@@ -118,6 +118,18 @@ mod tests {
     }
 
     #[test]
+    fn only_what_a_leader_has_confirmed_matches_and_only_what_lies_beyond_its_end_is_stale() {
+        let mut replica = follower(0, &[PartitionState { is_adding_compacted: false, ..adding(1) }]);
+        let matches = |replica: &Replica, epoch, end| replica.matches_leader(LeaderEpoch(epoch), Offset(end));
+        assert_eq!((replica.start_of_stale_tail(), matches(&replica, 1, 5)), (None, false));
+        receive(&mut replica, 5, 7, &[]);
+        assert_eq!((replica.start_of_stale_tail(), matches(&replica, 1, 5)), (None, true));
+        receive(&mut replica, 7, 7, &[]);
+        assert_eq!(replica.start_of_stale_tail(), Some(Offset(7)));
+        assert!(!matches(&replica, 1, 8) && !matches(&replica, 2, 7));
+    }
+
+    #[test]
     fn a_complete_log_is_kept() {
         let mut replica = follower(0, &[adding(1)]);
         assert_eq!(receive(&mut replica, 10, 10, &[]).0, store(None));

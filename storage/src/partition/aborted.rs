@@ -226,7 +226,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Finds out again which transactions were aborted in a segment, by a walk from the log's beginning: only so it is known where each of them began. Writes them
-    /// down, unless somebody is changing the log's files; then the next start may have to do it again.
+    /// down, unless somebody is changing the log's files; then the next start may have to do it again. The result holds only up to `end`.
     async fn rebuild_aborted(&self, segment: &SegmentMeta, end: Offset) -> Result<Vec<Aborted>, ReadError> {
         let swaps = self.state.borrow().swaps;
         let mut closed: Vec<_> = {
@@ -259,6 +259,9 @@ impl<D: Disk> LogInner<D> {
             let entries = &transactions.aborted()[before..];
             if walked.base_offset == segment.base_offset {
                 found = entries.to_vec();
+                if end < offsets.end {
+                    break;
+                }
             } else if !is_later
                 || !walked.has_aborted
                 || self.read_aborted(&walked, offsets.end).await?.is_some()
@@ -341,7 +344,13 @@ impl<D: Disk> LogInner<D> {
         };
         let mut entries = match (segments.last(), next) {
             (Some(last), Some(next)) if last.has_aborted => {
-                self.load_aborted(last, next.base_offset).await?.to_vec()
+                match self.load_aborted(last, next.base_offset).await {
+                    // No replica may have the records that are cut off.
+                    Err(ReadError::Missing { first, .. }) if first >= to => {
+                        self.rebuild_aborted(last, to).await?
+                    }
+                    loaded => loaded?.to_vec(),
+                }
             }
             _ => Vec::new(),
         };

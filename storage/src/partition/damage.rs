@@ -83,7 +83,15 @@ pub struct LogDamage {
 impl LogFields {
     pub fn is_damaged(&self) -> bool {
         let Damage { missing, mixed_below, is_incomplete } = &self.damage;
-        *is_incomplete || !missing.is_empty() || *mixed_below > Offset::ZERO || self.corrupt_segments > 0
+        *is_incomplete
+            || !missing.is_empty()
+            || *mixed_below > Offset::ZERO
+            || self.needs_checkpoint_for_repair()
+    }
+
+    /// Whether a restart might forget a corrupt segment, or that one was repaired.
+    pub fn needs_checkpoint_for_repair(&self) -> bool {
+        self.corrupt_segments > 0 || self.has_unrecorded_repair
     }
 
     /// Whether a log that cannot be opened may be set aside and replicated again.

@@ -43,11 +43,20 @@ impl<D: Disk> ShardStore<D> {
         change: impl FnOnce(&mut LogState),
     ) -> Result<(), ReadError> {
         let _lock = self.shared.maintenance.lock().await;
-        self.shared.check_writable(true)?;
+        match self.shared.check_writable(true) {
+            // Checkpoints are what the last of the reserve is for.
+            Ok(()) | Err(StorageError::LowSpace { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
         log.state.borrow().check_available()?;
         change(&mut log.state.borrow_mut());
         self.shared.damage_changed();
-        Ok(log.settle_checkpoint(self).await?)
+        log.settle_checkpoint(self).await?;
+        if log.state.borrow().has_unrecorded_repair {
+            log.state.borrow_mut().repair_recorded();
+            self.shared.damage_changed();
+        }
+        Ok(())
     }
 
     /// The controller no longer counts on an incomplete log, so it can catch up like any replica that is behind.

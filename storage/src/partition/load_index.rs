@@ -126,7 +126,9 @@ impl<D: Disk> LogInner<D> {
         };
         let base = segment.base_offset;
         let scanned = scan_batches(&*file, from, until, |position, batch| {
-            if index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
+            // Reading a batch whose offset is outside the segment reports the damage.
+            let is_within = batch.base_offset() >= base.0 && batch.last_offset_delta() >= 0;
+            if is_within && index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
                 index.note(base, IndexedBatch::of(position, batch), interval);
             }
             ControlFlow::Continue(())

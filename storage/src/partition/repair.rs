@@ -63,8 +63,7 @@ impl<D: Disk> ShardStore<D> {
             return Ok(());
         }
         let log = &log.inner;
-        if log.state.borrow().corrupt_segments > 0 {
-            // A restart must not forget it.
+        if log.state.borrow().needs_checkpoint_for_repair() {
             self.checkpoint_log(log, |_| {}).await?;
         }
         let mut from = Offset::ZERO;
@@ -92,8 +91,11 @@ impl<D: Disk> ShardStore<D> {
                 .find(|(segment, _)| (from..mixed_below).contains(&segment.base_offset));
             let Some((segment, offsets)) = next.filter(|(_, offsets)| !offsets.is_empty()) else { break };
             from = offsets.end;
-            let Some(fetched) = source.fetch_from_leader(offsets).await else { break };
-            let is_available = matches!(fetched, Fetched::Records { .. });
+            let is_available = match source.fetch_from_leader(offsets.clone()).await {
+                None => break,
+                Some(Fetched::Records { .. }) => true,
+                Some(Fetched::Unavailable { until }) => log.is_deleted(offsets.start..until),
+            };
             if !is_available || !self.rewrite(log, segment.base_offset, source, true).await? {
                 return Ok(());
             }
@@ -215,6 +217,11 @@ impl<D: Disk> LogInner<D> {
         later.find(|(segment, offsets)| {
             segment.is_corrupt || state.damage.within(offsets.clone()).next().is_some()
         })
+    }
+
+    /// Whether there are `offsets`, and all of them are below the log start. Other replicas need not have those.
+    fn is_deleted(&self, offsets: Range<Offset>) -> bool {
+        !offsets.is_empty() && offsets.end <= self.state.borrow().log_start
     }
 
     /// Whether `source` has any of the records that are missing within `offsets`.
@@ -360,8 +367,12 @@ impl<'a, D: Disk> Rewrite<'a, D> {
             let Some(fetched) = source.fetch_from_leader(self.rest.clone()).await else {
                 return self.keep_rest(segment).await;
             };
-            if !self.add_fetched(&fetched, self.rest.clone()).await? {
-                return Ok(false);
+            match fetched {
+                Fetched::Unavailable { until } if self.log.is_deleted(self.rest.start..until) => {
+                    self.skip_to(until.min(self.rest.end))
+                }
+                _ if self.add_fetched(&fetched, self.rest.clone()).await? => {}
+                _ => return Ok(false),
             }
         }
         Ok(true)

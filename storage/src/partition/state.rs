@@ -147,6 +147,8 @@ pub(crate) struct LogFields {
     pub damage: Damage,
     /// How many of `segments` are corrupt.
     pub corrupt_segments: usize,
+    /// The checkpoint may still show damage that is repaired.
+    pub has_unrecorded_repair: bool,
     /// Its directory may have files that were set aside for a repair.
     pub has_damaged_files: bool,
     /// Its checkpoints list its segments and its damage: format version 2.

@@ -251,6 +251,9 @@ impl<D: Disk> ShardStore<D> {
         );
         // The names are gone by now: what was opened beforehand, or meanwhile, does not stay either.
         shared.files.remove_log(log.index);
+        if log.state.borrow().is_damaged() {
+            shared.damage_changed();
+        }
         log.state.borrow_mut().truncated(left);
         if let Some(former) = former {
             log.state.borrow_mut().restored_from(former);

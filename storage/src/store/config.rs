@@ -77,6 +77,8 @@ pub struct StoreConfig {
     pub idle_flush_ms: i64,
     /// Where the start keeps what the journal holds of partitions that are not wanted; without it, that is dropped.
     pub strays: Option<PathBuf>,
+    /// An earlier start has opened all shards, so absent checkpoints are lost ones.
+    pub was_opened: bool,
     /// The format version at the start; see [`ShardStore::set_format_version`](crate::ShardStore::set_format_version).
     pub format_version: FormatVersion,
     /// `producer.id.expiration.ms`.
@@ -112,6 +114,7 @@ impl StoreConfig {
             producer_expiration_ms: 24 * 3_600_000,
             max_producers: 1 << 20,
             strays: None,
+            was_opened: false,
             format_version: FormatVersion::NEWEST,
             opened: WallClockMs(i64::MAX),
             topic_status: Rc::new(|_| TopicStatus::Unknown),

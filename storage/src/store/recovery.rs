@@ -47,14 +47,30 @@ const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
 
-/// Whether the directory of a shard has a journal file.
-pub(crate) async fn has_journal<D: Disk>(
+/// Whether a shard that was not closed cleanly has no journal file.
+pub(crate) async fn is_journal_lost<D: Disk>(
     disk: &D,
     shard_dir: &std::path::Path,
+    checkpoints: &Checkpoints,
 ) -> Result<bool, StorageError> {
+    if !checkpoints.were_found || checkpoints.is_clean {
+        return Ok(false);
+    }
     match disk.list(&shard_dir.join("journal")).await {
-        Err(error) if error.is_not_found() => Ok(false),
-        entries => Ok(entries?.iter().any(|entry| entry.name.ends_with(crate::journal::FILE_SUFFIX))),
+        Err(error) if error.is_not_found() => Ok(true),
+        entries => Ok(!entries?.iter().any(|entry| entry.name.ends_with(crate::journal::FILE_SUFFIX))),
+    }
+}
+
+/// Whether a shard's checkpoints are missing, or end before what its journal has released.
+pub(crate) fn are_checkpoints_lost<D: Disk>(
+    checkpoints: &Checkpoints,
+    journal: &Scan<D>,
+    was_opened: bool,
+) -> bool {
+    match checkpoints.were_found {
+        true => checkpoints.covered.is_some_and(|covered| covered < journal.released().0),
+        false => was_opened || checkpoints.are_lost || journal.last().0 > 0,
     }
 }
 

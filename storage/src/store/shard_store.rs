@@ -22,7 +22,7 @@ use crate::{
         journal_summary::JournalSummary,
         large_batches,
         layout::Layout,
-        recovery::{Replay, has_journal, recover_logs, release},
+        recovery::{Replay, are_checkpoints_lost, is_journal_lost, recover_logs, release},
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -91,19 +91,12 @@ impl<D: Disk> ShardStore<D> {
 
         let (checkpoint_log, mut checkpoints) =
             CheckpointLog::open(&disk, &dir, config.format_version).await?;
-        let has_lost_journal =
-            checkpoints.were_found && !checkpoints.is_clean && !has_journal(&disk, &dir).await?;
+        let mut has_lost_journal = is_journal_lost(&disk, &dir, &checkpoints).await?;
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
         let last = scan.last();
-        let has_lost = |checkpoints: &Checkpoints, scan: &Scan<D>| {
-            format_version >= FormatVersion::V2
-                && match checkpoints.were_found {
-                    true => checkpoints.covered.is_some_and(|covered| covered < scan.released().0),
-                    false => checkpoints.are_lost || scan.last().0 > 0,
-                }
-        };
-        let mut has_lost_checkpoints = has_lost(&checkpoints, &scan);
+        let was_opened = config.was_opened;
+        let mut has_lost_checkpoints = !is_migrating && are_checkpoints_lost(&checkpoints, &scan, was_opened);
         let shard = config.shard;
         let shared = Shared::new(disk.clone(), config, journal, now_ms);
         shared.switches.migrating.set(is_migrating);
@@ -117,18 +110,22 @@ impl<D: Disk> ShardStore<D> {
         if is_migrating {
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
-                let Some(found) = read_old(&disk, &old_dir, format_version).await? else { continue };
+                let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
+                    has_lost_checkpoints |= was_opened;
+                    continue;
+                };
+                has_lost_journal |= is_journal_lost(&disk, &old_dir, &found).await?;
                 if found.has_guard {
                     checkpoint_log.write_guard().await?;
                 }
                 let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
-                has_lost_checkpoints |= has_lost(&found, &old_scan);
+                has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
                 checkpoints.were_found |= !found.partitions.is_empty();
                 checkpoints.partitions.extend(found.partitions);
                 old_scans.push(old_scan);
             }
         }
-        if has_lost_checkpoints {
+        if has_lost_checkpoints && format_version >= FormatVersion::V2 {
             checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;

@@ -1,8 +1,8 @@
 //! Damaged segments: detection, and repair from another replica.
 
-use crate::harness::*;
+use crate::{harness::*, keyed::*};
 use bytes::Bytes;
-use protocol::records::{BatchOptions, iter_batches};
+use protocol::records::{BatchBuilder, BatchOptions, iter_batches};
 use std::{ops::Range, path::PathBuf, rc::Rc};
 use storage::{
     Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
@@ -309,6 +309,26 @@ fn a_log_whose_checkpoints_or_journal_are_lost_is_incomplete() {
 }
 
 #[test]
+fn a_log_that_has_lost_every_file_is_incomplete_if_the_store_was_opened_before() {
+    let (intact, _) = killed(&small_store_config(0, 1));
+    for (was_opened, shards) in [(true, 1), (true, 2), (false, 1)] {
+        let disk = intact.crash(Survival::Everything, 1);
+        disk.files().iter().filter(|path| !path.ends_with("layout")).for_each(|path| remove(&disk, path));
+        let run = Run::open(&disk, StoreConfig { was_opened, ..small_store_config(0, shards) }, wanted());
+        assert_eq!(run.unwrap().log(&wanted()[0]).damage().is_incomplete, was_opened, "{shards} shards");
+    }
+}
+
+#[test]
+fn an_offset_that_falls_below_its_segment_is_damage_and_is_not_indexed() {
+    let (disk, peer) = stopped();
+    let segment = &segments(&disk)[1];
+    remove(&disk, &segment.with_extension("index"));
+    disk.corrupt(segment, peer.content.len() as u64 / BATCHES as u64, 0x80);
+    repairs_fully(&disk, &peer, "a negative offset");
+}
+
+#[test]
 fn retention_does_not_believe_a_damaged_time_index() {
     let (disk, _) = stopped();
     // The highest byte that a timestamp of today uses.
@@ -343,6 +363,17 @@ fn checkpoints_that_lose_their_end_after_the_journal_was_released_are_detected()
 }
 
 #[test]
+fn a_lost_journal_is_noticed_when_the_number_of_shards_changes() {
+    let (disk, _) = killed(&small_store_config(0, 1));
+    disk.files()
+        .iter()
+        .filter(|path| path.to_string_lossy().ends_with("journal"))
+        .for_each(|path| remove(&disk, path));
+    let run = Run::open(&disk, small_store_config(0, 2), wanted()).unwrap();
+    assert!(run.log(&wanted()[0]).damage().is_incomplete);
+}
+
+#[test]
 fn corrupt_checkpoints_are_noticed_when_the_number_of_shards_changes() {
     let (disk, _) = killed(&small_store_config(0, 1));
     disk.corrupt(&disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap(), 0, 1);
@@ -362,8 +393,48 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
     };
     let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
-    run.pool.run_until(run.store.mark_stale(&log)).unwrap();
-    assert!(log.damage().is_mixed);
+    // The leader has deleted some records, and the disk is full at first.
+    log.advance_high_watermark(Offset(BATCHES));
+    log.advance_log_start(Offset(4)).unwrap();
+    peer.lacking = 0..3;
+    for free_bytes in [0, 1 << 40] {
+        disk.set_free_space(free_bytes);
+        run.pool
+            .run_until(
+                run.store
+                    .tick(storage::MonotonicMs(60_000 + free_bytes as i64), storage::ProvenWallClockMs(NOW)),
+            )
+            .unwrap();
+        assert_eq!(run.store.writable().is_ok(), free_bytes > 0);
+        run.pool.run_until(run.store.mark_stale(&log)).unwrap();
+        assert!(log.damage().is_mixed);
+    }
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
-    assert_eq!((log.is_damaged(), unreadable(&mut run, &log, &all)), (false, vec![]));
+    assert_eq!((log.is_damaged(), unreadable(&mut run, &log, &all)), (false, vec![0, 1, 2, 3]));
+}
+
+#[test]
+fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombstone() {
+    let high_watermark = storage::store::HighWatermarkMode::Replicated;
+    let spec = PartitionSpec { high_watermark, ..spec(0, &Rc::new(compacted())) };
+    let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    let put = |run: &mut Run, key: u64, value: Option<&[u8]>| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(NOW, Some(&key.to_be_bytes()), value, &[]);
+        run.append_durably(&log, &builder.build().unwrap());
+        log.advance_high_watermark(log.offsets().log_end_offset);
+    };
+    put(&mut run, 1, Some(b"deleted"));
+    put(&mut run, 1, None);
+    put(&mut run, 2, Some(&[0; 4000]));
+    let leader = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    run.clean(NOW).unwrap().unwrap();
+    run.pool.run_until(run.store.mark_stale(&log)).unwrap();
+    run.pool.run_until(run.store.repair(&log, &leader)).unwrap();
+    for now in [NOW, NOW + 2_000] {
+        put(&mut run, 2, Some(&[0; 4000]));
+        run.clean(now).unwrap().unwrap();
+    }
+    assert!(run.rows(&log).iter().all(|row| row.key == Some(2)));
 }

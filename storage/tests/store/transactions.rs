@@ -4,13 +4,14 @@ use crate::harness::*;
 use protocol::records::{
     BatchOptions, BatchView, CheckedBatch, EndTxnMarker, Origin, ValidationLimits, end_txn_marker, validate,
 };
-use std::{collections::BTreeMap, rc::Rc};
+use std::{collections::BTreeMap, ops::Range, rc::Rc};
 use storage::{
     ActiveProducer, AppendError, AppendOutcome, LogConfig, Offset, OpenTransaction, PartitionLog,
     PartitionSpec, ProducerId,
     clock::{MonotonicMs, ProvenWallClockMs, WallClockMs},
-    disk::{SimDisk, sim::Survival},
+    disk::{Disk, SimDisk, sim::Survival},
     journal::Durability,
+    partition::{Fetched, RecordSource},
     store::HighWatermarkMode,
 };
 
@@ -366,6 +367,35 @@ fn closed_segments_tell_which_transactions_were_aborted_and_damaged_ones_find_ou
     assert_eq!(indexes(&disk).len(), 0);
     // Who has read there before must not take all for committed.
     run.pool.run_until(log.aborted_transactions(Offset(0), Offset(22))).unwrap_err();
+}
+
+#[test]
+fn a_truncation_does_not_need_the_missing_records_that_it_cuts_off() {
+    struct Nobody;
+    impl RecordSource for Nobody {
+        async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
+            Fetched::Unavailable { until: offsets.end }
+        }
+        async fn fetch_from_leader(&self, _: Range<Offset>) -> Option<Fetched> {
+            None
+        }
+    }
+    let (disk, spec) =
+        (SimDisk::new(1), replicated(LogConfig { segment_bytes: 4 << 10, ..small_log_config() }));
+    let (mut run, log) = open(&disk, &spec);
+    fill_with_aborted(&mut run, &log, 20);
+    drop(log);
+    run.shutdown();
+    let index = indexes(&disk).remove(0);
+    let segment = index.with_extension("log");
+    disk.corrupt(&segment, disk.content(&segment).unwrap().len() as u64 - 1, 1);
+    futures::executor::block_on(disk.remove(&index)).unwrap();
+    let (mut run, log) = open(&disk, &spec);
+    run.pool.run_until(log.verify_segment(Offset::ZERO, async |_| ())).unwrap();
+    run.pool.run_until(run.store.repair(&log, &Nobody)).unwrap();
+    assert!(log.damage().missing[0].start > Offset(22));
+    run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(22))).unwrap();
+    assert_eq!((told(&mut run, &log, 0, 22), log.is_damaged()), (vec![11], false));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What is checked where nodes have to be looked at: after every event, and at the end.
 
 use broker_engine::controller::{ControllerHost, health};
+use broker_engine::replication::Host;
 use coord::config::{TopicDefaults, replication_config};
 use coord::types::BrokerId;
 use storage::{Offset, TopicIdPartition};
@@ -55,6 +56,18 @@ impl World {
         let logs = state.replicas.iter().map(|broker| self.nodes[broker.0 as usize].shard.log(id));
         let logs: Vec<_> = logs.map(|log| log.map(|log| (log.offsets(), log.damage()))).collect();
         Some((Some(id), format!("{text}: {state:?} with logs {logs:?}")))
+    }
+
+    /// A change that no health check can see yet.
+    pub(super) fn unseen_change(&self) -> Option<(Option<TopicIdPartition>, String)> {
+        let active = self.nodes[self.active_controller()?].shard.shard();
+        if active.metadata().applied.index() != self.oracle.truth_index() {
+            return Some((None, "the active controller has not applied all metadata".to_owned()));
+        }
+        let running = self.nodes.iter().filter(|node| node.process.is_some());
+        let mut replicas = running.flat_map(|node| node.shard.shard().replicas().all());
+        let proposing = replicas.find(|replica| replica.awaits_controller())?;
+        Some((Some(proposing.id), "an ISR change is not committed".to_owned()))
     }
 
     /// What is not available while the node `stopped` is down, although it is replicated.

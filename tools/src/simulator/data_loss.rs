@@ -28,7 +28,8 @@ impl World {
         self.fault(Fault::Crash(node));
         let seed = self.random.bits();
         self.nodes[node].shard.wipe(seed, loses_metadata);
-        self.nodes[node].is_wiped = true;
+        self.nodes[node].is_wiped = loses_metadata;
+        self.nodes[node].is_unreported = !loses_metadata;
         self.oracle.count("wipes", 1);
         self.oracle.count("wipes of voters", u64::from(loses_metadata && is_voter(node)));
     }

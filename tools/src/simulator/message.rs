@@ -380,6 +380,10 @@ impl ClusterMetadata {
 
     /// Takes newer metadata, but of no partition what is of an earlier epoch than what is known (KIP-320).
     pub fn update(&mut self, newer: &ClusterMetadata) {
+        // Partitions are never deleted here, so it is older. Taking it would forget their epochs.
+        if self.partitions.iter().any(|known| newer.partition(known.id).is_none()) {
+            return;
+        }
         let mut partitions = newer.partitions.clone();
         for partition in &mut partitions {
             if let Some(known) = self.partition(partition.id)

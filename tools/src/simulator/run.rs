@@ -73,7 +73,8 @@ impl World {
         self.mend();
         // The health check lags behind a failure by up to a session timeout.
         let from_us = self.now_us + 1_000_000;
-        self.run_until(from_us, 10_000, "after all faults have ended", World::unhealthy);
+        let amiss = |world: &World| world.unhealthy().or_else(|| world.unseen_change());
+        self.run_until(from_us, 10_000, "after all faults have ended", amiss);
         if self.oracle.violation.is_none() {
             let node = self.random.below(self.nodes.len() as u64) as usize;
             self.trace.note(|| format!("the cluster is healthy, so broker {node} can be stopped"));

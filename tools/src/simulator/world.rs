@@ -380,7 +380,7 @@ impl World {
         node.shard_due_us = None;
         // The system starts a broker when it has the time.
         node.clock_ahead_ms = 0;
-        node.shard.begin_life(seed, conditions, node.is_wiped);
+        node.shard.begin_life(seed, conditions);
         let (id, life, clock) = (node.id, node.life, node.clock);
         self.with_process(at, |process, env| {
             *process = Some(Process::start(id, settings, clock, env));

@@ -82,12 +82,6 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// The size of the data directory's file system, if it is known.
     fn disk_space(&self) -> Option<FileSystemSpace>;
 
-    /// Whether the partition logs are lost although the metadata log is intact. A broker keeps both in one directory; the simulator keeps
-    /// them on separate disks.
-    fn has_lost_logs(&self) -> bool {
-        false
-    }
-
     /// Applies committed records to the shard's image and logs.
     fn take_records(
         self: &Rc<Self>,

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use broker_config::identity::Identity;
 use broker_transport::cluster::Purpose;
-use coord::metadata::decide::{RegisterBroker, create_cluster, register_broker};
+use coord::metadata::decide::{RegisterBroker, create_cluster, elect_missing_leaders, register_broker};
 use coord::metadata::{DecideContext, MetadataImage};
 use coord::recovery::recoveries_before;
 use coord::types::BrokerId;
@@ -198,14 +198,9 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         quorum.open();
     }
     shard.spawn(Box::pin(Rc::clone(&quorum).run_clock()));
-    introduce(
-        shard,
-        &quorum,
-        is_new && !has_only_partitions || shard.has_lost_logs(),
-        known.cluster_id.is_some() && !is_new,
-    )
-    .await
-    .map_err(broken)?;
+    introduce(shard, &quorum, is_new && !has_only_partitions, known.cluster_id.is_some() && !is_new)
+        .await
+        .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
     let known = keep_strays(shard, &disk, read_identity(shard)?.unwrap_or(known)).await?;
@@ -366,7 +361,9 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
     });
     named.await?;
     let (_, index) = registered.await?;
-    shard.metadata().applied.reach(index).await;
+    // A recovery of the quorum leaves all partitions without a leader.
+    let (_, elected) = controller.commit_view(|view| Ok(elect_missing_leaders(view))).await?;
+    shard.metadata().applied.reach(index.max(elected)).await;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker_config::identity::Identity;
 use broker_config::{Config, Durability};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
@@ -34,8 +35,9 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     let data_dir = shard.info().data_dir();
     let identity = broker_config::identity::read(data_dir)
         .map_err(|source| Error::DataDir { path: data_dir.into(), source })?;
+    let was_opened = identity.as_ref().is_some_and(Identity::has_opened_logs);
     let strays = identity.and_then(|identity| storage::store::strays_directory(data_dir, identity.strays));
-    let config = StoreConfig { strays, ..store_config(shard) };
+    let config = StoreConfig { strays, was_opened, ..store_config(shard) };
     let wanted = table::wanted(shard, &shard.image());
     let began = std::time::Instant::now();
     let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;

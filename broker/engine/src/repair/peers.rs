@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker_transport::cluster::Purpose;
 use bytes::Bytes;
+use coord::replica::Role;
 use coord::types::{BrokerId, PartitionId};
 use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::read_replica::{ReadReplicaRequest, ReadReplicaResponse};
@@ -96,11 +97,14 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
     }
 
     /// Two logs with the same leader epoch at an offset are the same up to there. Where one of them was copied after compaction, its epochs
-    /// begin later; then it is enough that both know the records as committed.
+    /// begin later; then it is enough that both know the records as committed, or that replication has matched them.
     fn has_same_history(&self, response: &ReadReplicaResponse<'_>) -> bool {
         let next = Offset(response.next_offset);
         self.log.epoch_of_record(Offset(next.0.saturating_sub(1))) == Some(LeaderEpoch(response.leader_epoch))
             || response.is_committed && next <= self.log.offsets().high_watermark
+            || self.shard.replicas().get(&self.log.id()).is_some_and(|replica| {
+                replica.matches_leader(LeaderEpoch(response.current_leader_epoch), next)
+            })
     }
 }
 
@@ -227,7 +231,9 @@ async fn read(
     }
     let (state, me) = (state_of(shard, id), shard.broker_id());
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
+    let leading = shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
     ReadReplicaResponse {
+        current_leader_epoch: leading.map_or(LeaderEpoch::UNKNOWN, |replica| replica.leader_epoch()).0,
         next_offset: next_offset.0,
         leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
         is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,

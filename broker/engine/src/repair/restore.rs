@@ -13,7 +13,7 @@ use super::peers::Peers;
 use super::state_of;
 use crate::controller::ControllerHost;
 use crate::links::asking::AskedNodes;
-use crate::replication::replicas;
+use crate::replication::{replicas, storing};
 
 const LOGGER: &str = "broker::repair::restore";
 
@@ -77,6 +77,10 @@ async fn restore<H: ControllerHost>(
     if damage.is_incomplete && follows {
         store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;
+    }
+    if !damage.missing.is_empty() {
+        // No replica needs to have the records beyond the leader's end.
+        storing::drop_stale_tail(shard, &log.id());
     }
     if log.damage() != before {
         // Followers may be waiting for what could not be read.

@@ -39,6 +39,8 @@ pub(super) enum Work {
     Append(Arrived),
     /// The controller's word.
     State(PartitionState),
+    /// Truncates the records beyond the leader's end.
+    DropStaleTail,
 }
 
 /// A leader's message.
@@ -126,6 +128,16 @@ impl<D: Disk> Hosted<D> {
     /// How far its leader was when it last said so, if it follows one.
     pub fn leader_positions(&self) -> Option<LeaderPositions> {
         self.replica.borrow().leader_positions()
+    }
+
+    /// See [`Replica::matches_leader`].
+    pub fn matches_leader(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        self.replica.borrow().matches_leader(epoch, end)
+    }
+
+    /// See [`Replica::awaits_controller`].
+    pub fn awaits_controller(&self) -> bool {
+        self.replica.borrow().awaits_controller()
     }
 
     /// See [`Replica::may_lack_tombstones`].

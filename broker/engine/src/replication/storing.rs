@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
 use storage::data_dir::FormatVersion;
-use storage::{AppendError, LeaderEpoch, Offset, ReadError};
+use storage::{AppendError, LeaderEpoch, Offset, ReadError, TopicIdPartition};
 
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
@@ -74,6 +74,7 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
                 }
             }
             Some(Work::Append(arrived)) => store(host, hosted, arrived).await,
+            Some(Work::DropStaleTail) => cut_stale_tail(host, hosted).await,
         }
     }
     hosted.is_busy.set(false);
@@ -208,6 +209,27 @@ async fn drop_lost_tail<H: Host>(
     Ok(())
 }
 
+/// Has a follower truncate the records beyond its leader's end, which otherwise stay until the leader appends.
+pub fn drop_stale_tail<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
+    let Some(hosted) = host.replicas().get(id) else { return };
+    if hosted.replica.borrow().start_of_stale_tail().is_some() {
+        enqueue(host, &hosted, Work::DropStaleTail);
+    }
+}
+
+async fn cut_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
+    update_log_start(hosted);
+    let end = hosted.replica.borrow().start_of_stale_tail();
+    let Some(end) = end.filter(|_| is_current(host, hosted)) else { return };
+    host.witness(hosted, Seen::CutBegins);
+    hosted.replica.borrow_mut().truncated_to(end);
+    let mut effects = Vec::new();
+    match cut_durably(host, hosted, None, Some(end), &mut effects).await {
+        Ok(()) => carry_out(host, hosted, effects),
+        Err(error) => give_up(host, hosted, error),
+    }
+}
+
 /// Cuts the log as the replica has decided, and tells the replica that it is done.
 async fn cut_durably<H: Host>(
     host: &Rc<H>,
@@ -242,8 +264,8 @@ fn cut_done<H: Host>(
     host.witness(hosted, Seen::Cut { restart_at, truncate_to });
 }
 
-/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first. Also waits for the repair of a
-/// corrupt segment that the cut needs.
+/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first. Also waits for the repair of
+/// corrupt or missing records that the cut needs.
 pub(super) async fn retry_while_full<H: Host, T>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -263,6 +285,7 @@ pub(super) async fn retry_while_full<H: Host, T>(
             }
             Err(error)
                 if is_corrupt(&error)
+                    || matches!(&error, ReadError::Missing { .. })
                     || matches!(&error, ReadError::Storage(error) if error.is_out_of_space()) =>
             {
                 if let Err(closing @ storage::StorageError::Closing) = host.store().writable() {

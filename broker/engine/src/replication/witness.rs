@@ -27,6 +27,8 @@ pub enum Seen<'a> {
         /// What the replica makes of it.
         outcome: &'a AppendOutcome,
     },
+    /// The log is about to be cut, without a message that says so.
+    CutBegins,
     /// The log has been cut, durably.
     Cut {
         /// It has dropped everything, and goes on here.

@@ -60,19 +60,26 @@ impl LogState {
         outcome.lacked.iter().for_each(|range| log.damage.add(range.clone()));
         if outcome.is_mixed {
             log.damage.mixed_below = log.damage.mixed_below.max(log.gaps_below).max(end);
-            log.clean_end = Offset::ZERO;
         }
+        // Another replica's records may be less compacted. If they counted as clean, they would outlive their tombstones.
+        log.clean_end = Offset::ZERO;
     }
 
     /// It has replaced the segment with these offsets.
     pub fn repaired(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
         let log = &mut self.log;
         log.damage.remove(offsets);
+        log.has_unrecorded_repair = true;
         outcome.missing.iter().for_each(|range| log.damage.add(range.clone()));
         // A compaction that began before has read the damaged log.
         log.truncations += 1;
         log.uncleanable = None;
         log.waiters.wake_all();
+    }
+
+    /// The checkpoint shows what was repaired.
+    pub fn repair_recorded(&mut self) {
+        self.log.has_unrecorded_repair = false;
     }
 
     /// The missing records within `lost` are given up.

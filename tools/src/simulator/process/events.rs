@@ -110,6 +110,7 @@ impl Process {
 
     fn role_changed(&self, id: TopicIdPartition, epoch: LeaderEpoch, role: Role, env: &mut Env<'_>) {
         let Some(broker_epoch) = env.shard.shard().replicas().broker_epoch() else { return };
+        self.follow_log_start(id, env);
         if let Role::Leader { .. } = role
             && let Some(known) = env.shard.known(id)
         {
@@ -118,7 +119,7 @@ impl Process {
     }
 
     /// Retention, DeleteRecords or a leader may have moved where the log begins.
-    fn follow_log_start(&mut self, id: TopicIdPartition, env: &mut Env<'_>) {
+    fn follow_log_start(&self, id: TopicIdPartition, env: &mut Env<'_>) {
         if let Some(start) = env.shard.follow_log_start(id) {
             env.oracle.log_begins(id, self.id, start);
         }

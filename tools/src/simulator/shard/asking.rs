@@ -18,6 +18,8 @@ type Waiting = ((BrokerId, u64), oneshot::Sender<Bytes>);
 /// See the module.
 pub struct Asking {
     connections: RefCell<BTreeMap<BrokerId, u64>>,
+    /// The newest connection to each broker that has ended. Its opening may be reported later.
+    closed: RefCell<BTreeMap<BrokerId, u64>>,
     /// By number.
     waiting: RefCell<BTreeMap<u64, Waiting>>,
     next: Cell<u64>,
@@ -29,6 +31,7 @@ impl Asking {
     pub fn new(first: u64, events: Events) -> Self {
         Asking {
             connections: RefCell::default(),
+            closed: RefCell::default(),
             waiting: RefCell::default(),
             next: Cell::new(first),
             events,
@@ -37,6 +40,9 @@ impl Asking {
 
     /// There is a connection to another broker.
     pub fn connected(&self, peer: BrokerId, connection: u64) {
+        if self.closed.borrow().get(&peer).is_some_and(|closed| connection <= *closed) {
+            return;
+        }
         let mut connections = self.connections.borrow_mut();
         let known = connections.entry(peer).or_default();
         *known = connection.max(*known);
@@ -44,6 +50,9 @@ impl Asking {
 
     /// A connection is gone: whoever waits for answers over it hears that none comes.
     pub fn disconnected(&self, peer: BrokerId, connection: u64) {
+        let mut closed = self.closed.borrow_mut();
+        let newest = closed.entry(peer).or_default();
+        *newest = connection.max(*newest);
         self.connections.borrow_mut().retain(|id, known| *id != peer || *known > connection);
         self.waiting.borrow_mut().retain(|_, ((to, over), _)| *to != peer || *over > connection);
     }

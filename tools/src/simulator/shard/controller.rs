@@ -186,10 +186,6 @@ impl ControllerHost for Shard {
         None
     }
 
-    fn has_lost_logs(&self) -> bool {
-        self.disks.has_lost_logs
-    }
-
     fn take_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,

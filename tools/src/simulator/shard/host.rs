@@ -218,7 +218,9 @@ impl Shard {
             Seen::Received { from, append, batches, outcome } => {
                 self.note(id, || format!("from {from} {append:?} {batches:?}: {outcome:?}"));
             }
-            Seen::Cut { .. } | Seen::OutOfService(_) => self.note(id, || format!("{seen:?}")),
+            Seen::CutBegins | Seen::Cut { .. } | Seen::OutOfService(_) => {
+                self.note(id, || format!("{seen:?}"))
+            }
         }
     }
 
@@ -312,7 +314,7 @@ impl Host for Shard {
                     self.events.push(Event::CutBegins(id));
                 }
             }
-            Seen::Received { outcome: AppendOutcome::Diverged { .. }, .. } => {
+            Seen::CutBegins | Seen::Received { outcome: AppendOutcome::Diverged { .. }, .. } => {
                 self.events.push(Event::CutBegins(id));
             }
             Seen::Cut { restart_at, truncate_to } => {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::task::Poll;
 
-use broker_engine::controller::{ControllerConfig, start};
+use broker_engine::controller::{ControllerConfig, ControllerHost, start};
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::host::AppendHost;
 use broker_engine::metadata::MetadataHost;
@@ -145,8 +145,12 @@ impl Life {
 /// Opens the logs that the image assigns to the shard, and starts its coordinators and replicas.
 pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), StorageError> {
     let (disk, wanted) = (shard.disks.logs.clone(), table::wanted(shard, &shard.image()));
-    let config =
-        StoreConfig { opened: shard.now.get().wall, topic_status: table::topic_statuses(shard), ..config };
+    let config = StoreConfig {
+        opened: shard.now.get().wall,
+        topic_status: table::topic_statuses(shard),
+        was_opened: shard.read_identity().ok().flatten().is_some_and(|identity| identity.has_opened_logs()),
+        ..config
+    };
     let (store, report) = ShardStore::open(disk, config, wanted, shard.now.get().monotonic).await?;
     for (id, why) in report.offline {
         shard.events.push(Event::Broken(Some(id), format!("recovery takes a log offline: {why}")));

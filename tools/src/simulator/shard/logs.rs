@@ -28,8 +28,6 @@ use crate::simulator::settings::Settings;
 pub(super) struct Disks {
     pub logs: SimDisk,
     pub metadata: MetadataStorage,
-    /// The log disk was replaced with an empty one, but the metadata was kept.
-    pub has_lost_logs: bool,
     /// How often the log disk was damaged since all its logs were last found intact.
     pub damages: Rc<Cell<u64>>,
 }
@@ -64,8 +62,6 @@ pub struct Logs {
     backup: Option<Backup>,
     /// See [`Disks`].
     damages: Rc<Cell<u64>>,
-    /// The last wipe spared the metadata.
-    has_kept_metadata: bool,
     /// The disk was told to fail: then the process has to end.
     is_disk_failing: bool,
     is_full: bool,
@@ -122,7 +118,6 @@ impl Logs {
             known: Known::new(),
             backup: None,
             damages: Rc::default(),
-            has_kept_metadata: false,
             is_disk_failing: false,
             is_full: false,
         }
@@ -133,18 +128,16 @@ impl Logs {
         self.character.takes
     }
 
-    /// A process begins. `is_wiped` means that the controller has not yet learned of the last [`Logs::wipe`].
-    pub fn begin_life(&mut self, seed: u64, conditions: Conditions, is_wiped: bool) {
+    /// A process begins.
+    pub fn begin_life(&mut self, seed: u64, conditions: Conditions) {
         let timers = Timers::new(seed, self.sync_us, conditions);
         let of_disk = timers.clone();
         self.disk.set_pace(move |op| of_disk.disk_operation(op));
         let of_metadata = timers.clone();
         self.metadata.disk.set_pace(move |op| of_metadata.write_through_operation(op));
-        let has_lost_logs = is_wiped && self.has_kept_metadata;
         let disks = Disks {
             logs: self.disk.clone(),
             metadata: self.metadata.clone(),
-            has_lost_logs,
             damages: Rc::clone(&self.damages),
         };
         let character = Character { seed: !seed, ..self.character };
@@ -289,7 +282,8 @@ impl Logs {
         let former = std::mem::take(&mut self.known);
         for (id, content) in found {
             let log = self.life().shard.store.get().and_then(|store| store.partition(&id));
-            let is_compacted = log.is_some_and(|log| log.config().cleanup_compact);
+            // A log that was dropped since may have been compacted.
+            let is_compacted = log.is_none_or(|log| log.config().cleanup_compact);
             let known = former.get(&id);
             if self.is_damaged() {
                 // Reading it now would reveal the damage to the broker. The scrub compares it in the end.
@@ -336,8 +330,9 @@ impl Logs {
         if loses_metadata {
             self.metadata = MetadataStorage::new(!seed);
             self.metadata.is_replacement = true;
+        } else {
+            self.damages.set(self.damages.get() + 1);
         }
-        self.has_kept_metadata = !loses_metadata;
         self.disk = SimDisk::new(seed);
         self.known.clear();
     }
@@ -357,7 +352,6 @@ impl Logs {
     pub fn restore(&mut self) {
         if let Some(backup) = self.backup.take() {
             (self.disk, self.metadata, self.known) = (backup.logs, backup.metadata, backup.known);
-            self.has_kept_metadata = false;
             // Its compacted logs are repaired.
             self.damages.set(self.damages.get() + 1);
         }

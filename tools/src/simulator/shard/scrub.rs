@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use broker_engine::controller::ControllerHost;
 use broker_engine::logs::scrub;
 use broker_engine::replication::Host;
 use storage::PartitionLog;
@@ -12,6 +13,10 @@ use super::life::read_up_to;
 
 /// Runs now and then, so that readers often meet damage first. Must not run beside compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
+    // The start has yet to mark the restored logs.
+    if shard.read_identity().is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs)) {
+        return;
+    }
     let damages = shard.disks.damages.get();
     // A repair may have hidden false damage since the last time.
     let repaired = (damages == 0).then(|| shard.store().stats().repaired_segments);

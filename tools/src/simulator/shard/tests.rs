@@ -55,7 +55,7 @@ impl Broker {
         let mut profile = Profile::draw(&mut random);
         profile.sync_us = 1_000;
         let mut logs = Logs::new(ME, &profile, &Settings::default(), &mut random);
-        logs.begin_life(7, Conditions::default(), false);
+        logs.begin_life(7, Conditions::default());
         let mut committed = MetadataImage::new();
         let registration = MetadataRecord::RegisterBroker(BrokerRegistration {
             id: ME,

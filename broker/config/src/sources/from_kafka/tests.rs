@@ -117,8 +117,11 @@ fn an_id_that_is_not_given_is_chosen_and_kept() {
         from_file(&text).unwrap().merged.config.node_id
     };
     assert_eq!([id("broker.id=-1"), id(""), id("broker.id=4\nnode.id=-1")], [1001, 1001, 4]);
-    std::fs::write(dir.path().join("meta.properties"), "version=1\ncluster.id=x\nnode.id=7\n")
-        .expect("written");
+    std::fs::write(
+        dir.path().join("meta.properties"),
+        "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=7\n",
+    )
+    .expect("written");
     assert_eq!([id("broker.id=-1"), id(""), id("node.id=5")], [7, 7, 5]);
     assert!(refusal(from_file("broker.id=1\nnode.id=2")).contains("conflicts with its synonym node.id = 2"));
 }
