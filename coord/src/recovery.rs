@@ -17,6 +17,9 @@ const EPOCH_JUMP: i32 = 1 << 16;
 /// Of producer ids and metadata offsets, from which broker epochs are taken.
 const ID_JUMP: i64 = 1 << 32;
 
+/// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered again in a lost entry.
+pub const RECOVERED_ID: Version = Version::Sha1;
+
 /// How many recoveries precede the entry at `index`.
 pub fn recoveries_before(index: u64) -> u64 {
     index >> INDEX_BITS
@@ -67,10 +70,11 @@ impl Survivor {
         Ok(Survivor { last, members, image, conflict: None, term: log.vote.term.max(last.term) })
     }
 
-    /// The log of a quorum in which `me` is the only voter.
-    pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
+    /// The log of a quorum in which `me` is the only voter. If it `is_restored` from a backup, other replicas may have more records.
+    pub fn rebuild(&self, me: BrokerId, is_restored: bool) -> Vec<JournalRecord> {
+        let restored = is_restored.then_some(me);
         let mut records: Vec<MetadataRecord> =
-            self.image.snapshot().into_iter().map(after_recovery).collect();
+            self.image.snapshot().into_iter().map(|record| after_recovery(record, restored)).collect();
         let producer_ids = MetadataRecord::ProducerIds {
             broker_id: BrokerId(0),
             broker_epoch: 0,
@@ -95,26 +99,39 @@ impl Survivor {
     }
 }
 
-fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
+fn after_recovery(mut record: MetadataRecord, restored: Option<BrokerId>) -> MetadataRecord {
     match &mut record {
         MetadataRecord::RegisterBroker(broker) => {
             broker.fenced = true;
-            // With its own version, a broker that has registered since would look like a restored backup.
-            let id = Builder::from_bytes(broker.incarnation_id.into_bytes()).with_version(Version::Random);
-            broker.incarnation_id = id.into_uuid();
+            if broker.incarnation_id.get_version() == Some(Version::Custom) {
+                let id = Builder::from_bytes(broker.incarnation_id.into_bytes()).with_version(RECOVERED_ID);
+                broker.incarnation_id = id.into_uuid();
+            }
         }
-        MetadataRecord::Topic { partitions, .. } => partitions.iter_mut().for_each(await_election),
+        MetadataRecord::Topic { partitions, .. } => {
+            partitions.iter_mut().for_each(|state| await_election(state, restored))
+        }
         MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
         _ => {}
     }
     record
 }
 
+/// The replicas that can lead a partition after a recovery.
+pub fn complete_replicas(
+    state: &PartitionImage,
+    restored: Option<BrokerId>,
+) -> impl Iterator<Item = BrokerId> {
+    let restored = restored.filter(|_| state.replicas.len() > 1);
+    state.replicas.iter().copied().filter(move |id| {
+        Some(*id) != restored
+            && (state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id))
+    })
+}
+
 /// Lets whichever complete replica returns first lead.
-fn await_election(state: &mut PartitionImage) {
-    let is_complete =
-        |id: &BrokerId| state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id);
-    state.eligible_leader_replicas = state.replicas.iter().copied().filter(is_complete).collect();
+fn await_election(state: &mut PartitionImage, restored: Option<BrokerId>) {
+    state.eligible_leader_replicas = complete_replicas(state, restored).collect();
     (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
     state.leader_epoch = LeaderEpoch(state.leader_epoch.0.saturating_add(EPOCH_JUMP));
     state.partition_epoch = state.partition_epoch.saturating_add(EPOCH_JUMP);
@@ -151,7 +168,7 @@ mod tests {
     fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_number() {
         let mut before = Survivor::read(&log()).unwrap();
         for count in 1..3 {
-            let after = Survivor::read(&recover(before.rebuild(BrokerId(3))).unwrap()).unwrap();
+            let after = Survivor::read(&recover(before.rebuild(BrokerId(3), false)).unwrap()).unwrap();
             assert_eq!(after.members.voters, [BrokerId(3)]);
             assert_eq!(recoveries_before(after.last.index), count);
             let [old, new] = [&before, &after].map(|it| &it.image.topic("t").unwrap().partitions[0]);
@@ -162,6 +179,13 @@ mod tests {
             assert!(after.image.next_producer_id() > before.image.next_producer_id() + 1_000_000);
             before = after;
         }
+    }
+
+    #[test]
+    fn a_restored_node_is_no_eligible_leader_beside_other_replicas() {
+        let rebuilt = Survivor::read(&log()).unwrap().rebuild(BrokerId(3), true);
+        let image = Survivor::read(&recover(rebuilt).unwrap()).unwrap().image;
+        assert_eq!(*image.topic("t").unwrap().partitions[0].eligible_leader_replicas, [BrokerId(1)]);
     }
 
     #[test]

@@ -166,5 +166,7 @@ fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
 }
 
 fn not_replayed(error: coord::metadata::ReplayError) -> ControllerError {
-    ControllerError::Failed(error.to_string())
+    ControllerError::Failed(format!(
+        "{error}; if the cluster has an active controller, delete this node's metadata.log, and otherwise see 'brokerctl quorum recover'"
+    ))
 }

@@ -90,7 +90,7 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
     loop {
         match try_to_register(shard, is_new).await {
             Ok((Ok(broker_epoch), index)) => {
-                rejoin::confirm_incarnation(&**shard, membership.incarnation_id.get());
+                rejoin::confirm_incarnation(&**shard, membership.incarnation_id.get(), broker_epoch);
                 membership.broker_epoch.set(broker_epoch);
                 membership.heard_ms.set(shard.now_ms());
                 broker_log::info!(broker_epoch, "registered with the active controller");
@@ -138,7 +138,6 @@ async fn try_to_register<H: ControllerHost>(
         max_supported_version: feature.max_level,
         ..Default::default()
     });
-    let known = shard.image().broker(shard.broker_id()).map_or(0, |broker| broker.broker_epoch);
     let request = BrokerRegistrationRequest {
         broker_id: shard.broker_id().0,
         cluster_id: match cluster_id.is_nil() {
@@ -150,7 +149,7 @@ async fn try_to_register<H: ControllerHost>(
         features: features.collect(),
         rack: config.rack.as_deref().map(Cow::Borrowed),
         log_dirs: vec![shard.metadata().directory_id.get()],
-        previous_broker_epoch: if is_new { -1 } else { known },
+        previous_broker_epoch: if is_new { -1 } else { rejoin::previous_broker_epoch(&**shard) },
         ..Default::default()
     };
     ask_own(shard, &request, REGISTRATION_VERSION, ATTEMPT, |response| match ErrorCode(response.error_code) {

@@ -110,7 +110,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         let cluster_id = self.controller.look(|image, _| image.cluster_id()).unwrap_or_default();
         let directory = node_directory(&request);
         let is_other = directory.as_ref().is_some_and(|node| self.is_other_directory(node));
-        let has_data = request.previous_broker_epoch >= 0;
+        let previous_epoch = request.previous_broker_epoch;
+        let has_data = previous_epoch >= 0;
         let is_new = !has_data || is_other;
         let is_of_another = !request.cluster_id.is_empty()
             && protocol::parse_uuid_text(&request.cluster_id).is_some_and(|theirs| theirs != cluster_id);
@@ -131,8 +132,13 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 // A process that has the directory with the broker's data holds its lock: the one before it is gone.
                 let is_voter = self.is_voter()?;
                 let registered = self.controller.commit_view(move |view| {
-                    let known = view.image.broker(command.id).map(|known| known.incarnation_id);
-                    let continues = known.and_then(|known| rejoin::continues(known, command.incarnation_id));
+                    let continues = view.image.broker(command.id).and_then(|known| {
+                        rejoin::continues(
+                            known.incarnation_id,
+                            command.incarnation_id,
+                            previous_epoch < known.broker_epoch,
+                        )
+                    });
                     let is_restored = !is_new
                         && continues == Some(false)
                         && !view.planted.has(PlantedBug::RestoreUnnoticed);

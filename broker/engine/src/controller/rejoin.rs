@@ -8,6 +8,7 @@ use broker_config::identity::Identity;
 use broker_transport::cluster::{LinkError, Verdict};
 use coord::metadata::DecideContext;
 use coord::metadata::names::CLUSTER_METADATA_TOPIC;
+use coord::recovery::RECOVERED_ID;
 use coord::types::BrokerId;
 use futures::future::join_all;
 use protocol::ErrorCode;
@@ -103,18 +104,30 @@ fn incarnation((confirmed, pending): (u32, u32), random: u64) -> Uuid {
 }
 
 /// The controller has committed the registration. Must precede its first heartbeat.
-pub(super) fn confirm_incarnation(shard: &impl ControllerHost, incarnation: Uuid) {
-    let registration = incarnation.as_u128() as u32;
-    update_identity(shard, |identity| Identity { registration, pending_registration: 0, ..identity });
+pub(super) fn confirm_incarnation(shard: &impl ControllerHost, incarnation: Uuid, broker_epoch: i64) {
+    let (registration, broker_epoch) = (incarnation.as_u128() as u32, broker_epoch.unsigned_abs());
+    update_identity(shard, |identity| Identity {
+        registration,
+        broker_epoch,
+        pending_registration: 0,
+        ..identity
+    });
+}
+
+/// The broker epoch of the directory's last confirmed registration, or 0.
+pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
+    let identity = shard.read_identity().ok().flatten();
+    identity.and_then(|identity| identity.broker_epoch.try_into().ok()).unwrap_or(0)
 }
 
 /// Whether a broker registers from the state of its directory that it is `known` with. `None` if the ids do not tell: those of older
-/// releases are random, and one that has been through a recovery may be outdated.
-pub(super) fn continues(known: Uuid, new: Uuid) -> Option<bool> {
+/// releases are random, and one that has been through a recovery may be outdated, unless the directory `has_earlier_epoch`.
+pub(super) fn continues(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =
         [new.as_u128() >> 96, new.as_u128()].iter().any(|token| *token as u32 == known.as_u128() as u32);
-    (has_tokens(new) && (matches || has_tokens(known))).then_some(matches)
+    let is_conclusive = has_tokens(known) || known.get_version() == Some(RECOVERED_ID) && has_earlier_epoch;
+    (has_tokens(new) && (matches || is_conclusive)).then_some(matches)
 }
 
 /// The partition logs may be older than what this broker has acknowledged. It stays recorded until all shards have acted on it.
@@ -241,9 +254,12 @@ mod tests {
     #[test]
     fn a_registration_continues_the_known_one_or_repeats_it_and_anything_else_is_a_restored_directory() {
         let known = incarnation((1, 2), 7);
-        assert_eq!(continues(known, incarnation((2, 3), 8)), Some(true));
-        assert_eq!(continues(known, incarnation((1, 2), 8)), Some(true));
-        assert_eq!(continues(known, incarnation((1, 3), 8)), Some(false));
-        assert_eq!(continues(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known), None);
+        assert_eq!(continues(known, incarnation((2, 3), 8), false), Some(true));
+        assert_eq!(continues(known, incarnation((1, 2), 8), true), Some(true));
+        assert_eq!(continues(known, incarnation((1, 3), 8), true), Some(false));
+        assert_eq!(continues(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known, true), None);
+        let recovered = uuid::Builder::from_bytes(known.into_bytes()).with_version(RECOVERED_ID).into_uuid();
+        assert_eq!(continues(recovered, incarnation((1, 3), 8), true), Some(false));
+        assert_eq!(continues(recovered, incarnation((3, 4), 8), false), None);
     }
 }
