@@ -43,7 +43,7 @@ def refuses_transactions(report: Report, old: str) -> None:
     producer.produce("aborted", b"never committed")
     producer.flush(60)
     producer.abort_transaction(60)
-    refuses(report, broker, old, "a directory with transactions", "unknown checkpoint record format")
+    refuses(report, broker, old, "a directory with transactions", "a checkpoint record of unknown form")
 
 
 def main() -> int:
