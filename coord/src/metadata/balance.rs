@@ -59,41 +59,46 @@ pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTree
 pub type Racks = BTreeMap<i32, Option<String>>;
 
 /// `partitions` after balancing them over the brokers in `racks`, which must include all that hold a replica.
-pub fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
-    let mut plan = Plan::new(partitions, racks);
+pub fn balance(partitions: &[Placed], racks: &Racks, room: Room) -> Vec<Placed> {
+    let mut plan = Plan::new(partitions, racks, room);
     while plan.step() {}
-    plan.finish()
+    plan.finish().0
 }
 
-/// The bytes that each broker may still receive. One that is not listed has no limit.
+/// The bytes that each broker may still receive. One that is not listed has no limit. Space that a move frees does not count: it may come
+/// too late.
 #[derive(Debug, Clone, Default)]
-pub struct Room(BTreeMap<i32, u64>);
+pub struct Room(BTreeMap<i32, Space>);
+
+#[derive(Debug, Clone, Copy)]
+struct Space {
+    above_reserve: u64,
+    /// What balancing leaves of that.
+    margin: u64,
+}
 
 impl Room {
-    /// Moves leave a tenth of the broker's disk free, or `reserve_bytes` if that is more.
-    pub fn set(&mut self, broker: i32, total_bytes: u64, free_bytes: u64, reserve_bytes: u64) {
-        self.0.insert(broker, free_bytes.saturating_sub(reserve_bytes.max(total_bytes / 10)));
+    /// Every move leaves `reserve_bytes` free. Those that only balance also leave a tenth of the broker's capacity: its `log_bytes` and
+    /// the `free_bytes`, without what others use of the disk.
+    pub fn set(&mut self, broker: i32, log_bytes: u64, free_bytes: u64, reserve_bytes: u64) {
+        let margin = (log_bytes.saturating_add(free_bytes) / 10).saturating_sub(reserve_bytes);
+        self.0.insert(broker, Space { above_reserve: free_bytes.saturating_sub(reserve_bytes), margin });
     }
 
-    /// Whether the broker can take a replica of this size.
+    /// Whether the broker can replace a lost replica of this size.
     pub fn fits(&self, broker: i32, bytes: u64) -> bool {
-        self.0.get(&broker).is_none_or(|room| bytes < *room)
+        self.0.get(&broker).is_none_or(|space| bytes < space.above_reserve)
     }
 
-    /// Counts the new replicas among `to`, if all of them fit. Space that a move frees does not count: it may come too late.
-    pub fn take(&mut self, from: &Placed, to: &[i32]) -> bool {
-        let added = || to.iter().filter(|id| !from.replicas.contains(id));
-        let fits = added().all(|id| self.fits(*id, from.bytes));
-        for id in added().filter(|_| fits) {
-            self.0.entry(*id).and_modify(|room| *room -= from.bytes);
-        }
-        fits
+    fn fits_with_margin(&self, broker: i32, bytes: u64) -> bool {
+        self.0.get(&broker).is_none_or(|space| bytes < space.above_reserve.saturating_sub(space.margin))
     }
 
-    /// Takes the moves that do not fit out of a plan. Returns how many.
-    pub fn limit(&mut self, before: &[Placed], after: &mut [Placed]) -> usize {
-        let refused = before.iter().zip(after).filter(|(from, to)| !self.take(from, &to.replicas));
-        refused.map(|(from, to)| to.clone_from(from)).count()
+    /// Counts a new replica.
+    pub fn take(&mut self, broker: i32, bytes: u64) {
+        self.0
+            .entry(broker)
+            .and_modify(|space| space.above_reserve = space.above_reserve.saturating_sub(bytes));
     }
 }
 
@@ -114,6 +119,7 @@ fn shares_rack(replicas: &[i32], racks: &Racks, broker: i32, except: i32) -> boo
 pub struct Plan<'a> {
     partitions: Vec<Placed>,
     racks: &'a Racks,
+    room: Room,
     held: BTreeMap<i32, BTreeSet<usize>>,
     bytes: BTreeMap<i32, u64>,
     /// Replicas by topic and broker.
@@ -124,10 +130,11 @@ pub struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// A plan that has reached the first goal.
-    pub fn new(partitions: &[Placed], racks: &'a Racks) -> Self {
+    pub fn new(partitions: &[Placed], racks: &'a Racks, room: Room) -> Self {
         let mut plan = Plan {
             partitions: partitions.to_vec(),
             racks,
+            room,
             held: racks.keys().map(|broker| (*broker, BTreeSet::new())).collect(),
             bytes: racks.keys().map(|broker| (*broker, 0)).collect(),
             of_topic: BTreeMap::new(),
@@ -146,9 +153,9 @@ impl<'a> Plan<'a> {
         !self.is_placed || self.even_out_leaders() || self.pass_leadership_along()
     }
 
-    /// The partitions in their original order.
-    pub fn finish(self) -> Vec<Placed> {
-        self.partitions
+    /// The partitions in their original order, and the room that is left.
+    pub fn finish(self) -> (Vec<Placed>, Room) {
+        (self.partitions, self.room)
     }
 
     fn add(&mut self, index: usize, broker: i32) {
@@ -161,6 +168,7 @@ impl<'a> Plan<'a> {
     fn relocate(&mut self, index: usize, from: i32, to: i32) {
         let placed = &mut self.partitions[index];
         placed.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
+        self.room.take(to, placed.bytes);
         self.held.entry(from).or_default().remove(&index);
         *self.bytes.entry(from).or_default() -= placed.bytes;
         *self.of_topic.entry((placed.topic.clone(), from)).or_default() -= 1;
@@ -173,6 +181,7 @@ impl<'a> Plan<'a> {
 
     fn can_move(&self, index: usize, from: i32, to: i32) -> bool {
         !self.partitions[index].replicas.contains(&to)
+            && self.room.fits_with_margin(to, self.partitions[index].bytes)
             && (!self.shares_rack(index, to, from) || self.shares_rack(index, from, from))
     }
 
@@ -308,6 +317,10 @@ impl<'a> Plan<'a> {
 mod tests {
     use super::*;
 
+    fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
+        super::balance(partitions, racks, Room::default())
+    }
+
     fn topic(name: &str, count: i32, bytes: u64, replicas: impl Fn(i32) -> Vec<i32>) -> Vec<Placed> {
         (0..count)
             .map(|index| Placed { topic: name.into(), partition: index, replicas: replicas(index), bytes })
@@ -350,10 +363,18 @@ mod tests {
     #[test]
     fn a_small_disk_gets_only_what_leaves_a_tenth_of_it_free() {
         let before = topic("t", 8, 100, |_| vec![1]);
-        let (mut after, mut room) = (balance(&before, &racks(&[""; 2])), Room::default());
-        room.set(2, 1_000, 350, 0);
-        assert_eq!(room.limit(&before, &mut after), 2);
-        assert_eq!(loads(&after, 1..=2)[&2].bytes, 200);
+        let mut room = Room::default();
+        room.set(2, 650, 350, 0);
+        assert!(room.fits(2, 300), "a lost replica may use the margin");
+        assert_eq!(loads(&super::balance(&before, &racks(&[""; 2]), room), 1..=2)[&2].bytes, 200);
+    }
+
+    #[test]
+    fn an_exchange_is_left_out_whole_if_half_of_it_does_not_fit() {
+        let before = [topic("large", 4, 1 << 30, |_| vec![1]), topic("small", 4, 1, |_| vec![2])].concat();
+        let mut room = Room::default();
+        room.set(2, 4, 1 << 29, 0);
+        assert_eq!(super::balance(&before, &racks(&[""; 2]), room), before);
     }
 
     #[test]

@@ -191,7 +191,8 @@ async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
         else {
             return;
         };
-        match controller.commit_view(|view| Ok(grow_internal_topics(view, wanted))).await {
+        let full = controller.look(|_, sessions| sessions.full().clone()).unwrap_or_default();
+        match controller.commit_view(|view| Ok(grow_internal_topics(view, wanted, &full))).await {
             Ok((topics, _)) if topics.is_empty() => {}
             Ok((topics, _)) => {
                 broker_log::info!(?topics, "adding a replica to each partition of internal topics")

@@ -100,6 +100,16 @@ impl Balancer {
                 self.planned.clear();
                 return Some(());
             }
+            let is_on_dead = |placed: &Placed| placed.replicas.iter().any(|id| dead.contains(&BrokerId(*id)));
+            if racks.is_some()
+                && let partitions @ 1.. =
+                    controller.look(|image, _| placement(image).into_iter().filter(is_on_dead).count())?
+            {
+                broker_log::warn!(
+                    partitions,
+                    "cannot replace replicas of dead brokers: there is no leader, or no other broker with room"
+                );
+            }
         }
         // A broker that restarts keeps its replicas.
         if dead.len() < self.fenced_since.len() || !full.is_empty() {
@@ -127,16 +137,16 @@ async fn plan(
     racks: &Racks,
     room: &mut Room,
 ) -> VecDeque<Move> {
-    let mut plan = Plan::new(&before, racks);
+    let mut plan = Plan::new(&before, racks, room.clone());
     while (0..STEPS_AT_ONCE).all(|_| plan.step()) {
         shard.sleep(PLANNING_PAUSE).await;
     }
-    let mut after = plan.finish();
-    let without_room = room.limit(&before, &mut after);
+    let after;
+    (after, *room) = plan.finish();
     let changes = before.into_iter().zip(after).filter(|(from, to)| from != to);
     let moves: VecDeque<Move> = changes.map(|(from, to)| Move { from, to: to.replicas }).collect();
     if !moves.is_empty() {
-        broker_log::info!(partitions = moves.len(), without_room, "rebalancing replicas");
+        broker_log::info!(partitions = moves.len(), "rebalancing replicas");
     }
     moves
 }

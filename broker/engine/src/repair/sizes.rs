@@ -52,8 +52,10 @@ pub(super) async fn collect<H: ControllerHost>(
         let frame = frame?;
         let response: DescribeLogDirsResponse<'_> = response_in(&frame, VERSION).ok()?;
         for result in &response.results {
-            if let (Ok(total), Ok(free)) = (result.total_bytes.try_into(), result.usable_bytes.try_into()) {
-                room.set(broker.0, total, free, reserve_bytes);
+            let replicas = result.topics.iter().flat_map(|topic| &topic.partitions);
+            let used = replicas.filter_map(|replica| u64::try_from(replica.partition_size).ok()).sum();
+            if let Ok(free) = result.usable_bytes.try_into() {
+                room.set(broker.0, used, free, reserve_bytes);
             }
         }
         for topic in response.results.iter().flat_map(|result| &result.topics) {

@@ -1,9 +1,9 @@
 //! Grows the internal topics with the cluster.
 //!
-//! A topic grows by one replica per partition at a time, and only on brokers that are up: a replica that is being added counts toward the
+//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: a replica that is being added counts toward the
 //! effective `min.insync.replicas`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterView, Decision};
 use crate::metadata::image::TopicImage;
@@ -22,10 +22,15 @@ pub struct InternalTopic {
 }
 
 /// Starts the next reassignments for internal topics that have too few replicas. Replies with the names of these topics.
-pub fn grow_internal_topics(view: ClusterView<'_>, wanted: &[InternalTopic]) -> Decision<Vec<&'static str>> {
+pub fn grow_internal_topics(
+    view: ClusterView<'_>,
+    wanted: &[InternalTopic],
+    full: &BTreeSet<BrokerId>,
+) -> Decision<Vec<&'static str>> {
     let mut decision = Decision::unchanged(Vec::new());
     for wanted in wanted {
-        if let Some(records) = view.image.topic(wanted.name).and_then(|topic| grow(view, topic, wanted)) {
+        if let Some(records) = view.image.topic(wanted.name).and_then(|topic| grow(view, topic, wanted, full))
+        {
             decision.records.extend(records);
             decision.reply.push(wanted.name);
         }
@@ -33,7 +38,12 @@ pub fn grow_internal_topics(view: ClusterView<'_>, wanted: &[InternalTopic]) -> 
     decision
 }
 
-fn grow(view: ClusterView<'_>, topic: &TopicImage, wanted: &InternalTopic) -> Option<Vec<MetadataRecord>> {
+fn grow(
+    view: ClusterView<'_>,
+    topic: &TopicImage,
+    wanted: &InternalTopic,
+    full: &BTreeSet<BrokerId>,
+) -> Option<Vec<MetadataRecord>> {
     let factor = topic.partitions.iter().map(|state| state.replicas.len()).min()?;
     let is_unsettled = topic
         .partitions
@@ -63,7 +73,7 @@ fn grow(view: ClusterView<'_>, topic: &TopicImage, wanted: &InternalTopic) -> Op
         .for_each(|id| *load.entry(*id).or_default() += 1);
     for (partition, state) in topic.indexed_partitions() {
         let next = if state.replicas.len() == factor {
-            let added = next_replica(view, &state.replicas, &load)?;
+            let added = next_replica(view, &state.replicas, &load, full)?;
             *load.entry(added).or_default() += 1;
             let target = [&*state.replicas, &[added]].concat();
             view.rules(&grown, None, |rules, _| state.reassigned(&target, rules))
@@ -84,9 +94,13 @@ fn next_replica(
     view: ClusterView<'_>,
     replicas: &[BrokerId],
     load: &BTreeMap<BrokerId, usize>,
+    full: &BTreeSet<BrokerId>,
 ) -> Option<BrokerId> {
     let racks: Vec<_> = replicas.iter().filter_map(|id| view.image.broker(*id)?.rack.as_ref()).collect();
-    let candidates = view.image.brokers().filter(|broker| !broker.fenced && !replicas.contains(&broker.id));
+    let candidates = view
+        .image
+        .brokers()
+        .filter(|broker| !broker.fenced && !full.contains(&broker.id) && !replicas.contains(&broker.id));
     let best = candidates.min_by_key(|broker| {
         (broker.rack.as_ref().is_some_and(|rack| racks.contains(&rack)), load.get(&broker.id).copied())
     });
@@ -104,6 +118,8 @@ mod tests {
 
     const WANTED: InternalTopic =
         InternalTopic { name: "t", replication_factor: 3, min_insync_replicas: Some(2) };
+
+    const FULL: BrokerId = BrokerId(5);
 
     /// Brokers 1 and up in these racks, where `None` is fenced, and one partition.
     fn cluster(racks: &[Option<&str>], replicas: &[i32], in_sync: &[i32]) -> MetadataImage {
@@ -134,7 +150,7 @@ mod tests {
     /// The replicas and `min.insync.replicas` after one decision.
     fn grown(image: &mut MetadataImage) -> (Vec<i32>, Option<String>) {
         let view = ClusterView { image, defaults: &TopicDefaults::default(), planted: Planted::default() };
-        let records = grow_internal_topics(view, &[WANTED]).records;
+        let records = grow_internal_topics(view, &[WANTED], &[FULL].into()).records;
         image.replay_all(&records).unwrap();
         let topic = image.topic("t").unwrap();
         (
@@ -160,6 +176,8 @@ mod tests {
     #[test]
     fn nothing_changes_without_a_free_broker_or_with_enough_replicas() {
         assert_eq!(grown(&mut cluster(&[Some("a"), Some("a"), None], &[1, 2], &[1, 2])), (vec![1, 2], None));
+        let only_full = [Some("a"), None, None, None, Some("a")];
+        assert_eq!(grown(&mut cluster(&only_full, &[1], &[1])), (vec![1], None));
         assert_eq!(grown(&mut cluster(&[Some("a"); 4], &[1, 2, 3], &[1, 2, 3])), (vec![1, 2, 3], None));
     }
 }

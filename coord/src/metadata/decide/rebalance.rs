@@ -94,11 +94,10 @@ pub fn replace_replicas(
             let loads =
                 known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
             let bytes = size(&topic.name, index.0);
-            let from =
-                Placed { topic: topic.name.clone(), partition: index.0, replicas: target(state), bytes };
+            let from = target(state);
             let mut racks = racks.clone();
-            racks.retain(|id, _| from.replicas.contains(id) || space.fits(*id, bytes));
-            let mut replicas = from.replicas.clone();
+            racks.retain(|id, _| from.contains(id) || space.fits(*id, bytes));
+            let mut replicas = from.clone();
             for place in 0..replicas.len() {
                 if dead.contains(&BrokerId(replicas[place]))
                     && let Some(to) = replacement(&replicas, replicas[place], &racks, loads)
@@ -108,10 +107,8 @@ pub fn replace_replicas(
                 }
             }
             // A reassignment with a dead broker among its targets would never complete.
-            if replicas != from.replicas
-                && replicas.iter().all(|id| !dead.contains(&BrokerId(*id)))
-                && space.take(&from, &replicas)
-            {
+            if replicas != from && replicas.iter().all(|id| !dead.contains(&BrokerId(*id))) {
+                replicas.iter().filter(|id| !from.contains(id)).for_each(|id| space.take(*id, bytes));
                 let decision = reassign(view, TopicIdPartition::new(topic.id, index), &replicas);
                 records.extend(decision.into_iter().flat_map(|decision| decision.records));
             }

@@ -35,36 +35,38 @@ pub struct RebalanceArgs {
 pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let racks = racks(&mut client, &args.exclude)?;
-    let (before, mut room) = placement(&mut client, &racks)?;
-    let mut after = balance(&before, &racks);
-    let left_out = room.limit(&before, &mut after);
-    if left_out > 0 {
-        let moves = count_text(left_out, "move");
-        if before == after {
-            return Err(CtlError::Refused(format!(
-                "the cluster cannot be balanced further: no disk has room for the remaining {moves}"
-            )));
-        }
-        if !global.json {
-            writeln!(out, "The plan leaves out {moves} for lack of disk space.").map_err(CtlError::stdout)?;
-        }
+    let Placement { partitions: before, room, growing } = placement(&mut client, &racks)?;
+    let after = balance(&before, &racks, room);
+    let lacks_room = after != balance(&before, &racks, Room::default());
+    if lacks_room && before == after {
+        return Err(CtlError::Refused(
+            "the cluster cannot be balanced further: no disk has room for the remaining moves".to_owned(),
+        ));
+    }
+    if lacks_room && !global.json {
+        writeln!(out, "The plan leaves out moves for lack of disk space.").map_err(CtlError::stdout)?;
+    }
+    if !growing.is_empty() && !global.json {
+        writeln!(out, "Left out while they have fewer replicas than they could: {}.", growing.join(", "))
+            .map_err(CtlError::stdout)?;
     }
     if !args.execute {
-        return show(&before, &after, &racks, global.json, out).map_err(CtlError::stdout);
+        let omissions = global.json.then(|| json!({ "lacks_room": lacks_room, "topics": growing }));
+        return show(&before, &after, &racks, omissions, out).map_err(CtlError::stdout);
     }
-    let moves: Moves = changes(&before, &after)
-        .map(|(_, to)| (TopicPartition::new(&*to.topic, to.partition), to.replicas.clone()))
-        .collect();
-    let moved: Vec<TopicPartition> = moves.keys().cloned().collect();
+    let name = |placed: &Placed| TopicPartition::new(&*placed.topic, placed.partition);
+    let moves: Moves = changes(&before, &after).map(|(_, to)| (name(to), to.replicas.clone())).collect();
     if !moves.is_empty() {
         carry_out(&mut client, moves, &args.options, global.json, out)?;
         if args.options.is_hurried() {
             return Ok(());
         }
-        // One that fails leaves the partition with its present leader, until the controller's next leader balancing.
-        client.elect(Some(&moved), false)?;
     }
-    match global.json || left_out > 0 {
+    if !after.is_empty() {
+        // One that fails leaves the partition with its present leader, until the controller's next leader balancing.
+        client.elect(Some(&after.iter().map(name).collect::<Vec<_>>()), false)?;
+    }
+    match global.json || lacks_room {
         true => Ok(()),
         false => writeln!(out, "The cluster is balanced.").map_err(CtlError::stdout),
     }
@@ -90,19 +92,25 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
     Ok(brokers.into_iter().map(|broker| (broker.id, broker.rack)).collect())
 }
 
-/// The partitions that have all their replicas on these brokers, and the room on their disks.
-fn placement(
-    client: &mut Client,
-    racks: &BTreeMap<i32, Option<String>>,
-) -> Result<(Vec<Placed>, Room), CtlError> {
+/// What a plan starts from.
+struct Placement {
+    /// Those that have all their replicas on the brokers that take part.
+    partitions: Vec<Placed>,
+    room: Room,
+    /// The internal topics to which the controller may be adding replicas.
+    growing: Vec<String>,
+}
+
+fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Result<Placement, CtlError> {
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
     let mut room = Room::default();
     for broker in racks.keys() {
         let directories = client.log_dirs(*broker, None)?;
-        let total: Option<u64> = directories.iter().map(|directory| directory.total_bytes).sum();
+        let used =
+            directories.iter().flat_map(|directory| &directory.replicas).map(|replica| replica.bytes).sum();
         let free: Option<u64> = directories.iter().map(|directory| directory.usable_bytes).sum();
-        if let Some((total, free)) = total.zip(free) {
-            room.set(*broker, total, free, 0);
+        if let Some(free) = free {
+            room.set(*broker, used, free, 0);
         }
         for replica in directories.into_iter().flat_map(|directory| directory.replicas) {
             let size = sizes.entry(replica.partition).or_default();
@@ -116,13 +124,13 @@ fn placement(
         return Err(CtlError::Refused("the brokers hold topics that you may not describe, or that are being deleted; a plan needs all topics".to_owned()));
     }
     let moving = client.reassignments()?;
-    // The controller may be adding replicas to these.
     let is_growing = |topic: &Topic| {
         is_internal(&topic.name)
             && (moving.iter().any(|moving| moving.partition.topic == topic.name)
                 || topic.partitions.iter().any(|found| found.replicas.len() < racks.len().min(3)))
     };
-    for topic in topics.into_iter().filter(|topic| !is_growing(topic)) {
+    let (growing, settled): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_growing);
+    for topic in settled {
         for found in topic
             .partitions
             .into_iter()
@@ -141,18 +149,23 @@ fn placement(
             });
         }
     }
-    Ok((placement, room))
+    Ok(Placement {
+        partitions: placement,
+        room,
+        growing: growing.into_iter().map(|topic| topic.name).collect(),
+    })
 }
 
 fn changes<'a>(before: &'a [Placed], after: &'a [Placed]) -> impl Iterator<Item = (&'a Placed, &'a Placed)> {
     before.iter().zip(after).filter(|(from, to)| from != to)
 }
 
+/// Shows the plan as JSON if there are `omissions` to include.
 fn show(
     before: &[Placed],
     after: &[Placed],
     racks: &BTreeMap<i32, Option<String>>,
-    json: bool,
+    omissions: Option<serde_json::Value>,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
     let [now, then] = [before, after].map(|placement| loads(placement, racks.keys().copied()));
@@ -160,7 +173,7 @@ fn show(
         to.replicas.iter().filter(|id| !from.replicas.contains(id)).count() as u64 * to.bytes
     };
     let copied_bytes: u64 = changes(before, after).map(copies).sum();
-    if json {
+    if let Some(omissions) = omissions {
         let load =
             |load: &Load| json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes });
         let brokers: Vec<_> = racks
@@ -172,7 +185,7 @@ fn show(
         return writeln!(
             out,
             "{}",
-            json!({ "brokers": brokers, "moves": moves, "copied_bytes": copied_bytes })
+            json!({ "brokers": brokers, "moves": moves, "copied_bytes": copied_bytes, "left_out": omissions })
         );
     }
     let row = |(from, to): (&Placed, &Placed)| {
