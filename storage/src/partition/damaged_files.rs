@@ -49,13 +49,13 @@ impl<D: Disk> ShardStore<D> {
             Err(error) => return Err(error.into()),
         }
         log.state.borrow().check_available()?;
+        let was_damaged = log.state.borrow().is_damaged();
+        log.state.borrow_mut().unrecorded_repair_changed(was_damaged);
         change(&mut log.state.borrow_mut());
         self.shared.damage_changed();
         log.settle_checkpoint(self).await?;
-        if log.state.borrow().has_unrecorded_repair {
-            log.state.borrow_mut().repair_recorded();
-            self.shared.damage_changed();
-        }
+        log.state.borrow_mut().unrecorded_repair_changed(false);
+        self.shared.damage_changed();
         Ok(())
     }
 

@@ -77,9 +77,9 @@ impl LogState {
         log.waiters.wake_all();
     }
 
-    /// The checkpoint shows what was repaired.
-    pub fn repair_recorded(&mut self) {
-        self.log.has_unrecorded_repair = false;
+    /// The checkpoint may show damage that is gone, or is up to date.
+    pub fn unrecorded_repair_changed(&mut self, has_one: bool) {
+        self.log.has_unrecorded_repair = has_one;
     }
 
     /// The missing records within `lost` are given up.
