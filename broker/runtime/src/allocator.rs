@@ -49,6 +49,13 @@ impl Kept {
         Some(std::mem::take(block).0)
     }
 
+    /// Takes out a block of another size than `bytes`. Those that an earlier workload has left would otherwise stay forever.
+    fn take_other(&mut self, bytes: usize) -> Option<(usize, usize)> {
+        let block = self.blocks.iter_mut().find(|block| block.1 > 0 && block.1 != bytes)?;
+        self.bytes -= block.1;
+        Some(std::mem::take(block))
+    }
+
     /// Keeps a block, if there is room for it.
     fn put(&mut self, address: usize, bytes: usize) -> bool {
         let room = self.blocks.iter_mut().find(|block| block.1 == 0);
@@ -106,7 +113,7 @@ fn map(bytes: usize) -> *mut u8 {
 
 /// `memory` is the start of a mapping of this size, which nobody uses any more.
 fn unmap(memory: *mut u8, bytes: usize) {
-    // SAFETY: see above; both callers have it from `map`.
+    // SAFETY: see above; all callers have it from `map`.
     unsafe { libc::munmap(memory.cast(), bytes) };
 }
 
@@ -152,6 +159,10 @@ unsafe impl GlobalAlloc for Allocator {
         let is_kept = kept().put(memory.expose_provenance(), bytes);
         if !is_kept {
             unmap(memory, bytes);
+            let other = kept().take_other(bytes);
+            if let Some((address, bytes)) = other {
+                unmap(ptr::with_exposed_provenance_mut(address), bytes);
+            }
         }
     }
 
@@ -219,6 +230,8 @@ mod tests {
         assert_eq!(kept.take(9 << 17), None, "it is in use");
         let count = (3..).take_while(|address| kept.put(*address, 1 << 20)).count();
         assert_eq!((count, kept.bytes), (15, KEPT_BYTES_MAX), "one was there before");
+        assert_eq!((kept.take_other(1 << 20), kept.take_other(1 << 19)), (None, Some((1, 1 << 20))));
+        assert!(kept.put(1, 1 << 19), "a block of another size has made room");
         assert_eq!(kept.take(1 << 20).into_iter().len(), 1);
         let mut small = Kept::new();
         assert_eq!(

@@ -140,6 +140,18 @@ impl LogFields {
         segment: &Range<Offset>,
         following: &[u8],
     ) -> Result<(), &'static str> {
+        self.check_header(batch, previous_end, segment, following)?;
+        self.check_checksum(batch)
+    }
+
+    /// The part of [`check_batch`](Self::check_batch) that reads only the header.
+    pub fn check_header(
+        &self,
+        batch: &BatchView<'_>,
+        previous_end: Option<Offset>,
+        segment: &Range<Offset>,
+        following: &[u8],
+    ) -> Result<(), &'static str> {
         let base = Offset(batch.base_offset());
         let end =
             base.0.checked_add(batch.last_offset_delta().into()).map(|last| Offset(last.saturating_add(1)));
@@ -165,6 +177,11 @@ impl LogFields {
         {
             return Err("the batch has a wrong leader epoch");
         }
+        Ok(())
+    }
+
+    /// The rest of it.
+    pub fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), &'static str> {
         if self.config.planted.has(PlantedBug::ChecksumNotVerified) {
             return Ok(());
         }

@@ -18,7 +18,9 @@ use crate::{
         segment::SegmentMeta,
     },
     store::{
-        read_ahead::{FoundPiece, PIECE_BYTES_MAX, PIECE_BYTES_MIN, PieceRead, ReadAhead, Reader},
+        read_ahead::{
+            FoundPiece, PIECE_BYTES_MAX, PIECE_BYTES_MIN, PieceContent, PieceRead, ReadAhead, Reader,
+        },
         segment_files::SegmentKey,
         shared::{Shared, add},
     },
@@ -43,6 +45,8 @@ pub(crate) struct Chunk {
     /// Where it starts in the segment. Bytes.
     start: u64,
     bytes: Bytes,
+    /// See [`PieceContent::verified`].
+    verified: usize,
 }
 
 impl Chunk {
@@ -76,9 +80,9 @@ struct Verifier<'a, D: Disk> {
     previous_end: Option<Offset>,
 }
 
-/// Takes what `wanted` asks for from `bytes`, from `at` on, when `have` bytes were taken before.
+/// Takes what `wanted` asks for from a chunk, from `at` on, when `have` bytes were taken before.
 fn take_batches<D: Disk>(
-    bytes: &[u8],
+    Chunk { bytes, verified, .. }: &Chunk,
     at: usize,
     wanted: Wanted,
     have: usize,
@@ -99,7 +103,10 @@ fn take_batches<D: Disk>(
         if !taken.is_full || bytes_before == 0 && fits {
             let following = &bytes[taken.end + batch.size()..];
             taken.problem =
-                state.check_batch(&batch, verifier.previous_end, &verifier.offsets, following).err();
+                state.check_header(&batch, verifier.previous_end, &verifier.offsets, following).err();
+            if taken.end + batch.size() > *verified {
+                taken.problem = taken.problem.or_else(|| state.check_checksum(&batch).err());
+            }
         }
         if taken.is_full || taken.problem.is_some() {
             break;
@@ -182,8 +189,7 @@ impl<D: Disk> LogInner<D> {
         let mut outcome = ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() };
         loop {
             let wanted = Wanted { from: outcome.next_offset, ..wanted };
-            let taken =
-                take_batches(&chunk.bytes, chunk.place(position), wanted, outcome.bytes, &mut verifier);
+            let taken = take_batches(&chunk, chunk.place(position), wanted, outcome.bytes, &mut verifier);
             position = chunk.start + taken.end as u64;
             let has_taken = taken.start < taken.end;
             if has_taken {
@@ -284,7 +290,9 @@ impl<D: Disk> SegmentRead<'_, D> {
             add(&shared.counters.read_ahead_hits, 1);
         }
         match read.await {
-            Ok(bytes) if bytes.len() as u64 == end - start => Ok((Chunk { start, bytes }, has_waited)),
+            Ok(PieceContent { bytes, verified }) if bytes.len() as u64 == end - start => {
+                Ok((Chunk { start, bytes, verified }, has_waited))
+            }
             failed => {
                 shared.read_ahead.borrow_mut().discard(self.key, start);
                 failed?;
@@ -301,8 +309,8 @@ impl<D: Disk> SegmentRead<'_, D> {
     fn chunk_in_memory(&self, position: u64) -> Option<Chunk> {
         let found = self.find(position)?;
         match found.read.peek()? {
-            Ok(bytes) if bytes.len() as u64 == found.end - found.start => {
-                Some(Chunk { start: found.start, bytes: bytes.clone() })
+            Ok(PieceContent { bytes, verified }) if bytes.len() as u64 == found.end - found.start => {
+                Some(Chunk { start: found.start, bytes: bytes.clone(), verified: *verified })
             }
             _ => None,
         }
@@ -356,7 +364,8 @@ impl<D: Disk> SegmentRead<'_, D> {
     fn begin_piece(&self, ahead: &mut ReadAhead, (start, end): (u64, u64), is_ahead: bool) -> PieceRead {
         assert!(!self.is_outdated(), "a piece that others come for is of the segment as it is");
         let shared = &self.log.shared;
-        let read = ahead.insert(self.key, (start, end), is_ahead, self.begin(start, end), self.now_ms);
+        let read = self.begin(start, end).map(|read| read.map(PieceContent::verify)).boxed_local();
+        let read = ahead.insert(self.key, (start, end), is_ahead, read, self.now_ms);
         shared.pieces_wanted.borrow_mut().push(read.clone());
         shared.piece_wanted.notify_all();
         read
@@ -368,7 +377,7 @@ impl<D: Disk> SegmentRead<'_, D> {
         if bytes.len() < len {
             return Err(self.damaged(position, "the file is truncated"));
         }
-        Ok(Chunk { start: position, bytes })
+        Ok(Chunk { start: position, bytes, verified: 0 })
     }
 
     fn damaged(&self, position: u64, what: &str) -> ReadError {

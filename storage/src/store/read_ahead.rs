@@ -20,6 +20,7 @@ use futures::{
     FutureExt,
     future::{LocalBoxFuture, Shared},
 };
+use protocol::records::iter_batches;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Most bytes of a piece that is read ahead, unless a single batch is larger.
@@ -34,8 +35,26 @@ const READERS_MAX: usize = 256;
 /// Who has not read for this long has no part of the bound, and what was read ahead of him may go. Milliseconds.
 const IDLE_MS: i64 = 5_000;
 
+/// What was read of a piece.
+#[derive(Clone)]
+pub(crate) struct PieceContent {
+    pub bytes: Bytes,
+    /// The batches below this position in `bytes` have the right checksums.
+    pub verified: usize,
+}
+
+impl PieceContent {
+    /// Verifies the checksums once for all readers, and usually before the first one waits for them.
+    pub fn verify(bytes: Bytes) -> Self {
+        let intact =
+            iter_batches(&bytes).map_while(|batch| batch.ok().filter(|batch| batch.check_crc().is_ok()));
+        let verified = intact.map(|batch| batch.size()).sum();
+        PieceContent { bytes, verified }
+    }
+}
+
 /// The reading of a piece: done by whoever waits for it, and by the loop that reads ahead.
-pub(crate) type PieceRead = Shared<LocalBoxFuture<'static, DiskResult<Bytes>>>;
+pub(crate) type PieceRead = Shared<LocalBoxFuture<'static, DiskResult<PieceContent>>>;
 
 /// A reader that goes through a log in order.
 #[derive(Debug, Clone)]
@@ -150,7 +169,7 @@ impl ReadAhead {
         segment: SegmentKey,
         (start, end): (u64, u64),
         is_ahead: bool,
-        read: LocalBoxFuture<'static, DiskResult<Bytes>>,
+        read: LocalBoxFuture<'static, DiskResult<PieceContent>>,
         now_ms: MonotonicMs,
     ) -> PieceRead {
         self.remove((segment, start));
@@ -222,7 +241,7 @@ mod tests {
     }
 
     fn insert(r: &mut ReadAhead, segment: SegmentKey, start: u64, end: u64, now_ms: i64) {
-        let bytes = Bytes::from(vec![0; (end - start) as usize]);
+        let bytes = PieceContent::verify(Bytes::from(vec![0; (end - start) as usize]));
         drop(r.insert(segment, (start, end), true, ready(Ok(bytes)).boxed_local(), MonotonicMs(now_ms)));
     }
 
