@@ -11,8 +11,10 @@ use protocol::records::{BATCH_HEADER_BYTES, BatchHeader, BatchView};
 use std::ops::Range;
 use zerocopy::FromBytes;
 
-/// How much is read at once, unless a batch is larger. Small, so that a commit does not wait long behind it.
+/// How much is read at once.
 const READ_BYTES: usize = 256 << 10;
+/// The same while commits are frequent: each of them may have to wait for a read.
+const READ_BYTES_BESIDE_COMMITS: usize = 32 << 10;
 
 /// What comes next in a segment.
 pub(super) enum Stretch {
@@ -72,6 +74,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
     }
 
     pub async fn next(&mut self) -> Result<Stretch, StorageError> {
+        self.next_paced(&async |_| ()).await
+    }
+
+    /// Awaits `pace` with the size of each read.
+    pub async fn next_paced(&mut self, pace: &impl AsyncFn(usize)) -> Result<Stretch, StorageError> {
         if std::mem::take(&mut self.is_at_damage) {
             self.position = self.find_next_batch().await?;
             self.follows_damage = true;
@@ -86,7 +93,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
                 Stretch::Damage(self.size, "its last records are absent")
             });
         }
-        let chunk = self.read_batches(self.position).await?;
+        let chunk = self.read_batches(self.position, pace).await?;
         let (mut at, mut problem) = (0, "no record batch is readable here");
         let state = self.log.state.borrow();
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
@@ -131,13 +138,22 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
     }
 
     /// Bytes from `position` on that hold the whole batch there, if there is one, and the next header.
-    async fn read_batches(&self, position: u64) -> Result<Bytes, StorageError> {
-        let chunk = self.read(position, READ_BYTES).await?;
-        match batch_size_at(&chunk).filter(|size| *size > chunk.len() && position + *size as u64 <= self.size)
-        {
-            Some(size) => self.read(position, size + BATCH_HEADER_BYTES).await,
-            None => Ok(chunk),
+    async fn read_batches(&self, position: u64, pace: &impl AsyncFn(usize)) -> Result<Bytes, StorageError> {
+        let step =
+            if self.log.shared.gates.expects_commit() { READ_BYTES_BESIDE_COMMITS } else { READ_BYTES };
+        let mut part = self.read(position, step).await?;
+        pace(part.len()).await;
+        let size =
+            batch_size_at(&part).filter(|size| *size > part.len() && position + *size as u64 <= self.size);
+        let Some(wanted) = size.map(|size| size + BATCH_HEADER_BYTES) else { return Ok(part) };
+        let mut bytes = Vec::with_capacity(wanted);
+        bytes.extend_from_slice(&part);
+        while part.len() == step && bytes.len() < wanted {
+            part = self.read(position + bytes.len() as u64, step.min(wanted - bytes.len())).await?;
+            pace(part.len()).await;
+            bytes.extend_from_slice(&part);
         }
+        Ok(bytes.into())
     }
 
     /// The position of the first intact batch after the damage at the current one; the segment's size if there is none.

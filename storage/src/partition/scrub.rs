@@ -37,14 +37,13 @@ impl<D: Disk> PartitionLog<D> {
             let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
             let mut max_timestamp = -1;
             let problem = loop {
-                match batches.next().await? {
+                match batches.next_paced(&pace).await? {
                     Stretch::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
                         add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
                         max_timestamp = iter_batches(&bytes)
                             .flatten()
                             .map(|batch| batch.max_timestamp())
                             .fold(max_timestamp, i64::max);
-                        pace(bytes.len()).await;
                     }
                     Stretch::Damage(position, what) => break Some(log.damaged(&segment, position, what)),
                     _ => break None,

@@ -54,6 +54,11 @@ impl DiskGates {
         self.widen_reads();
     }
 
+    /// Whether commits follow each other closely.
+    pub fn expects_commit(&self) -> bool {
+        self.commits_lately.are_many()
+    }
+
     /// Unless the next commit is to be expected soon.
     fn widen_reads(&self) {
         if !self.commits_lately.are_many() {
