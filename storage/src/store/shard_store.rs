@@ -16,7 +16,7 @@ use crate::{
     },
     store::{
         checkpoint::Checkpoints,
-        checkpoint_log::CheckpointLog,
+        checkpoint_log::{self, CheckpointLog},
         config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
         flusher,
         journal_summary::JournalSummary,
@@ -576,10 +576,16 @@ async fn read_old<D: Disk>(
     dir: &std::path::Path,
     format: FormatVersion,
 ) -> Result<Option<Checkpoints>, StorageError> {
-    match disk.list(&dir.join("journal")).await {
+    let entries = match disk.list(dir).await {
         Err(error) if error.is_not_found() => return Ok(None),
         other => other?,
     };
+    if !entries.iter().any(|entry| entry.name == "journal") {
+        if !entries.iter().any(|entry| entry.name == checkpoint_log::FILE_NAME) {
+            return Ok(None);
+        }
+        disk.create_dir_all(&dir.join("journal")).await?;
+    }
     // All shards read the old generation, so none sets a corrupt file aside.
     match CheckpointLog::open(disk, dir, FormatVersion::V1).await {
         Err(StorageError::Corrupt { .. }) if format >= FormatVersion::V2 => {

@@ -363,14 +363,16 @@ fn checkpoints_that_lose_their_end_after_the_journal_was_released_are_detected()
 }
 
 #[test]
-fn a_lost_journal_is_noticed_when_the_number_of_shards_changes() {
-    let (disk, _) = killed(&small_store_config(0, 1));
-    disk.files()
-        .iter()
-        .filter(|path| path.to_string_lossy().ends_with("journal"))
-        .for_each(|path| remove(&disk, path));
-    let run = Run::open(&disk, small_store_config(0, 2), wanted()).unwrap();
-    assert!(run.log(&wanted()[0]).damage().is_incomplete);
+fn a_lost_journal_matters_only_after_a_crash_when_the_number_of_shards_changes() {
+    for (disk, was_killed) in [(killed(&small_store_config(0, 1)).0, true), (stopped().0, false)] {
+        let mut files = disk.files();
+        files.retain(|path| path.to_string_lossy().ends_with("journal"));
+        files.iter().for_each(|path| remove(&disk, path));
+        futures::executor::block_on(disk.remove_dir(files[0].parent().unwrap())).unwrap();
+        let config = StoreConfig { was_opened: true, ..small_store_config(0, 2) };
+        let run = Run::open(&disk, config, wanted()).unwrap();
+        assert_eq!(run.log(&wanted()[0]).damage().is_incomplete, was_killed);
+    }
 }
 
 #[test]

@@ -2,13 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use broker_config::identity::{self, Identity};
 use clap::Args;
 use coord::quorum::{JournalRecord, recover};
-use coord::recovery::{Survivor, complete_replicas, recoveries_before};
+use coord::recovery::{Survivor, recoveries_before};
 use coord::types::BrokerId;
 use serde_json::json;
 use storage::{data_dir, record_log};
@@ -32,9 +31,6 @@ pub struct RecoverArgs {
     /// Rewrite the metadata log instead of only showing what may be lost
     #[arg(long)]
     execute: bool,
-    /// The directory was restored from a backup, so replicas on other nodes may have more records
-    #[arg(long)]
-    restored: bool,
 }
 
 /// Runs `quorum recover`.
@@ -44,22 +40,18 @@ pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     // Opening the directory would create it.
     fs::metadata(&path).map_err(|error| unusable(error.to_string()))?;
     let _lock = data_dir::open(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
-    let identity = identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
-    let identity = identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?;
-    let me = BrokerId(identity.node_id);
+    let identity =
+        broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
+    let me = BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
     let survivor = read(&path).map_err(unusable)?;
-    let report = Report::new(&survivor, me, args.restored);
+    let report = Report::new(&survivor, me);
     if !global.json {
         report.write(out).map_err(CtlError::stdout)?;
     }
     let backup =
         path.with_extension(format!("log.before-recovery-{}", recoveries_before(survivor.last.index) + 1));
     if args.execute {
-        if args.restored {
-            mark_stale(&args.data_dir, identity).map_err(|error| unusable(error.to_string()))?;
-        }
-        replace(&path, &backup, &survivor.rebuild(me, args.restored))
-            .map_err(|error| unusable(error.to_string()))?;
+        replace(&path, &backup, &survivor.rebuild(me)).map_err(|error| unusable(error.to_string()))?;
     }
     match (global.json, args.execute) {
         (true, _) => writeln!(out, "{}", report.json(args.execute)),
@@ -78,14 +70,6 @@ fn read(path: &Path) -> Result<Survivor, String> {
     let records = record_log::decode_file(path, &content.into()).map_err(|error| error.to_string())?;
     let records: Result<Vec<_>, _> = records.iter().map(|bytes| JournalRecord::decode(bytes)).collect();
     Survivor::read(&records.and_then(recover).map_err(|error| error.to_string())?)
-}
-
-/// Has the next start align the compacted partitions with their leaders.
-fn mark_stale(data_dir: &Path, identity: Identity) -> io::Result<()> {
-    let path = data_dir.join(identity::FILE);
-    let owner = fs::metadata(&path)?;
-    identity::write(data_dir, &Identity { has_stale_logs: true, ..identity })?;
-    chown(path, Some(owner.uid()), Some(owner.gid()))
 }
 
 /// Replaces the log atomically, with a file of the same owner.
@@ -113,14 +97,14 @@ struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    fn new(survivor: &'a Survivor, me: BrokerId, is_restored: bool) -> Self {
+    fn new(survivor: &'a Survivor, me: BrokerId) -> Self {
         let others = survivor.members.voters.iter().filter(|id| **id != me);
         let mut other_voters: Vec<i32> = others.map(|id| id.0).collect();
         other_voters.sort_unstable();
         let mut at_risk = Vec::new();
         for topic in survivor.image.topics() {
             for (index, state) in topic.indexed_partitions() {
-                let mut complete = complete_replicas(state, is_restored.then_some(me));
+                let mut complete = state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas);
                 if complete.all(|id| other_voters.contains(&id.0)) {
                     at_risk.push(format!("{}-{index}", topic.name));
                 }
@@ -149,7 +133,6 @@ impl<'a> Report<'a> {
         )?;
         if let Some(why) = &self.survivor.conflict {
             writeln!(out, "later entries are dropped: {why}")?;
-            writeln!(out, "other nodes may have them too: delete their metadata.log before you start them")?;
         }
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
         writeln!(
@@ -159,10 +142,6 @@ impl<'a> Report<'a> {
         writeln!(
             out,
             "- Records that were acknowledged after a replica left the ISR, if this node did not learn that it left."
-        )?;
-        writeln!(
-            out,
-            "- Records newer than a backup, unless you add --restored for a node that was restored from it."
         )?;
         if !self.at_risk.is_empty() {
             let count = count_text(self.at_risk.len(), "partition");
