@@ -70,11 +70,10 @@ impl Survivor {
         Ok(Survivor { last, members, image, conflict: None, term: log.vote.term.max(last.term) })
     }
 
-    /// The log of a quorum in which `me` is the only voter. If it `is_restored` from a backup, other replicas may have more records.
-    pub fn rebuild(&self, me: BrokerId, is_restored: bool) -> Vec<JournalRecord> {
-        let restored = is_restored.then_some(me);
+    /// The log of a quorum in which `me` is the only voter.
+    pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
         let mut records: Vec<MetadataRecord> =
-            self.image.snapshot().into_iter().map(|record| after_recovery(record, restored)).collect();
+            self.image.snapshot().into_iter().map(after_recovery).collect();
         let producer_ids = MetadataRecord::ProducerIds {
             broker_id: BrokerId(0),
             broker_epoch: 0,
@@ -99,7 +98,7 @@ impl Survivor {
     }
 }
 
-fn after_recovery(mut record: MetadataRecord, restored: Option<BrokerId>) -> MetadataRecord {
+fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
     match &mut record {
         MetadataRecord::RegisterBroker(broker) => {
             broker.fenced = true;
@@ -108,30 +107,18 @@ fn after_recovery(mut record: MetadataRecord, restored: Option<BrokerId>) -> Met
                 broker.incarnation_id = id.into_uuid();
             }
         }
-        MetadataRecord::Topic { partitions, .. } => {
-            partitions.iter_mut().for_each(|state| await_election(state, restored))
-        }
+        MetadataRecord::Topic { partitions, .. } => partitions.iter_mut().for_each(await_election),
         MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
         _ => {}
     }
     record
 }
 
-/// The replicas that can lead a partition after a recovery.
-pub fn complete_replicas(
-    state: &PartitionImage,
-    restored: Option<BrokerId>,
-) -> impl Iterator<Item = BrokerId> {
-    let restored = restored.filter(|_| state.replicas.len() > 1);
-    state.replicas.iter().copied().filter(move |id| {
-        Some(*id) != restored
-            && (state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id))
-    })
-}
-
 /// Lets whichever complete replica returns first lead.
-fn await_election(state: &mut PartitionImage, restored: Option<BrokerId>) {
-    state.eligible_leader_replicas = complete_replicas(state, restored).collect();
+fn await_election(state: &mut PartitionImage) {
+    let is_complete =
+        |id: &BrokerId| state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id);
+    state.eligible_leader_replicas = state.replicas.iter().copied().filter(is_complete).collect();
     (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
     state.leader_epoch = LeaderEpoch(state.leader_epoch.0.saturating_add(EPOCH_JUMP));
     state.partition_epoch = state.partition_epoch.saturating_add(EPOCH_JUMP);
@@ -168,7 +155,7 @@ mod tests {
     fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_number() {
         let mut before = Survivor::read(&log()).unwrap();
         for count in 1..3 {
-            let after = Survivor::read(&recover(before.rebuild(BrokerId(3), false)).unwrap()).unwrap();
+            let after = Survivor::read(&recover(before.rebuild(BrokerId(3))).unwrap()).unwrap();
             assert_eq!(after.members.voters, [BrokerId(3)]);
             assert_eq!(recoveries_before(after.last.index), count);
             let [old, new] = [&before, &after].map(|it| &it.image.topic("t").unwrap().partitions[0]);
@@ -179,13 +166,6 @@ mod tests {
             assert!(after.image.next_producer_id() > before.image.next_producer_id() + 1_000_000);
             before = after;
         }
-    }
-
-    #[test]
-    fn a_restored_node_is_no_eligible_leader_beside_other_replicas() {
-        let rebuilt = Survivor::read(&log()).unwrap().rebuild(BrokerId(3), true);
-        let image = Survivor::read(&recover(rebuilt).unwrap()).unwrap().image;
-        assert_eq!(*image.topic("t").unwrap().partitions[0].eligible_leader_replicas, [BrokerId(1)]);
     }
 
     #[test]

@@ -25,8 +25,7 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-/// The file's name in the data directory.
-pub const FILE: &str = "meta.properties";
+const FILE: &str = "meta.properties";
 const VERSION: u32 = 1;
 
 /// What `meta.properties` says.

@@ -135,33 +135,31 @@ fn a_voter_without_its_identity_rejoins_whoever_wins_the_election() {
 }
 
 #[test]
-fn a_restored_node_does_not_lead_after_a_recovery_from_either_node() {
-    for (chosen, flags) in [(3, &["--execute"][..]), (1, &["--execute", "--restored"])] {
-        let mut cluster = RunningCluster::start(3, &SETTINGS);
-        brokerctl(cluster.node(3), "cluster --wait 60", "");
-        brokerctl(cluster.node(3), "topic create t --partitions 1 --replication-factor 3", "");
-        brokerctl(cluster.node(3), "partition move t --to 1,2", "");
-        brokerctl(cluster.node(3), "produce t", &numbers(1..=10));
-        (1..=3).for_each(|id| cluster.kill(id));
-        let (data, backup) = (cluster.data_dir(1), cluster.data_dir(1).with_extension("backup"));
-        assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
-        (1..=3).for_each(|id| cluster.launch(id));
-        (1..=3).for_each(|id| cluster.wait_until_ready(id));
-        brokerctl(cluster.node(3), "cluster --wait 60", "");
-        brokerctl(cluster.node(3), "produce t", &numbers(11..=20));
-        (1..=3).for_each(|id| cluster.kill(id));
-        std::fs::remove_dir_all(&data).unwrap();
-        std::fs::rename(backup, data).unwrap();
+fn a_restored_node_does_not_lead_after_a_recovery() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(3), "cluster --wait 60", "");
+    brokerctl(cluster.node(3), "topic create t --partitions 1 --replication-factor 3", "");
+    brokerctl(cluster.node(3), "partition move t --to 1,2", "");
+    brokerctl(cluster.node(3), "produce t", &numbers(1..=10));
+    (1..=3).for_each(|id| cluster.kill(id));
+    let (data, backup) = (cluster.data_dir(1), cluster.data_dir(1).with_extension("backup"));
+    assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+    (1..=3).for_each(|id| cluster.launch(id));
+    (1..=3).for_each(|id| cluster.wait_until_ready(id));
+    brokerctl(cluster.node(3), "cluster --wait 60", "");
+    brokerctl(cluster.node(3), "produce t", &numbers(11..=20));
+    (1..=3).for_each(|id| cluster.kill(id));
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(backup, data).unwrap();
 
-        recover(&cluster.data_dir(chosen), flags).unwrap();
-        let unfencings = |cluster: &RunningCluster| cluster.log(1).matches("this broker is unfenced").count();
-        let before = unfencings(&cluster);
-        cluster.restart(chosen);
-        cluster.restart(4 - chosen);
-        wait_until(|| unfencings(&cluster) > before);
-        cluster.restart(2);
-        wait_until(|| try_brokerctl(cluster.node(3), "consume t", "") == Ok(numbers(1..=20)));
-    }
+    recover(&cluster.data_dir(3), &["--execute"]).unwrap();
+    let unfencings = |cluster: &RunningCluster| cluster.log(1).matches("this broker is unfenced").count();
+    let before = unfencings(&cluster);
+    cluster.restart(3);
+    cluster.restart(1);
+    wait_until(|| unfencings(&cluster) > before);
+    cluster.restart(2);
+    wait_until(|| try_brokerctl(cluster.node(3), "consume t", "") == Ok(numbers(1..=20)));
 }
 
 #[test]

@@ -133,6 +133,7 @@ impl<'a> Report<'a> {
         )?;
         if let Some(why) = &self.survivor.conflict {
             writeln!(out, "later entries are dropped: {why}")?;
+            writeln!(out, "other nodes may have them too: delete their metadata.log before you start them")?;
         }
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
         writeln!(
@@ -142,6 +143,10 @@ impl<'a> Report<'a> {
         writeln!(
             out,
             "- Records that were acknowledged after a replica left the ISR, if this node did not learn that it left."
+        )?;
+        writeln!(
+            out,
+            "- If this node was restored from a backup, all newer records. Prefer a node that was not."
         )?;
         if !self.at_risk.is_empty() {
             let count = count_text(self.at_risk.len(), "partition");
