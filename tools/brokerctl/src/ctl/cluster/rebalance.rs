@@ -17,6 +17,9 @@ const NOTES: &str = "\
 Without --execute, only the plan is shown. It spreads the replicas of each partition over racks, then evens out the number of \
 replicas, disk use and preferred leaders of all brokers. Producers and consumers keep running. All brokers must be up.";
 
+/// Twice the default `low_space_bytes`, which a client cannot read.
+const RESERVE_BYTES: u64 = 2 << 30;
+
 /// Options of `cluster rebalance`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
@@ -109,8 +112,9 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
         let used =
             directories.iter().flat_map(|directory| &directory.replicas).map(|replica| replica.bytes).sum();
         let free: Option<u64> = directories.iter().map(|directory| directory.usable_bytes).sum();
-        if let Some(free) = free {
-            room.set(*broker, used, free, 0);
+        let total: Option<u64> = directories.iter().map(|directory| directory.total_bytes).sum();
+        if let Some((total, free)) = total.zip(free) {
+            room.set(*broker, used, free, RESERVE_BYTES.min(total / 10));
         }
         for replica in directories.into_iter().flat_map(|directory| directory.replicas) {
             let size = sizes.entry(replica.partition).or_default();
