@@ -47,7 +47,11 @@ const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
 
-/// Whether a shard that was not closed cleanly has no journal file.
+/// Exists in a journal's directory from the moment that the journal is found lost until the checkpoints say so. New journal files
+/// are created in between.
+pub(crate) const JOURNAL_LOST_FILE: &str = "lost";
+
+/// Whether a shard that was not closed cleanly has lost its journal files.
 pub(crate) async fn is_journal_lost<D: Disk>(
     disk: &D,
     shard_dir: &std::path::Path,
@@ -58,7 +62,11 @@ pub(crate) async fn is_journal_lost<D: Disk>(
     }
     match disk.list(&shard_dir.join("journal")).await {
         Err(error) if error.is_not_found() => Ok(true),
-        entries => Ok(!entries?.iter().any(|entry| entry.name.ends_with(crate::journal::FILE_SUFFIX))),
+        entries => {
+            let names: Vec<_> = entries?.into_iter().map(|entry| entry.name).collect();
+            let has_file = names.iter().any(|name| name.ends_with(crate::journal::FILE_SUFFIX));
+            Ok(!has_file || names.iter().any(|name| name == JOURNAL_LOST_FILE))
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
     partition::{
         config::LogConfig,
-        directory::{read_metadata, remove_directory},
+        directory::{read_metadata, remove_directory, write_file},
         log::{LogInner, PartitionLog, directory_name},
         read_cold,
         recover::LogFault,
@@ -22,7 +22,7 @@ use crate::{
         journal_summary::JournalSummary,
         large_batches,
         layout::Layout,
-        recovery::{Replay, are_checkpoints_lost, is_journal_lost, recover_logs, release},
+        recovery::{JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, release},
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -92,6 +92,11 @@ impl<D: Disk> ShardStore<D> {
         let (checkpoint_log, mut checkpoints) =
             CheckpointLog::open(&disk, &dir, config.format_version).await?;
         let mut has_lost_journal = is_journal_lost(&disk, &dir, &checkpoints).await?;
+        let lost_mark = has_lost_journal.then(|| dir.join("journal").join(JOURNAL_LOST_FILE));
+        if let Some(path) = &lost_mark {
+            disk.create_dir_all(&dir.join("journal")).await?;
+            write_file(&disk, path, &[]).await?;
+        }
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
         let last = scan.last();
@@ -149,6 +154,10 @@ impl<D: Disk> ShardStore<D> {
 
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
+        if let Some(path) = &lost_mark {
+            disk.remove(path).await?;
+            disk.sync_dir(&dir.join("journal")).await?;
+        }
         release(&shared, last, flushed);
         // A migration that a crash interrupts begins again from the old checkpoints.
         for log in with_salvaged.iter().filter(|_| !is_migrating) {

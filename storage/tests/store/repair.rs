@@ -7,7 +7,10 @@ use std::{ops::Range, path::PathBuf, rc::Rc};
 use storage::{
     Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
     data_dir::FormatVersion,
-    disk::{Disk, DiskFile, OpenMode, SimDisk, sim::Survival},
+    disk::{
+        Disk, DiskFile, OpenMode, SimDisk,
+        sim::{SimOp, Survival},
+    },
     partition::{Fetched, RecordSource},
 };
 
@@ -305,6 +308,25 @@ fn a_log_whose_checkpoints_or_journal_are_lost_is_incomplete() {
             .filter(|path| path.to_string_lossy().ends_with(name))
             .for_each(|path| remove(&disk, path));
         assert!(open(&disk).1.damage().is_incomplete, "{name}");
+    }
+}
+
+#[test]
+fn a_start_that_fails_at_any_point_does_not_hide_a_lost_journal() {
+    let (lost, _) = killed(&small_store_config(0, 1));
+    let files = lost.files();
+    files
+        .iter()
+        .filter(|path| path.to_string_lossy().ends_with("journal"))
+        .for_each(|path| remove(&lost, path));
+    for operations in 0.. {
+        let disk = lost.crash(Survival::Everything, 1);
+        disk.fail_after(SimOp::Meta, operations);
+        let has_started = Run::open(&disk, small_store_config(0, 1), wanted()).is_ok();
+        assert!(open(&disk.crash(Survival::Everything, 1)).1.damage().is_incomplete, "{operations}");
+        if has_started {
+            break;
+        }
     }
 }
 
