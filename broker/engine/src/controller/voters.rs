@@ -56,7 +56,7 @@ pub async fn add<H: ControllerHost>(
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
         wait(shard, deadline).await?;
     }
-    change(shard, &quorum, MemberChange::Promote(node), deadline).await?;
+    change(shard, &quorum, MemberChange::Promote(node), deadline, || Ok(())).await?;
     broker_log::info!(node = node.0, "added voter to the metadata quorum");
     Ok(())
 }
@@ -70,11 +70,15 @@ pub async fn remove<H: ControllerHost>(
 ) -> Result<(), ControllerError> {
     let quorum = office(shard)?;
     let members = quorum.members();
-    let known = shard.image().node(node).map(|known| known.directory);
-    if !members.voters.contains(&node) || known.is_some_and(|known| known != directory) {
+    let check_voter = || {
+        let known = shard.image().node(node).map(|known| known.directory);
+        if quorum.members().voters.contains(&node) && known.is_none_or(|known| known == directory) {
+            return Ok(());
+        }
         let text = format!("There is no voter {node} with directory id {}.", protocol::uuid_text(directory));
-        return Err(CoordError::VoterNotFound(text).into());
-    }
+        Err(CoordError::VoterNotFound(text).into())
+    };
+    check_voter()?;
     let left: Vec<BrokerId> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
     let me = shard.broker_id();
     let count_alive = || left.iter().filter(|voter| **voter == me || is_alive(&quorum, **voter)).count();
@@ -95,7 +99,8 @@ pub async fn remove<H: ControllerHost>(
     }
     let follows_on = is_alive(&quorum, node) || shard.image().is_active(node);
     let removal = if follows_on { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
-    change(shard, &quorum, removal, shard.now_ms() + millis(patience)).await?;
+    // While this waits, a repeated request may remove the voter, and the node may return as an observer.
+    change(shard, &quorum, removal, shard.now_ms() + millis(patience), check_voter).await?;
     broker_log::info!(node = node.0, follows_on, "removed voter from the metadata quorum");
     Ok(())
 }
@@ -121,14 +126,16 @@ async fn wait<H: ControllerHost>(shard: &Rc<H>, deadline: MonotonicMs) -> Result
     Ok(())
 }
 
-/// Makes the change as soon as no other is under way and the node has caught up.
+/// Makes the change as soon as no other is under way and the node has caught up, unless `check` fails by then.
 async fn change<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     change: MemberChange,
     deadline: MonotonicMs,
+    check: impl Fn() -> Result<(), ControllerError>,
 ) -> Result<(), ControllerError> {
     loop {
+        check()?;
         match quorum.change_members(change).await {
             Err(ControllerError::Busy) => wait(shard, deadline).await?,
             outcome => return outcome.map(|_| ()),
