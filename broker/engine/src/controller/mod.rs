@@ -8,7 +8,7 @@
 //! - `membership`: this broker's registration, heartbeats and controlled shutdown;
 //! - `contact`: whether the node is cut off from its cluster, and which brokers it still reaches;
 //! - `commands`: what handlers on any shard ask of the controller; `isr_proposals`: what partition leaders ask of it;
-//! - `start`: loads the metadata before clients are accepted;
+//! - `start`: loads the metadata before clients are accepted; `bootstrap`: founding or joining a quorum; `identity`: `meta.properties`;
 //! - `producer_ids`: a shard's block of producer ids;
 //! - `format`: checks and records the format version;
 //! - `voters`: adds and removes voters; `rejoin`: a voter with a new data directory;
@@ -21,6 +21,7 @@
 
 mod active;
 mod apply;
+mod bootstrap;
 pub mod commands;
 mod config;
 pub mod contact;
@@ -29,6 +30,7 @@ pub mod duties;
 mod format;
 pub mod health;
 mod host;
+mod identity;
 mod isr_proposals;
 mod journal;
 pub mod membership;

@@ -3,7 +3,6 @@
 //! The image that logs are opened by has to be at least as new as what this node had applied before it was stopped: an older one would not know topics whose
 //! data is there. A broker of a cluster gets such an image by its registration: that entry comes after everything that was ever committed before.
 
-use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -11,18 +10,15 @@ use broker_config::identity::Identity;
 use broker_transport::cluster::Purpose;
 use coord::metadata::decide::{RegisterBroker, create_cluster, elect_missing_leaders, register_broker};
 use coord::metadata::{DecideContext, MetadataImage};
-use coord::recovery::recoveries_before;
-use coord::types::BrokerId;
 use futures::future::{Either, select};
-use storage::store::{has_partitions, next_strays, strays_directory};
-use uuid::Uuid;
 
 use super::apply::{self, Stage};
+use super::bootstrap::{check_members, find_cluster, first_voters, has_other_voters};
 use super::host::{ControllerHost, fail};
+use super::identity::{keep_strays, read_identity, settle_identity, with_directory};
 use super::journal::{self, Found, Journal, OpenError, decode_image};
 use super::quorum::{Quorum, Sender};
 use super::{CONTROLLER_SHARD, Controller, ControllerError, contact, control, membership, peers, rejoin};
-use crate::metadata::table;
 use crate::node::Error;
 use crate::replication::ReplicaLink;
 
@@ -61,27 +57,6 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
     shard.metadata().image.replace(Rc::new(image));
     shard.metadata().leadership.set(leadership);
     Ok(())
-}
-
-/// The first start in a cluster, or after a recovery of its quorum, deletes no partition.
-async fn keep_strays<H: ControllerHost>(
-    shard: &Rc<H>,
-    disk: &H::Disk,
-    mut known: Identity,
-) -> Result<Identity, Error> {
-    let recoveries = recoveries_before(shard.metadata().applied.index());
-    let data_dir = &shard.controller_config().data_dir;
-    let failed = |error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}"));
-    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries < recoveries) {
-        known = Identity { recoveries, strays: next_strays(disk, data_dir).await.map_err(failed)?, ..known };
-        write_identity(shard, &known)?;
-    }
-    if let Some(target) = strays_directory(data_dir, known.strays) {
-        table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), &target)
-            .await
-            .map_err(failed)?;
-    }
-    Ok(known)
 }
 
 /// This shard takes what is published from now on; when all do, publishing begins.
@@ -223,91 +198,6 @@ fn run_or_fail<H: ControllerHost>(
     }));
 }
 
-/// The cluster that a node without a metadata log joins; `None` if it may found one. A directory with partitions never does.
-async fn find_cluster<H: ControllerHost>(
-    shard: &Rc<H>,
-    disk: &H::Disk,
-    voters: &[BrokerId],
-) -> Result<Option<Uuid>, Error> {
-    let data_dir = &shard.controller_config().data_dir;
-    let has_data =
-        has_partitions(disk, data_dir).await.map_err(|error| Error::Unsuitable(error.to_string()))?;
-    if has_data && !has_other_voters(&**shard) {
-        return Err(Error::Unsuitable(format!(
-            "the data directory {} has partitions, but no metadata log ({}); restore the file, or start with an empty data directory",
-            data_dir.display(),
-            journal::FILE
-        )));
-    }
-    let mut existing = rejoin::existing_cluster(shard, voters).await;
-    if existing.is_none() && has_data && !voters.is_empty() {
-        broker_log::warn!(
-            "the data directory has partitions, but no metadata log; waiting for a voter of their cluster"
-        );
-        while existing.is_none() {
-            shard.sleep(shard.controller_config().election_timeout).await;
-            existing = rejoin::existing_cluster(shard, voters).await;
-        }
-    }
-    Ok(existing)
-}
-
-/// Whether the metadata can be fetched from other nodes.
-fn has_other_voters(shard: &impl ControllerHost) -> bool {
-    shard.controller_config().voters.iter().any(|voter| *voter != shard.broker_id())
-}
-
-/// Who begins a new quorum: the voters, all in the same way; nobody else.
-fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
-    let voters = &shard.controller_config().voters;
-    if voters.is_empty() {
-        return vec![shard.broker_id()];
-    }
-    if !voters.contains(&shard.broker_id()) {
-        return Vec::new();
-    }
-    let mut ids = voters.clone();
-    ids.sort_unstable();
-    ids
-}
-
-/// The journal knows who belongs to the quorum; the configuration only says where they are.
-async fn check_members<H: ControllerHost>(shard: &Rc<H>, mut voters: Vec<BrokerId>) -> Result<(), Error> {
-    let me = shard.broker_id();
-    voters.sort_unstable();
-    let configured = first_voters(shard);
-    let names = |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
-    if voters.is_empty() || configured.is_empty() || voters == configured {
-        return Ok(());
-    }
-    // Neighbours begin with one voter and become more by themselves.
-    if configured == [me] && !shard.controller_config().has_local_peers {
-        return Err(Error::Unsuitable(format!(
-            "the data directory {} belongs to a metadata quorum of node {}, but controller_quorum_voters lists {}: a \
-             quorum formed without this node's metadata would be a different cluster; start with the voters of the \
-             data directory, or see 'brokerctl quorum recover' if they are lost",
-            shard.controller_config().data_dir.display(),
-            names(&voters),
-            names(&configured)
-        )));
-    }
-    // It was standalone, and the others are meant to join it.
-    if voters == [me]
-        && let Some(other) = rejoin::foreign_voter(shard, &configured).await
-    {
-        return Err(Error::Unsuitable(format!(
-            "this node is the only voter of its cluster, and node {other} of controller_quorum_voters belongs to another \
-             cluster; clusters cannot be merged: start the other voters after this node, with empty data directories"
-        )));
-    }
-    broker_log::warn!(
-        voters = names(&voters),
-        configured = names(&configured),
-        "controller_quorum_voters differs from the voters in the metadata log, which take precedence"
-    );
-    Ok(())
-}
-
 /// Brings this node to where its image has everything that it had before, and itself.
 async fn introduce<H: ControllerHost>(
     shard: &Rc<H>,
@@ -364,75 +254,5 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
     // A recovery of the quorum leaves all partitions without a leader.
     let (_, elected) = controller.commit_view(|view| Ok(elect_missing_leaders(view))).await?;
     shard.metadata().applied.reach(index.max(elected)).await;
-    Ok(())
-}
-
-fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, Error> {
-    let node_id = shard.broker_id().0;
-    let data_dir = &shard.controller_config().data_dir;
-    let known = match shard.read_identity() {
-        // The cluster then takes the directory for a new one, and its replicas catch up.
-        Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
-            broker_log::warn!(%error, "replacing a damaged meta.properties");
-            None
-        }
-        read => read.map_err(|source| Error::DataDir { path: data_dir.clone(), source })?,
-    };
-    match known {
-        Some(known) if known.node_id != node_id => Err(Error::Unsuitable(format!(
-            "the data directory {} belongs to node {} (meta.properties), but node_id is {}; start with node_id = {}, \
-             or use a separate data directory for this node",
-            data_dir.display(),
-            known.node_id,
-            node_id,
-            known.node_id
-        ))),
-        known => Ok(known),
-    }
-}
-
-/// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
-fn with_directory<H: ControllerHost>(shard: &Rc<H>, known: Option<Identity>) -> Result<Identity, Error> {
-    let node_id = shard.broker_id().0;
-    let known = known.unwrap_or(Identity { node_id, has_stale_logs: true, ..Identity::default() });
-    if !known.directory_id.is_nil() {
-        return Ok(known);
-    }
-    let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
-    let known = Identity { directory_id, ..known };
-    write_identity(shard, &known)?;
-    Ok(known)
-}
-
-fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Result<(), Error> {
-    let data_dir = &shard.controller_config().data_dir;
-    shard.write_identity(identity).map_err(|source| Error::DataDir { path: data_dir.clone(), source })
-}
-
-/// From now on the data directory belongs to the image's cluster, if it did not yet.
-fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity) -> Result<(), Error> {
-    let (data_dir, image) = (&shard.controller_config().data_dir, shard.image());
-    let cluster_id = protocol::uuid_text(image.cluster_id());
-    match &known.cluster_id {
-        Some(known) if *known == cluster_id => {}
-        Some(known) => {
-            return Err(Error::Unsuitable(format!(
-                "the data directory {} belongs to cluster {known} (meta.properties), but its metadata log belongs to \
-                 cluster {cluster_id}: one of the files was copied from another cluster",
-                data_dir.display(),
-            )));
-        }
-        None => {
-            let cluster_id = Some(cluster_id.clone());
-            write_identity(shard, &Identity { cluster_id, ..known })?;
-        }
-    }
-    shard.set_cluster_id(image.cluster_id());
-    broker_log::info!(
-        cluster_id,
-        topics = image.topic_count(),
-        partitions = image.partition_count(),
-        "metadata loaded"
-    );
     Ok(())
 }

@@ -1,0 +1,110 @@
+//! Reads and writes `meta.properties` at startup: which node and cluster a data directory belongs to.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+
+use broker_config::identity::Identity;
+use coord::metadata::DecideContext;
+use coord::recovery::recoveries_before;
+use storage::store::{next_strays, strays_directory};
+
+use super::bootstrap::has_other_voters;
+use super::host::ControllerHost;
+use crate::metadata::table;
+use crate::node::Error;
+
+const LOGGER: &str = "broker::controller::start";
+
+pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, Error> {
+    let node_id = shard.broker_id().0;
+    let data_dir = &shard.controller_config().data_dir;
+    let known = match shard.read_identity() {
+        // The cluster then takes the directory for a new one, and its replicas catch up.
+        Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
+            broker_log::warn!(%error, "replacing a damaged meta.properties");
+            None
+        }
+        read => read.map_err(|source| Error::DataDir { path: data_dir.clone(), source })?,
+    };
+    match known {
+        Some(known) if known.node_id != node_id => Err(Error::Unsuitable(format!(
+            "the data directory {} belongs to node {} (meta.properties), but node_id is {}; start with node_id = {}, \
+             or use a separate data directory for this node",
+            data_dir.display(),
+            known.node_id,
+            node_id,
+            known.node_id
+        ))),
+        known => Ok(known),
+    }
+}
+
+/// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
+pub(super) fn with_directory<H: ControllerHost>(
+    shard: &Rc<H>,
+    known: Option<Identity>,
+) -> Result<Identity, Error> {
+    let node_id = shard.broker_id().0;
+    let known = known.unwrap_or(Identity { node_id, has_stale_logs: true, ..Identity::default() });
+    if !known.directory_id.is_nil() {
+        return Ok(known);
+    }
+    let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
+    let known = Identity { directory_id, ..known };
+    write_identity(shard, &known)?;
+    Ok(known)
+}
+
+fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Result<(), Error> {
+    let data_dir = &shard.controller_config().data_dir;
+    shard.write_identity(identity).map_err(|source| Error::DataDir { path: data_dir.clone(), source })
+}
+
+/// From now on the data directory belongs to the image's cluster, if it did not yet.
+pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity) -> Result<(), Error> {
+    let (data_dir, image) = (&shard.controller_config().data_dir, shard.image());
+    let cluster_id = protocol::uuid_text(image.cluster_id());
+    match &known.cluster_id {
+        Some(known) if *known == cluster_id => {}
+        Some(known) => {
+            return Err(Error::Unsuitable(format!(
+                "the data directory {} belongs to cluster {known} (meta.properties), but its metadata log belongs to \
+                 cluster {cluster_id}: one of the files was copied from another cluster",
+                data_dir.display(),
+            )));
+        }
+        None => {
+            let cluster_id = Some(cluster_id.clone());
+            write_identity(shard, &Identity { cluster_id, ..known })?;
+        }
+    }
+    shard.set_cluster_id(image.cluster_id());
+    broker_log::info!(
+        cluster_id,
+        topics = image.topic_count(),
+        partitions = image.partition_count(),
+        "metadata loaded"
+    );
+    Ok(())
+}
+
+/// The first start in a cluster, or after a recovery of its quorum, deletes no partition.
+pub(super) async fn keep_strays<H: ControllerHost>(
+    shard: &Rc<H>,
+    disk: &H::Disk,
+    mut known: Identity,
+) -> Result<Identity, Error> {
+    let recoveries = recoveries_before(shard.metadata().applied.index());
+    let data_dir = &shard.controller_config().data_dir;
+    let failed = |error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}"));
+    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries < recoveries) {
+        known = Identity { recoveries, strays: next_strays(disk, data_dir).await.map_err(failed)?, ..known };
+        write_identity(shard, &known)?;
+    }
+    if let Some(target) = strays_directory(data_dir, known.strays) {
+        table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), &target)
+            .await
+            .map_err(failed)?;
+    }
+    Ok(known)
+}
