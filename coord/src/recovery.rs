@@ -42,24 +42,18 @@ pub struct Survivor {
 impl Survivor {
     /// Replays a log. The error says what is wrong with it.
     pub fn read(log: &Recovered) -> Result<Survivor, String> {
-        let replay = |image: &mut MetadataImage, data: &[u8]| match data.is_empty() {
-            true => Ok(()),
-            false => {
-                let records = decode_entry(data).map_err(|error| error.to_string())?;
-                image.replay_all(&records).map_err(|error| error.to_string())
-            }
+        let decode = |data: &[u8]| match data.is_empty() {
+            true => Ok(Vec::new()),
+            false => decode_entry(data).map_err(|error| error.to_string()),
         };
         let snapshot = log.snapshot.as_ref().ok_or("it is empty")?;
         let mut image = MetadataImage::new();
-        replay(&mut image, &snapshot.data)?;
+        image.replay_all(&decode(&snapshot.data)?).map_err(|error| error.to_string())?;
         for (at, entry) in log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data) {
-            // An entry of a newer release is no conflict.
-            if !entry.data.is_empty() {
-                decode_entry(&entry.data).map_err(|error| error.to_string())?;
-            }
-            if let Err(why) = replay(&mut image, &entry.data) {
+            // An entry that cannot be decoded is of a newer release, and no conflict.
+            if let Err(why) = image.replay_all(&decode(&entry.data)?) {
                 let before = Recovered { entries: log.entries[..at].to_vec(), ..log.clone() };
-                return Ok(Survivor { conflict: Some(why), ..Survivor::read(&before)? });
+                return Ok(Survivor { conflict: Some(why.to_string()), ..Survivor::read(&before)? });
             }
         }
         if image.cluster_id().is_nil() {
@@ -116,9 +110,8 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
 
 /// Lets whichever complete replica returns first lead.
 fn await_election(state: &mut PartitionImage) {
-    let is_complete =
-        |id: &BrokerId| state.in_sync_replicas.contains(id) || state.eligible_leader_replicas.contains(id);
-    state.eligible_leader_replicas = state.replicas.iter().copied().filter(is_complete).collect();
+    state.eligible_leader_replicas =
+        state.replicas.iter().copied().filter(|id| state.is_complete(*id)).collect();
     (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
     state.leader_epoch = LeaderEpoch(state.leader_epoch.0.saturating_add(EPOCH_JUMP));
     state.partition_epoch = state.partition_epoch.saturating_add(EPOCH_JUMP);

@@ -73,6 +73,16 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// The in-sync and the eligible leader replicas: each has every committed record.
+    pub fn complete_replicas(&self) -> impl Iterator<Item = BrokerId> {
+        self.in_sync_replicas.iter().chain(&self.eligible_leader_replicas).copied()
+    }
+
+    /// Whether `broker` is one of the [complete replicas](Self::complete_replicas).
+    pub fn is_complete(&self, broker: BrokerId) -> bool {
+        self.complete_replicas().any(|id| id == broker)
+    }
+
     /// The replicas that the partition shall have once its reassignment is finished.
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         self.replicas.iter().copied().filter(|id| !self.removing_replicas.contains(id)).collect()
@@ -93,15 +103,12 @@ impl PartitionImage {
     /// The state after `broker` has come up without the data that it had: it can vouch for nothing, not even as an eligible leader. `None` if nobody
     /// counted on it.
     pub fn without_data_of(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
-        let counted_on = self.leader == broker
-            || self.in_sync_replicas.contains(&broker)
-            || self.eligible_leader_replicas.contains(&broker);
         let change = Change {
             in_sync_replicas: except(&self.in_sync_replicas, broker),
             lost_data: Some(broker),
             ..self.change()
         };
-        if counted_on { self.next(change, rules, broker) } else { None }
+        if self.is_complete(broker) { self.next(change, rules, broker) } else { None }
     }
 
     /// The state after `broker` has reported the condition of its replica; `None` if nothing changes.
@@ -264,9 +271,8 @@ impl PartitionImage {
 
     /// Whether somebody of these has everything that is committed, if anybody has.
     fn has_complete_among(&self, replicas: &[BrokerId]) -> bool {
-        let mut complete =
-            self.in_sync_replicas.iter().chain(self.eligible_leader_replicas.iter()).peekable();
-        complete.peek().is_none() || complete.any(|id| replicas.contains(id))
+        let mut complete = self.complete_replicas().peekable();
+        complete.peek().is_none() || complete.any(|id| replicas.contains(&id))
     }
 
     /// Whether a reassignment to `target` would drop everybody who has everything that is committed: those whom an unfinished one has added.

@@ -89,26 +89,25 @@ impl World {
         let history = self.oracle.history(id)?;
         let topic = self.oracle.truth.topic_by_id(id.topic_id)?;
         let partition = topic.partition(id.partition)?;
-        let candidates = partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas);
-        for candidate in candidates {
+        for candidate in partition.complete_replicas() {
             let node = &self.nodes[candidate.0 as usize];
             if node.is_wiped || node.is_unreported {
                 continue;
             }
             let Some(durable) = node.shard.durable(id) else {
                 if history.end() > Offset::ZERO {
-                    return Some((*candidate, "the whole log".to_owned()));
+                    return Some((candidate, "the whole log".to_owned()));
                 }
                 continue;
             };
             let start = history.acknowledged_start;
             if node.shard.log(id).is_some_and(|log| log.offsets().log_start_offset < start) {
-                return Some((*candidate, format!("the deletion of the records below {start}")));
+                return Some((candidate, format!("the deletion of the records below {start}")));
             }
             // A repair leaves out deleted records, so a replica that is copied from a repaired one never gets them.
             let start = node.shard.log(id).map_or(start, |log| log.offsets().log_start_offset);
             if let Some(lacking) = history.lacking(durable, from.max(start)) {
-                return Some((*candidate, format!("{:?}", lacking.span)));
+                return Some((candidate, format!("{:?}", lacking.span)));
             }
         }
         None

@@ -169,5 +169,5 @@ fn is_voter(node: usize) -> bool {
 }
 
 fn complete_replicas(state: &PartitionImage) -> impl Iterator<Item = usize> {
-    state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas).map(|id| id.0 as usize)
+    state.complete_replicas().map(|id| id.0 as usize)
 }

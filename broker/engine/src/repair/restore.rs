@@ -71,9 +71,7 @@ async fn restore<H: ControllerHost>(
         store.keep_mixed(log).await?;
     }
     // The report at startup has taken it out of the eligible leaders. Until another replica leads, what it has salvaged may be all there is.
-    let follows = state.leader.is_some()
-        && !state.in_sync_replicas.contains(&me)
-        && !state.eligible_leader_replicas.contains(&me);
+    let follows = state.leader.is_some() && !state.is_complete(me);
     if damage.is_incomplete && follows {
         store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;

@@ -104,8 +104,7 @@ impl<'a> Report<'a> {
         let mut at_risk = Vec::new();
         for topic in survivor.image.topics() {
             for (index, state) in topic.indexed_partitions() {
-                let mut complete = state.in_sync_replicas.iter().chain(&state.eligible_leader_replicas);
-                if complete.all(|id| other_voters.contains(&id.0)) {
+                if state.complete_replicas().all(|id| other_voters.contains(&id.0)) {
                     at_risk.push(format!("{}-{index}", topic.name));
                 }
             }
