@@ -45,11 +45,6 @@ impl PartitionHealth {
     }
 }
 
-/// Whether some replica is not in sync that no reassignment adds.
-pub fn lacks_replicas(partition: &Partition, moving: Option<&Reassignment>) -> bool {
-    problems(partition, moving, 1).under_replicated > 0
-}
-
 fn problems(
     partition: &Partition,
     moving: Option<&Reassignment>,

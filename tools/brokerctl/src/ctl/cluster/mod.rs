@@ -24,8 +24,8 @@ use serde_json::json;
 use super::table::{bytes_text, cell, count_text, list_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{
-    Client, ClientError, ClusterBroker, ConfigResource, Feature, LogDir, Quorum, QuorumMember, Reassignment,
-    ResourceKind, Topic, UnavailableCoordinator,
+    Client, ClientError, ClusterBroker, ConfigResource, Feature, LogDir, Quorum, QuorumMember, ResourceKind,
+    Topic, UnavailableCoordinator,
 };
 use health::PartitionHealth;
 use problems::Complaints;
@@ -177,7 +177,7 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
         })
         .collect();
     let reassignments = if lacks_controller { Vec::new() } else { client.reassignments_if_supported()? };
-    let min_insync_replicas = min_insync_replicas(&mut client, &topics, &reassignments)?;
+    let min_insync_replicas = min_insync_replicas(&mut client, &topics)?;
     let judged = health::judge(&topics, &reassignments, &min_insync_replicas);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
         judged.into_iter().partition(|health| args.verbose || health.is_worth_a_look());
@@ -219,20 +219,13 @@ fn down(brokers: &[Broker], topics: &[Topic]) -> BTreeSet<i32> {
     holders.filter(|id| !is_up(id)).copied().collect()
 }
 
-/// `min.insync.replicas` of the topics that lack replicas: of no others it matters.
+/// `min.insync.replicas` of the topics with a replica that is not in sync, including one that is being added.
 fn min_insync_replicas(
     client: &mut Client,
     topics: &[Topic],
-    reassignments: &[Reassignment],
 ) -> Result<BTreeMap<String, usize>, ClientError> {
     let mut found = BTreeMap::new();
-    let moving = |topic: &Topic, index: i32| {
-        reassignments
-            .iter()
-            .find(|moving| moving.partition.topic == topic.name && moving.partition.partition == index)
-    };
-    let lacks =
-        |topic: &&Topic| topic.partitions.iter().any(|p| health::lacks_replicas(p, moving(topic, p.index)));
+    let lacks = |topic: &&Topic| topic.partitions.iter().any(|p| p.in_sync_replicas.len() < p.replicas.len());
     for topic in topics.iter().filter(lacks) {
         let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.name.clone() };
         let entries = match client.describe_configs(&resource, false) {
