@@ -219,7 +219,7 @@ fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
 
 #[test]
 fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
-    for removes_metadata in [false, true] {
+    for removed in [&[][..], &["metadata.log"], &["meta.properties", "metadata.log"]] {
         let mut cluster = RunningCluster::start(3, &SETTINGS);
         brokerctl(cluster.node(1), "cluster --wait 60", "");
         brokerctl(
@@ -240,11 +240,7 @@ fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
         (1..=3).for_each(|id| cluster.kill(id));
         cluster.wipe(1);
         std::fs::rename(backup, &data).unwrap();
-        if removes_metadata {
-            ["meta.properties", "metadata.log"]
-                .iter()
-                .for_each(|name| std::fs::remove_file(data.join(name)).unwrap());
-        }
+        removed.iter().for_each(|name| std::fs::remove_file(data.join(name)).unwrap());
         (1..=3).for_each(|id| cluster.launch(id));
         (1..=3).for_each(|id| cluster.wait_until_ready(id));
         brokerctl(cluster.node(2), "cluster --wait 60", "");
@@ -252,6 +248,9 @@ fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
         wait_until(|| {
             try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|read| read.lines().count() == 30)
         });
+        if removed == ["metadata.log"] {
+            assert!(cluster.log(1).contains("was restored from a backup"), "{}", cluster.log(1));
+        }
     }
 }
 
@@ -327,6 +326,20 @@ fn was_set(broker: &RunningBroker, whose: &str, setting: &str) -> Option<String>
     let entries = json(broker, &format!("config get {whose} {setting}"));
     let entry = &entries.as_array().expect("a list")[0];
     (entry["source"] != "default").then(|| entry["value"].as_str().expect("text").to_owned())
+}
+
+#[test]
+fn a_partition_that_grows_is_unhealthy_while_it_is_below_its_minimum_isr() {
+    let cluster = RunningCluster::start(3, &SETTINGS);
+    let through = cluster.node(1);
+    brokerctl(through, "cluster --wait 60", "");
+    brokerctl(through, "topic create t --replication-factor 1 --config min.insync.replicas=2", "");
+    brokerctl(through, "produce t", &format!("{}\n", "x".repeat(1_000)).repeat(4_000));
+    brokerctl(through, "partition move t --to 1,2,3 --no-wait --throttle 1000", "");
+    wait_until(|| json(through, "cluster")["partition_counts"]["under_min_isr"] == 1);
+    assert!(try_brokerctl(through, "cluster --check", "").is_err());
+    brokerctl(through, "partition unthrottle", "");
+    brokerctl(through, "cluster --wait 60", "");
 }
 
 #[test]

@@ -97,7 +97,7 @@ pub(super) async fn keep_strays<H: ControllerHost>(
     let recoveries = recoveries_before(shard.metadata().applied.index());
     let data_dir = &shard.controller_config().data_dir;
     let failed = |error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}"));
-    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries < recoveries) {
+    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries != recoveries) {
         known = Identity { recoveries, strays: next_strays(disk, data_dir).await.map_err(failed)?, ..known };
         write_identity(shard, &known)?;
     }

@@ -139,7 +139,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                             previous_epoch < known.broker_epoch,
                         )
                     });
-                    let is_restored = !is_new
+                    let is_restored = has_data
                         && continues == Some(false)
                         && !view.planted.has(PlantedBug::RestoreUnnoticed);
                     // A directory that has lost only its metadata log has a new id, but its partitions are current.
