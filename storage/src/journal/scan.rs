@@ -213,6 +213,23 @@ impl<D: Disk> Scan<D> {
         all.filter(|(seq, id)| !self.is_hit(id, *seq))
     }
 
+    /// The undamaged partitions that have batches among the entries to come. Reads all those commits once more.
+    pub async fn partitions_with_batches(&mut self) -> Result<BTreeSet<TopicIdPartition>, StorageError> {
+        let mut found = BTreeSet::new();
+        for place in &self.pending {
+            let commit =
+                self.readers[place.file].get(place.pos, place.header.commit_bytes() as usize).await?;
+            let (entries, _) = format::walk_entries(&commit, &place.header);
+            let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
+            let batches = headers.filter(|entry| {
+                matches!(entry.kind, EntryKind::Batch | EntryKind::BatchAfterGap | EntryKind::BatchInSegment)
+            });
+            found.extend(batches.map(|entry| entry.partition).filter(|id| !self.hit.contains_key(id)));
+        }
+        self.readers.iter_mut().for_each(Reader::forget);
+        Ok(found)
+    }
+
     /// Whether an entry of the partition is damaged in commit `seq` or before it.
     fn is_hit(&self, partition: &TopicIdPartition, seq: CommitSeq) -> bool {
         self.hit.get(partition).is_some_and(|from| *from <= seq)

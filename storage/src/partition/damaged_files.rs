@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `<offset>.salvaged` | batches from the journal that the log could not take | when a start has replayed them |
 //! | `*.damaged` | a file as it was before a repair | when the replica is whole and in sync again |
-//! | `*.lost` | the same, after the loss of records was accepted | by the operator |
+//! | `*.lost` | the same, after the loss of records was accepted; salvaged batches whose offsets were reused | by the operator |
 
 use crate::{
     clock::WallClockMs,
@@ -169,6 +169,15 @@ impl<D: Disk> LogInner<D> {
             self.shared.disk.sync_dir(&self.directory()).await?;
         }
         Ok(())
+    }
+
+    /// Keeps files of salvaged batches for the operator only, because the log has other batches at their offsets.
+    pub(crate) async fn set_aside_salvaged(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), StorageError> {
+        tracing::warn!(path = %self.directory().display(), "the log has continued without its salvaged records; keeping them as *.salvaged.lost");
+        self.add_ending(is_wanted, LOST_ENDING).await
     }
 
     /// The files of batches from the journal, in order, with their contents.

@@ -128,6 +128,10 @@ impl<D: Disk> LogInner<D> {
     /// Appends the batches that an earlier start could not replay, as far as they continue the log. Returns why some do not.
     pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, LogFault> {
         for (path, bytes) in self.read_salvaged().await? {
+            if !self.state.borrow().records_integrity && self.contradicts_end(&bytes).await? {
+                self.set_aside_salvaged(|name| path.ends_with(name)).await?;
+                continue;
+            }
             let (mut end, mut epoch, is_compacted) = {
                 let state = self.state.borrow();
                 (state.log_end, state.leader_epochs.latest(), state.config.cleanup_compact)
@@ -163,6 +167,20 @@ impl<D: Disk> LogInner<D> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the log's last offset is in another batch than in `salvaged`, as after an older release has continued the log.
+    async fn contradicts_end(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
+        let (end, last) = {
+            let state = self.state.borrow();
+            (state.log_end.0, state.segments.iter().rfind(|segment| segment.size > 0).copied())
+        };
+        let mut batches = iter_batches(salvaged).map_while(|batch| batch.ok()?.checked().ok());
+        let overlapping = batches.find(|batch| batch.base_offset() < end && end <= batch.next_offset());
+        let Some((batch, last)) = overlapping.zip(last) else { return Ok(false) };
+        let Some(position) = last.size.checked_sub(batch.bytes().len() as u64) else { return Ok(true) };
+        let file = self.shared.disk.open(&self.segment_file(last.base_offset, "log"), OpenMode::READ).await?;
+        Ok(file.read_at(position, batch.bytes().len()).await? != batch.bytes())
     }
 
     async fn append_as_segment(&self, batches: &[u8]) -> Result<(), LogFault> {

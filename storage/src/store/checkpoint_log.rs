@@ -161,7 +161,8 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
     if !record.is_empty() {
         records.push(record.finish());
     }
-    records.extend(covers(covered));
+    // In format version 1 the journal is released without a record of it.
+    records.extend(covers(covered.max(shared.released.get())));
     records.push(last);
     records
 }

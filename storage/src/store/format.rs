@@ -1,6 +1,8 @@
 //! The format version of a store, and what keeps older releases from misreading it.
 
-use crate::{data_dir::FormatVersion, disk::Disk, error::StorageError, store::ShardStore};
+use crate::{
+    data_dir::FormatVersion, disk::Disk, error::StorageError, journal::CommitSeq, store::ShardStore,
+};
 
 impl<D: Disk> ShardStore<D> {
     /// The format version that the store may write.
@@ -8,12 +10,25 @@ impl<D: Disk> ShardStore<D> {
         self.shared.format_version.get()
     }
 
-    /// The data directory has this format version now.
-    pub fn set_format_version(&self, version: FormatVersion) {
-        if self.shared.format_version.replace(version) != version {
-            for log in self.shared.logs.borrow().iter().flatten() {
-                log.state.borrow_mut().format_changed(version >= FormatVersion::V2);
+    /// The data directory has this format version now. Checkpoints all logs in it, so that idle ones get a list of their segments too.
+    ///
+    /// # Errors
+    /// The disk fails. If it is only full, the next flush writes the checkpoints.
+    pub async fn set_format_version(&self, version: FormatVersion) -> Result<(), StorageError> {
+        if self.shared.format_version.replace(version) == version {
+            return Ok(());
+        }
+        for log in self.shared.logs.borrow().iter().flatten() {
+            let mut state = log.state.borrow_mut();
+            state.format_changed(version >= FormatVersion::V2);
+            if state.is_online() && state.has_directory {
+                let commit = CommitSeq(state.last_commit);
+                self.shared.note_changed(log.index, &mut state, commit);
             }
+        }
+        match self.flush().await {
+            Err(error) if error.is_out_of_space() => Ok(()),
+            flushed => flushed,
         }
     }
 

@@ -86,9 +86,10 @@ pub(crate) fn are_checkpoints_lost<D: Disk>(
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &Checkpoints,
-    journal: &JournalSummary,
+    scans: &mut [&mut Scan<D>],
     report: &mut RecoveryReport,
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
+    let journal = &JournalSummary::of(scans.iter().map(|scan| &**scan));
     let mut with_salvaged = Vec::new();
     let names = match shared.disk.list(&shared.topics_dir()).await {
         Ok(entries) => entries.into_iter().filter(|e| e.is_dir).map(|e| e.name).collect(),
@@ -97,7 +98,11 @@ pub(crate) async fn recover_logs<D: Disk>(
     };
     let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
     for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
-        with_salvaged.extend(recover_some(shared, logs, &names, checkpoints, journal, report).await?);
+        let mut surveyed = survey(shared, logs, &names).await?;
+        if shared.format_version.get() < FormatVersion::V2 {
+            set_aside_superseded(&mut surveyed, scans).await?;
+        }
+        with_salvaged.extend(recover_some(shared, surveyed, &names, checkpoints, journal, report).await?);
     }
     if journal.has_deletions() {
         // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint relies on its absence.
@@ -106,26 +111,57 @@ pub(crate) async fn recover_logs<D: Disk>(
     Ok(with_salvaged)
 }
 
+/// A log and the files of its directory, if it has one.
+type SurveyedLog<D> = (Rc<LogInner<D>>, Option<Surveyed>);
+
+async fn survey<D: Disk>(
+    shared: &Shared<D>,
+    logs: &[Rc<LogInner<D>>],
+    names: &AHashSet<String>,
+) -> Result<Vec<SurveyedLog<D>>, StorageError> {
+    let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
+    let directories = logs.iter().filter(|log| has_directory(log)).map(|log| log.directory()).collect();
+    let mut found = shared.disk.survey(directories, METADATA_FILE).await?.into_iter();
+    Ok(logs.iter().map(|log| (log.clone(), if has_directory(log) { found.next() } else { None })).collect())
+}
+
+fn has_salvaged(found: &Option<Surveyed>) -> bool {
+    found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
+}
+
+/// Sets aside the salvaged batches of logs that have batches in the journal. Either the journal still holds the salvaged ones too, or
+/// an older release, which ignores these files, has reused their offsets.
+async fn set_aside_superseded<D: Disk>(
+    surveyed: &mut [SurveyedLog<D>],
+    scans: &mut [&mut Scan<D>],
+) -> Result<(), StorageError> {
+    if !surveyed.iter().any(|(_, found)| has_salvaged(found)) {
+        return Ok(());
+    }
+    for scan in scans {
+        let journaled = scan.partitions_with_batches().await?;
+        for (log, found) in
+            surveyed.iter_mut().filter(|(log, found)| has_salvaged(found) && journaled.contains(&log.id))
+        {
+            log.set_aside_salvaged(is_salvaged).await?;
+            found.iter_mut().for_each(|found| found.files.retain(|file| !is_salvaged(&file.name)));
+        }
+    }
+    Ok(())
+}
+
 async fn recover_some<D: Disk>(
     shared: &Rc<Shared<D>>,
-    logs: &[Rc<LogInner<D>>],
+    surveyed: Vec<SurveyedLog<D>>,
     names: &AHashSet<String>,
     checkpoints: &Checkpoints,
     journal: &JournalSummary,
     report: &mut RecoveryReport,
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
-    let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
-    let directories = logs.iter().filter(|log| has_directory(log)).map(|log| log.directory()).collect();
-    let mut found = shared.disk.survey(directories, METADATA_FILE).await?.into_iter();
-    let looked_into: Vec<(_, Option<Surveyed>)> =
-        logs.iter().map(|log| (log.clone(), if has_directory(log) { found.next() } else { None })).collect();
-    let has_salvaged = |found: &Option<Surveyed>| {
-        found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
-    };
     let mut with_salvaged: Vec<_> =
-        looked_into.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
+        surveyed.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
     let is_clean = report.was_clean;
-    let mut opening = stream::iter(looked_into)
+    let mut opening = stream::iter(surveyed)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);
             let deletion = journal.deletion(&log.id, checkpoint);

@@ -18,9 +18,7 @@ use crate::{
         checkpoint::Checkpoints,
         checkpoint_log::{self, CheckpointLog},
         config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
-        flusher,
-        journal_summary::JournalSummary,
-        large_batches,
+        flusher, large_batches,
         layout::Layout,
         recovery::{JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, release},
         shared::Shared,
@@ -92,10 +90,10 @@ impl<D: Disk> ShardStore<D> {
         let (checkpoint_log, mut checkpoints) =
             CheckpointLog::open(&disk, &dir, config.format_version).await?;
         let mut has_lost_journal = is_journal_lost(&disk, &dir, &checkpoints).await?;
-        let lost_mark = has_lost_journal.then(|| dir.join("journal").join(JOURNAL_LOST_FILE));
-        if let Some(path) = &lost_mark {
+        let lost_mark = dir.join("journal").join(JOURNAL_LOST_FILE);
+        if has_lost_journal {
             disk.create_dir_all(&dir.join("journal")).await?;
-            write_file(&disk, path, &[]).await?;
+            write_file(&disk, &lost_mark, &[]).await?;
         }
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
@@ -134,8 +132,8 @@ impl<D: Disk> ShardStore<D> {
             checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
         }
         report.was_clean = checkpoints.is_clean && !is_migrating;
-        let summary = JournalSummary::of(old_scans.iter().chain([&scan]));
-        let with_salvaged = recover_logs(&shared, &checkpoints, &summary, &mut report).await?;
+        let mut scans: Vec<_> = old_scans.iter_mut().chain([&mut scan]).collect();
+        let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
             shared
                 .logs
@@ -154,9 +152,11 @@ impl<D: Disk> ShardStore<D> {
 
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
-        if let Some(path) = &lost_mark {
-            disk.remove(path).await?;
-            disk.sync_dir(&dir.join("journal")).await?;
+        // An older release leaves the mark of a failed start in place.
+        match disk.remove(&lost_mark).await {
+            Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
         }
         release(&shared, last, flushed);
         // A migration that a crash interrupts begins again from the old checkpoints.

@@ -7,7 +7,7 @@ use storage::clock::{MonotonicMs, WallClockMs};
 use storage::{
     AppendContext, AppendError, AppendOutcome, LeaderEpoch, LogConfig, Offset, PartitionId, PartitionLog,
     PartitionSpec, ReadError, RecoveryReport, ShardStore, StorageError, StoreConfig,
-    disk::{Disk, SimDisk},
+    disk::{Disk, DiskFile, OpenMode, SimDisk, block_align},
     store::{HighWatermarkMode, TopicStatus},
 };
 use uuid::Uuid;
@@ -203,4 +203,15 @@ impl Run {
         assert_eq!(ended.len(), 3, "the loops end");
         assert!(ended.iter().all(Result::is_ok), "{ended:?}");
     }
+}
+
+/// Creates a file, or replaces its content.
+pub fn write(disk: &SimDisk, path: &Path, content: &[u8]) {
+    futures::executor::block_on(async {
+        let file = disk.open(path, OpenMode::CREATE).await.unwrap();
+        let mut buffer = disk.alloc(content.len().max(1));
+        buffer[..content.len()].copy_from_slice(content);
+        file.write_at(0, &buffer.freeze(), block_align(content.len())).await.unwrap();
+        file.truncate(content.len() as u64).await.unwrap();
+    });
 }

@@ -1,7 +1,6 @@
 //! Index files: in the form that Kafka's tools check, and read in the other form that data directories may hold.
 
 use crate::{harness::*, keyed::*};
-use futures::executor::block_on;
 use protocol::records::{BatchOptions, BatchView, RecordIter, decompress, iter_batches};
 use std::{
     path::{Path, PathBuf},
@@ -9,7 +8,7 @@ use std::{
 };
 use storage::{
     Offset, PartitionLog,
-    disk::{Disk, DiskFile, OpenMode, SimDisk, block_align, sim::Survival},
+    disk::{SimDisk, sim::Survival},
 };
 
 /// A batch of a segment, as an index may name it.
@@ -153,16 +152,6 @@ fn kafka_dump_log_has_nothing_to_complain_of_after_compaction() {
     assert!(offsets > 5 && times > 2, "{offsets} {times}");
 }
 
-fn replace(disk: &SimDisk, path: &Path, content: &[u8]) {
-    block_on(async {
-        let file = disk.open(path, OpenMode::WRITE).await.unwrap();
-        let mut buffer = disk.alloc(content.len().max(1));
-        buffer[..content.len()].copy_from_slice(content);
-        file.write_at(0, &buffer.freeze(), block_align(content.len())).await.unwrap();
-        file.truncate(content.len() as u64).await.unwrap();
-    });
-}
-
 /// Lets every `every`-th entry of all indexes name its batch by the first offset, not by the last.
 fn name_first_offsets(disk: &SimDisk, every: usize) {
     for segment in files(disk, "log") {
@@ -180,8 +169,8 @@ fn name_first_offsets(disk: &SimDisk, every: usize) {
             times.extend(timestamp.to_be_bytes());
             times.extend(named(i, offset).to_be_bytes());
         }
-        replace(disk, &segment.with_extension("index"), &index);
-        replace(disk, &segment.with_extension("timeindex"), &times);
+        write(disk, &segment.with_extension("index"), &index);
+        write(disk, &segment.with_extension("timeindex"), &times);
     }
 }
 

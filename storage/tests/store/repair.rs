@@ -227,6 +227,29 @@ fn a_start_with_a_log_offline_discards_nothing_of_it() {
 }
 
 #[test]
+fn salvaged_batches_are_set_aside_if_an_older_release_has_reused_their_offsets() {
+    let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
+    for (is_killed, records) in [(true, 3), (false, 3), (false, 2)] {
+        let disk = SimDisk::new(1);
+        let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
+        run.append_durably(&log, &batch(BatchOptions::default(), 0, records, 100, NOW));
+        let content = run.read_all(&log, Offset::ZERO, 1 << 20);
+        if !is_killed {
+            run.shutdown();
+        }
+        let disk = disk.crash(Survival::Everything, 1);
+        let former = batch(BatchOptions::default(), 7, 3, 100, NOW);
+        let salvaged = [BATCHES, BATCHES + 3].map(|base| stored(&former, Offset(base))).concat();
+        let path = segments(&disk)[0].with_file_name(format!("{BATCHES:020}.salvaged"));
+        write(&disk, &path, &salvaged);
+        let mut run = Run::open(&disk, config.clone(), wanted()).unwrap();
+        let log = run.log(&wanted()[0]);
+        assert!(run.read_all(&log, Offset::ZERO, 3000) == content, "killed: {is_killed}, records: {records}");
+        assert!(disk.files().contains(&path.with_extension("salvaged.lost")));
+    }
+}
+
+#[test]
 fn a_lost_metadata_file_is_written_again() {
     let (disk, content) = killed(&small_store_config(0, 1));
     remove(&disk, &segments(&disk)[0].with_file_name("partition.metadata"));
@@ -292,10 +315,51 @@ fn a_segment_that_was_lost_in_format_1_is_repaired_in_format_2() {
     remove(&disk, &segments(&disk)[1]);
     let mut run = Run::open(&disk, config, wanted()).unwrap();
     let log = run.log(&wanted()[0]);
-    run.store.set_format_version(FormatVersion::V2);
+    run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
     assert_eq!(unreadable(&mut run, &log, &peer.content), Vec::from_iter(7..14));
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
     assert!(run.read_all(&log, Offset::ZERO, 3000) == peer.content);
+}
+
+#[test]
+fn a_shard_that_is_idle_when_the_format_is_raised_is_intact_after_a_restart() {
+    for is_killed in [false, true] {
+        let (disk, config) =
+            (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
+        let mut run = Run::open(&disk, config, wanted()).unwrap();
+        let log = run.log(&wanted()[0]);
+        run.append_durably(&log, &batch(BatchOptions::default(), 0, 1, 2000, NOW));
+        run.pool.run_until(run.store.flush()).unwrap();
+        let content = run.read_all(&log, Offset::ZERO, 3000);
+        run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
+        if !is_killed {
+            run.shutdown();
+        }
+        let (mut run, log) = open(&disk.crash(Survival::Everything, 1));
+        assert!(!log.is_damaged(), "killed: {is_killed}");
+        assert_eq!(run.read_all(&log, Offset::ZERO, 3000), content);
+    }
+}
+
+#[test]
+fn an_idle_log_knows_its_segments_once_the_format_is_raised() {
+    let (disk, config) =
+        (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
+    let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
+    let content = run.read_all(&log, Offset::ZERO, 1 << 20);
+    run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
+    let disk = disk.crash(Survival::Everything, 1);
+    remove(&disk, &segments(&disk)[0]);
+    repairs_fully(&disk, &Peer { content, lacking: 0..0 }, "the oldest segment");
+}
+
+#[test]
+fn the_mark_of_a_lost_journal_does_not_outlast_a_clean_stop_of_an_older_release() {
+    let (disk, _) = stopped();
+    let mark = PathBuf::from("/data/shards/0/0/journal/lost");
+    futures::executor::block_on(disk.open(&mark, OpenMode::CREATE)).unwrap();
+    let _running = open(&disk);
+    assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
 }
 
 #[test]

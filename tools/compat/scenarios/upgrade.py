@@ -1,6 +1,6 @@
 """A cluster of three that runs the program of an older build gets today's, one node after the other, beside the clients of restarts.py.
 
-Every acknowledged record is delivered once and in order, and all groups go on after the upgrade of each node. The upgrade is then finalized, and the old program must refuse the data.
+Every acknowledged record is delivered once and in order, and all groups go on after the upgrade of each node. The upgrade is then finalized, all nodes are restarted, and the old program must refuse the data.
 
 What the first released build cannot do is kept out: while it leads, a consumer that has begun at the end of a partition and has read nothing there since may be told
 that its position is lost. So every consumer has read a record of every partition before the first node is stopped.
@@ -72,6 +72,10 @@ def main() -> int:
         clients.settle("finalizing")
         clients.look("finalizing")
     clients.conclude()
+    for broker in cluster.brokers.values():
+        broker.stop()
+    cluster.start()
+    operate("cluster", "--wait", "120")
 
     lines = [str(number) for number in range(RECORDS)]
     operate("topic", "create", "upgraded", "--partitions", "3", "--replication-factor", "3")

@@ -81,7 +81,7 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
 
 /// Prepares the store for what `image` lets it hold.
 async fn follow_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) -> Result<(), StorageError> {
-    store.set_format_version(image.format_version());
+    store.set_format_version(image.format_version()).await?;
     match image.topic(TRANSACTION_STATE_TOPIC) {
         Some(_) => store.exclude_first_release().await,
         None => Ok(()),
@@ -259,7 +259,10 @@ pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Re
         MetadataRecord::PartitionChange { topic_id, partition, state } if !is_held(host, state) => {
             delete(host, &TopicIdPartition::new(*topic_id, *partition)).await?;
         }
-        MetadataRecord::FeatureLevel { .. } => host.store().set_format_version(host.image().format_version()),
+        MetadataRecord::FeatureLevel { .. } => {
+            let version = host.image().format_version();
+            host.store().set_format_version(version).await?;
+        }
         MetadataRecord::TopicConfig { topic_id, .. } => {
             if let Some(topic) = host.image().topic_by_id(*topic_id) {
                 host.store().update_config(topic.id, &topic_log_config(host, &topic.name, &topic.configs));
