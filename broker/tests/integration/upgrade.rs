@@ -113,6 +113,23 @@ fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
     assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
 }
 
+/// The broker was killed. The topic's only segment is a recycled file: it holds offsets 3385 to 3502, and then 15 MB of deleted records.
+/// Each record is its offset and 10,000 times `x`.
+#[test]
+fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
+    let record = |offset: u32| format!("{offset} {}\n", "x".repeat(10_000));
+    let has_records_up_to = |broker: &RunningBroker, last: u32| {
+        assert!(brokerctl(broker, "consume t", "") == (3385..=last).map(record).collect::<String>());
+    };
+    let broker = start_on("release-0.2.0-recycled.tar.gz", &[]);
+    has_records_up_to(&broker, 3502);
+    brokerctl(&broker, "produce t", &record(3503));
+    brokerctl(&broker, "cluster finalize", "");
+    let broker = RunningBroker::start_in(broker.kill(), &[]);
+    has_records_up_to(&broker, 3503);
+    brokerctl(&broker, "cluster --check", "");
+}
+
 /// Release 0.2.0 has acknowledged the commits of the first three ids, and never completes them.
 #[test]
 fn transactions_that_are_stuck_in_release_0_2_0_complete() {
