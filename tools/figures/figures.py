@@ -17,12 +17,13 @@ import time
 from certificates import Certificates
 from console import console
 from kafka import Kafka
-from machine import Discard, Machine, finished
+from machine import Discard, Machine, finished, settle
 from small import small
 from zookeeper import zookeeper
 
 MS, GB = 1e6, 1e9
 SCRUBBED = "broker_log_scrubbed_bytes_total"
+SCRUB_PAIRS = 12
 
 
 class Figures:
@@ -214,22 +215,23 @@ def tail(machine, figures, options):
 
 
 def scrub(machine, figures, options):
-    """Latency of a producer at 2,000/s with and without a scrub at the default rate, alternating on the same data."""
-    paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "paced", "--partitions", "1", "--producers", "1", "--duration", "8s", "--warmup", "1s"]
-    p99 = {False: [], True: []}
-    for is_scrubbing in (False, True, True, False, False, True):
-        setting = "log_scrub_interval_ms=1" if is_scrubbing else "log_scrub_bytes_per_second=0"
-        with machine.broker("--memory", "1G", "--set", setting) as broker:
+    """Latency of a producer at 2,000/s with and without a scrub at the default rate. Two brokers alternate, because the disk's p99 drifts within seconds."""
+    paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "paced", "--partitions", "1", "--producers", "1", "--duration", "2s", "--warmup", "500ms"]
+    with machine.broker("--memory", "1G", "--set", "log_scrub_bytes_per_second=0") as plain, machine.broker("--memory", "1G", "--set", "log_scrub_interval_ms=1") as scrubbing:
+        for broker in (plain, scrubbing):
             broker.bench("produce", "--topic", "old", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "512KiB", "--partitions", "1", "--duration", "1s", "--warmup", "0s")
-            time.sleep(2)
-            before = broker.metrics()
-            p99[is_scrubbing].append(broker.bench("produce", *paced)["latency"]["p99_ns"] / MS)
-            if is_scrubbing:
-                figures.add("scrubbed during the measurement", (broker.metrics()[SCRUBBED] - before[SCRUBBED]) / 1e6, "MB")
-    without, beside = (statistics.median(p99[is_scrubbing]) for is_scrubbing in (False, True))
-    figures.add("produce at 2,000/s without a scrub: p99", without, "ms")
-    figures.add("produce at 2,000/s during a scrub: p99", beside, "ms")
-    figures.add("produce during a scrub: p99 relative to no scrub", beside / without, "")
+        settle()
+        for pair in range(SCRUB_PAIRS):
+            p99 = {}
+            for broker, other in ((plain, scrubbing), (scrubbing, plain))[:: 1 if pair % 2 else -1]:
+                with other.suspended():
+                    before, begun = broker.metrics(), time.monotonic()
+                    p99[broker] = broker.bench("produce", *paced)["latency"]["p99_ns"] / MS
+                    if broker is scrubbing:
+                        figures.add("scrub rate during the measurement", (broker.metrics()[SCRUBBED] - before[SCRUBBED]) / 1e6 / (time.monotonic() - begun), "MB/s")
+            figures.add("produce at 2,000/s without a scrub: p99", p99[plain], "ms")
+            figures.add("produce at 2,000/s during a scrub: p99", p99[scrubbing], "ms")
+            figures.add("produce during a scrub: p99 relative to no scrub", p99[scrubbing] / p99[plain], "")
 
 
 def partitions(machine, figures, options):

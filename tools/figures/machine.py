@@ -1,5 +1,6 @@
 """A broker on one core, `bench` on another, and what they say."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -128,6 +129,15 @@ class Broker(Served):
             said = json.load(file)
         self.bootstrap, self.admin = said["kafka"], said["admin"]
         return took
+
+    @contextlib.contextmanager
+    def suspended(self):
+        """Keeps it off the CPU and the disk while another broker is measured."""
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def restart_after_kill(self):
         """Seconds from the new process' start until it is ready, after kill -9 of the old one."""
