@@ -176,7 +176,7 @@ impl<D: Disk> LogInner<D> {
         &self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<(), StorageError> {
-        tracing::warn!(path = %self.directory().display(), "the log has continued without its salvaged records; keeping them as *.salvaged.lost");
+        tracing::warn!(path = %self.directory().display(), "the log or the journal has records at the salvaged offsets; keeping the files as *.salvaged.lost");
         self.add_ending(is_wanted, LOST_ENDING).await
     }
 

@@ -171,13 +171,19 @@ impl<D: Disk> LogInner<D> {
 
     /// Whether the log's last offset is in another batch than in `salvaged`, as after an older release has continued the log.
     async fn contradicts_end(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
-        let (end, last) = {
+        let (end, last, may_be_cleaned) = {
             let state = self.state.borrow();
-            (state.log_end.0, state.segments.iter().rfind(|segment| segment.size > 0).copied())
+            let last = state.segments.iter().rfind(|segment| segment.size > 0).copied();
+            let is_closed = last.is_some_and(|last| !state.is_active(last.base_offset));
+            (state.log_end.0, last, is_closed && state.config.cleanup_compact)
         };
         let mut batches = iter_batches(salvaged).map_while(|batch| batch.ok()?.checked().ok());
         let overlapping = batches.find(|batch| batch.base_offset() < end && end <= batch.next_offset());
         let Some((batch, last)) = overlapping.zip(last) else { return Ok(false) };
+        // Compaction changes a batch's bytes, but not its offsets.
+        if may_be_cleaned {
+            return Ok(end < batch.next_offset());
+        }
         let Some(position) = last.size.checked_sub(batch.bytes().len() as u64) else { return Ok(true) };
         let file = self.shared.disk.open(&self.segment_file(last.base_offset, "log"), OpenMode::READ).await?;
         Ok(file.read_at(position, batch.bytes().len()).await? != batch.bytes())

@@ -15,9 +15,12 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// The disk fails. If it is only full, the next flush writes the checkpoints.
     pub async fn set_format_version(&self, version: FormatVersion) -> Result<(), StorageError> {
-        if self.shared.format_version.replace(version) == version {
+        if self.format_version() == version {
             return Ok(());
         }
+        // A flush in progress has built its checkpoints in the former format.
+        let lock = self.shared.maintenance.lock().await;
+        self.shared.format_version.set(version);
         for log in self.shared.logs.borrow().iter().flatten() {
             let mut state = log.state.borrow_mut();
             state.format_changed(version >= FormatVersion::V2);
@@ -26,6 +29,7 @@ impl<D: Disk> ShardStore<D> {
                 self.shared.note_changed(log.index, &mut state, commit);
             }
         }
+        drop(lock);
         match self.flush().await {
             Err(error) if error.is_out_of_space() => Ok(()),
             flushed => flushed,
