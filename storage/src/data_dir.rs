@@ -241,11 +241,25 @@ mod tests {
     }
 
     #[test]
+    fn the_shards_of_an_interrupted_migration_do_not_change_the_layout() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let layout = "version: 1\ngeneration: 1\nshards: 1\n";
+        ["shards/1/0", "shards/1/1/journal"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
+        fs::write(path("shards/1/1/journal/1.journal"), [[1; 4096], [0; 4096]].concat()).unwrap();
+        fs::write(path("metadata.log"), "").unwrap();
+        fs::write(path("layout"), layout).unwrap();
+        drop(open(dir.path()).unwrap());
+        assert_eq!(fs::read_to_string(path("layout")).unwrap(), layout);
+    }
+
+    #[test]
     fn lost_format_and_layout_files_are_rebuilt_unless_the_layout_is_ambiguous() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         fs::write(path("metadata.log"), "").unwrap();
-        ["shards/3/0", "shards/3/1"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
+        ["shards/3/0", "shards/3/1/journal"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
+        fs::write(path("shards/3/1/journal/1.journal"), [1; 8192]).unwrap();
         for damaged in
             ["", "version: 1\ngeneration: 2\nshards: 2\n", "version: 1\ngeneration: 3\nshards: 1\n"]
         {

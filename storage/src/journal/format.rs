@@ -73,7 +73,7 @@ pub(super) const FORMAT_VERSION: u16 = 2;
 /// The oldest version that is read. It knows no batches in segments, and is the same otherwise.
 const OLDEST_VERSION: u16 = 1;
 /// The file header takes a whole block.
-pub(super) const FILE_HEADER_BYTES: usize = BLOCK;
+pub(crate) const FILE_HEADER_BYTES: usize = BLOCK;
 pub(super) const COMMIT_HEADER_BYTES: usize = size_of::<RawCommitHeader>();
 pub(super) const ENTRY_HEADER_BYTES: usize = size_of::<RawEntryHeader>();
 

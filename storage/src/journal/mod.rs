@@ -36,6 +36,7 @@ pub(crate) use entry::batch_summary;
 pub use entry::{
     AddedEntry, Commit, CommitSeq, EntryHeader, EntryKind, FileSeq, JournalEvent, Location, Pressure,
 };
+pub(crate) use format::FILE_HEADER_BYTES;
 pub use handle::Journal;
 pub(crate) use maintain::FILE_SUFFIX;
 pub use scan::{Damage, Scan, ScannedCommit, ScannedEntry};

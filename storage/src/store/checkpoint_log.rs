@@ -2,10 +2,10 @@
 
 use crate::{
     data_dir::FormatVersion,
-    disk::Disk,
+    disk::{Disk, DiskFile, OpenMode},
     error::StorageError,
     partition::state::Availability,
-    record_log::RecordLog,
+    record_log::{RecordLog, decode_file},
     store::{
         checkpoint::{
             Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, covers_record, in_use_record,
@@ -14,6 +14,7 @@ use crate::{
     },
     types::TopicIdPartition,
 };
+use bytes::Bytes;
 use std::{
     cell::Cell,
     path::{Path, PathBuf},
@@ -52,10 +53,7 @@ impl<D: Disk> CheckpointLog<D> {
             }
             opened => opened?,
         };
-        let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
-        for record in records {
-            checkpoints.apply(&record).map_err(|_| unreadable(&path))?;
-        }
+        let checkpoints = decode(&path, &records)?;
         let live_bytes = Cell::new(log.size_bytes());
         Ok((
             Self {
@@ -131,6 +129,25 @@ impl<D: Disk> CheckpointLog<D> {
         self.live_bytes.set(log.size_bytes());
         Ok(())
     }
+}
+
+/// Reads the checkpoints in `dir` without changing anything.
+pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Checkpoints, StorageError> {
+    let path = dir.join(FILE_NAME);
+    let file = match disk.open(&path, OpenMode::READ).await {
+        Err(error) if error.is_not_found() => return Ok(Checkpoints::default()),
+        opened => opened?,
+    };
+    let content = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
+    decode(&path, &decode_file(&path, &content)?)
+}
+
+fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
+    let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
+    for record in records {
+        checkpoints.apply(record).map_err(|_| unreadable(path))?;
+    }
+    Ok(checkpoints)
 }
 
 /// Records of all partitions, and `last` behind them.

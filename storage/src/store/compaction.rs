@@ -30,6 +30,10 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ProvenWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.shared.cleaner_looked_ms.set(self.shared.now_ms.get());
+        // An interrupted migration begins again from checkpoints that list the segments as they are now.
+        if self.shared.switches.migrating.get() {
+            return Ok(None);
+        }
         let now_ms = now_ms.0;
         let Some(log) = self.dirtiest(now_ms).await? else { return Ok(None) };
         let report = clean(self, &log, host, config, now_ms).await?;

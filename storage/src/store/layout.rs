@@ -6,12 +6,14 @@
 //! before it a restart begins anew from the old generation, after it the old one is removed.
 
 use crate::{
-    disk::{Disk, DiskFile, OpenMode},
+    disk::{BLOCK, Disk, DiskFile, OpenMode},
     error::StorageError,
+    journal::{FILE_HEADER_BYTES, FILE_SUFFIX},
     partition::directory::write_file,
 };
 use std::{
     fs, io,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     str::FromStr,
 };
@@ -76,6 +78,17 @@ impl Layout {
         Ok(())
     }
 
+    /// Removes what an interrupted migration to more shards has left in this generation.
+    pub async fn remove_surplus<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+        let directory = self.generation_dir(data_dir);
+        for entry in disk.list(&directory).await? {
+            if entry.is_dir && entry.name.parse::<u32>().is_ok_and(|shard| shard >= self.shards) {
+                remove_tree(disk, &directory.join(entry.name)).await?;
+            }
+        }
+        Ok(disk.sync_dir(&directory).await?)
+    }
+
     fn parse(bytes: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
         if lines.next()? != "version: 1" {
@@ -108,9 +121,23 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
         };
     let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
     let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
-    let is_right =
-        stored.is_some_and(|stored| stored.generation == generation && stored.shards >= found.shards);
+    // Older releases leave the shards of an interrupted migration in place. Those have never taken a commit.
+    let is_in_use = |shard| has_commits(&found.shard_dir(data_dir, shard).join("journal"));
+    let is_right = stored.is_some_and(|stored| {
+        stored.generation == generation && stored.shards > 0 && !(stored.shards..found.shards).any(is_in_use)
+    });
     Ok((!is_right).then(|| (FILE_NAME, found.text())))
+}
+
+/// Whether a file of a journal has anything after its header.
+fn has_commits(journal: &Path) -> bool {
+    let files = fs::read_dir(journal).into_iter().flatten().flatten();
+    files.filter(|file| file.file_name().to_string_lossy().ends_with(FILE_SUFFIX)).any(|file| {
+        let mut first_commit = [0; BLOCK];
+        let read = fs::File::open(file.path())
+            .and_then(|file| file.read_at(&mut first_commit, FILE_HEADER_BYTES as u64));
+        read.is_err() || first_commit != [0; BLOCK]
+    })
 }
 
 /// Removes a directory of files and directories.

@@ -38,6 +38,10 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ProvenWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
+        // An interrupted migration begins again from checkpoints that list the segments as they are now.
+        if self.shared.switches.migrating.get() {
+            return Ok(report);
+        }
         self.shared.expire_producers();
         let count = self.shared.logs.borrow().len();
         for index in 0..count as u32 {

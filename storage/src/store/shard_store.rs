@@ -123,7 +123,7 @@ impl<D: Disk> ShardStore<D> {
                 }
                 let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
                 has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
-                checkpoints.were_found |= !found.partitions.is_empty();
+                checkpoints.were_found |= found.were_found;
                 checkpoints.partitions.extend(found.partitions);
                 old_scans.push(old_scan);
             }
@@ -153,10 +153,12 @@ impl<D: Disk> ShardStore<D> {
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         // An older release leaves the mark of a failed start in place.
-        match disk.remove(&lost_mark).await {
-            Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
+        if has_lost_journal || format_version < FormatVersion::V2 {
+            match disk.remove(&lost_mark).await {
+                Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         release(&shared, last, flushed);
         // A migration that a crash interrupts begins again from the old checkpoints.
@@ -463,6 +465,7 @@ impl<D: Disk> ShardStore<D> {
             return Ok(());
         }
         if config.shard == 0 {
+            self.layout.remove_surplus(&self.shared.disk, &config.data_dir).await?;
             self.layout.write(&self.shared.disk, &config.data_dir).await?;
             self.layout.remove_others(&self.shared.disk, &config.data_dir).await?;
         }
@@ -595,12 +598,12 @@ async fn read_old<D: Disk>(
         }
         disk.create_dir_all(&dir.join("journal")).await?;
     }
-    // All shards read the old generation, so none sets a corrupt file aside.
-    match CheckpointLog::open(disk, dir, FormatVersion::V1).await {
+    // All shards read the old generation, so none may change its files.
+    match checkpoint_log::read(disk, dir).await {
         Err(StorageError::Corrupt { .. }) if format >= FormatVersion::V2 => {
             Ok(Some(Checkpoints { are_lost: true, ..Checkpoints::default() }))
         }
-        opened => Ok(Some(opened?.1)),
+        read => read.map(Some),
     }
 }
 

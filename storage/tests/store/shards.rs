@@ -4,7 +4,7 @@ use crate::harness::*;
 use protocol::records::BatchOptions;
 use std::rc::Rc;
 use storage::{
-    Offset, PartitionSpec,
+    Offset, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::Survival},
 };
 
@@ -82,4 +82,35 @@ fn no_produce_is_accepted_before_the_change_counts() {
     assert!(append(&log, &batch).is_err());
     run.pool.run_until(run.store.finish_migration()).unwrap();
     run.append_durably(&log, &batch);
+}
+
+#[test]
+fn a_migration_removes_the_shards_of_an_interrupted_one() {
+    let (disk, specs) = (SimDisk::new(1), [spec(0, &Rc::new(small_log_config()))]);
+    for (shards, finish) in [(1, true), (3, false), (2, true)] {
+        drop(open_all(&disk, shards, &specs, finish));
+    }
+    let has_files = |shard: &str| disk.files().iter().any(|path| path.starts_with(shard));
+    assert!(has_files("/data/shards/1/1") && !has_files("/data/shards/1/2"));
+}
+
+#[test]
+fn a_segment_that_was_never_checkpointed_survives_a_migration() {
+    let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(small_log_config())));
+    let mut config =
+        StoreConfig { large_batch_bytes: 4000, cache_bytes: 8 << 20, ..small_store_config(0, 1) };
+    config.journal.file_bytes = 1 << 20;
+    let mut run = Run::open(&disk, config, vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    for value in 0..12 {
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 5000, NOW));
+        run.settle();
+    }
+    assert_eq!(run.store.stats().flush_rounds, 0);
+    let content = run.read_all(&log, Offset(0), 3000);
+    let disk = disk.crash(Survival::Everything, 1);
+    assert!(disk.files().iter().any(|path| path.extension().is_some_and(|ending| ending == "log")));
+    let mut run = open_all(&disk, 2, std::slice::from_ref(&spec), true).remove(0);
+    let log = run.log(&spec);
+    assert!(!log.is_damaged() && run.read_all(&log, Offset(0), 3000) == content);
 }
