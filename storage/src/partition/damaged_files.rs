@@ -199,6 +199,11 @@ impl<D: Disk> LogInner<D> {
         self.state.borrow_mut().damaged_files_changed(true);
         for number in 0..KEPT_VERSIONS_MAX {
             let suffix = if number == 0 { format!("log{ending}") } else { format!("log.{number}{ending}") };
+            // Accepting a loss renames the file, which must not replace an earlier one.
+            let lost = self.segment_file(base_offset, &format!("{suffix}{LOST_ENDING}"));
+            if self.shared.disk.open(&lost, OpenMode::READ).await.is_ok() {
+                continue;
+            }
             match self.shared.disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => return tracing::warn!(%error, "cannot keep a damaged file"),

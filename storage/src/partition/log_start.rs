@@ -3,7 +3,7 @@
 use crate::{
     disk::Disk,
     error::StorageError,
-    journal::{CommitSeq, EntryHeader, EntryKind},
+    journal::{CommitSeq, Durability, EntryHeader, EntryKind},
     partition::{
         config::LogConfig,
         error::ReadError,
@@ -58,7 +58,7 @@ impl<D: Disk> LogInner<D> {
             last_offset: to,
             leader_epoch: state.leader_epochs.latest().unwrap_or_default(),
         };
-        let added = shared.journal.add_entry(&entry, shared.config.durability, &[], |_| {})?;
+        let added = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {})?;
         // Epochs stay: of what replicas may still read, which is more than that.
         state.log_start_moved(to);
         shared.note_changed(self.index, state, added.commit);

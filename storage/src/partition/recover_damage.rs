@@ -5,6 +5,7 @@ use crate::{
     error::StorageError,
     partition::{
         aborted,
+        cleaner::swap::is_of_swap,
         damaged_files::{DAMAGED_ENDING, is_salvaged},
         directory::write_file,
         log::LogInner,
@@ -224,8 +225,10 @@ impl<D: Disk> LogInner<D> {
             fresh
         };
         self.state.replace(fresh);
-        let is_of_segment =
-            |name: &str| parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'));
+        // The next start would complete an interrupted swap, over the segments of the new log.
+        let is_of_segment = |name: &str| {
+            is_of_swap(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
+        };
         self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
         self.restore_directory().await?;
         self.mark_incomplete(why);

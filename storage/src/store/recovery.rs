@@ -248,6 +248,8 @@ pub(crate) struct Replay<'a, D: Disk> {
     unflushed_bytes: u64,
     /// A journal has lost commits.
     is_damaged: bool,
+    /// Describes lost commits that may have held the last records of any log.
+    unattributed_damage: Option<String>,
     /// Logs whose journal entries cannot be used any more, and why.
     faults: BTreeMap<LogIndex, String>,
     /// What the journal holds of logs that cannot take it.
@@ -267,6 +269,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             flushed: None,
             unflushed_bytes: 0,
             is_damaged: false,
+            unattributed_damage: None,
             faults,
             salvage,
             strays: BTreeMap::new(),
@@ -298,6 +301,9 @@ impl<'a, D: Disk> Replay<'a, D> {
             if damage.partitions.is_empty() || !damage.is_complete {
                 tracing::error!("{why}; partitions other than {:?} may be affected", damage.partitions);
             }
+            if !damage.is_complete {
+                self.unattributed_damage = Some(why.clone());
+            }
             for id in &damage.partitions {
                 if let Some(log) = self.shared.log_by_id(id) {
                     self.faults.entry(log.index).or_insert_with(|| why.clone());
@@ -317,6 +323,11 @@ impl<'a, D: Disk> Replay<'a, D> {
             }
         }
         if self.shared.format_version.get() >= FormatVersion::V2 {
+            if let Some(why) = &self.unattributed_damage {
+                for log in self.shared.logs.borrow().iter().flatten() {
+                    self.faults.entry(log.index).or_insert_with(|| why.clone());
+                }
+            }
             for (index, why) in std::mem::take(&mut self.faults) {
                 if let Some(log) = self.shared.log(index).filter(|log| log.state.borrow().is_online()) {
                     log.mark_incomplete(&why);

@@ -8,10 +8,11 @@ use storage::{
     Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
     data_dir::FormatVersion,
     disk::{
-        Disk, DiskFile, OpenMode, SimDisk,
+        BLOCK, Disk, DiskFile, OpenMode, SimDisk,
         sim::{SimOp, Survival},
     },
     partition::{Fetched, RecordSource},
+    store::HighWatermarkMode,
 };
 
 const BATCHES: i64 = 40;
@@ -287,6 +288,26 @@ fn a_log_with_a_corrupt_journal_commit_serves_nothing_until_the_rest_is_salvaged
 }
 
 #[test]
+fn a_journal_commit_that_is_lost_with_its_header_makes_every_log_incomplete() {
+    let (disk, specs) = (SimDisk::new(1), [0, 1].map(|index| spec(index, &Rc::new(small_log_config()))));
+    let mut run = Run::open(&disk, small_store_config(0, 1), specs.to_vec()).unwrap();
+    let batches = [0, 1, 2].map(|value| batch(BatchOptions::default(), value, 1, 100, NOW));
+    for (batch, spec) in batches.iter().zip([&specs[1], &specs[0], &specs[1]]) {
+        let log = run.log(spec);
+        run.append_durably(&log, batch);
+    }
+    let disk = disk.crash(Survival::Everything, 1);
+    let lost = stored(&batches[1], Offset::ZERO);
+    for path in disk.files() {
+        if let Some(at) = disk.content(&path).unwrap().windows(lost.len()).position(|bytes| bytes == lost) {
+            disk.corrupt(&path, (at - at % BLOCK) as u64, 1);
+        }
+    }
+    let run = Run::open(&disk, small_store_config(0, 1), specs.to_vec()).unwrap();
+    assert!(run.log(&specs[0]).damage().is_incomplete);
+}
+
+#[test]
 fn segments_that_are_put_back_after_a_repair_without_source_are_used() {
     let (disk, peer) = stopped();
     let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
@@ -355,10 +376,12 @@ fn an_idle_log_knows_its_segments_once_the_format_is_raised() {
 
 #[test]
 fn the_mark_of_a_lost_journal_does_not_outlast_a_clean_stop_of_an_older_release() {
-    let (disk, _) = stopped();
+    let (disk, config) =
+        (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
+    Run::open_cold(&disk, &config, &wanted(), 1).0.shutdown();
     let mark = PathBuf::from("/data/shards/0/0/journal/lost");
     futures::executor::block_on(disk.open(&mark, OpenMode::CREATE)).unwrap();
-    let _running = open(&disk);
+    let _running = Run::open(&disk, config, wanted()).unwrap();
     assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
 }
 
@@ -525,4 +548,28 @@ fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombston
         run.clean(now).unwrap().unwrap();
     }
     assert!(run.rows(&log).iter().all(|row| row.key == Some(2)));
+}
+
+#[test]
+fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
+    let (disk, _) = stopped();
+    let old = segments(&disk);
+    let end = old[1].file_stem().unwrap().to_str().unwrap();
+    write(&disk, &old[0].with_extension(format!("{end}.swap")), &disk.content(&old[0]).unwrap());
+    remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let start = || Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+
+    let mut run = start();
+    let log = run.log(&spec);
+    assert_eq!((log.damage().is_incomplete, log.offsets().log_end_offset), (true, Offset::ZERO));
+    run.pool.run_until(run.store.resume_incomplete(&log)).unwrap();
+    let new = batch(BatchOptions::default(), 99, 1, 2000, NOW);
+    run.append_durably(&log, &new);
+    run.shutdown();
+
+    let mut run = start();
+    let log = run.log(&spec);
+    log.advance_high_watermark(Offset(1));
+    assert!(run.read_all(&log, Offset::ZERO, 1 << 20) == stored(&new, Offset::ZERO) && !log.is_damaged());
 }

@@ -62,6 +62,12 @@ fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
     (suffix == SWAP_SUFFIX).then_some((base, end))
 }
 
+/// Whether a start may make this file part of the log, to complete a swap.
+pub(crate) fn is_of_swap(name: &str) -> bool {
+    parse_swap_name(name).is_some()
+        || parse_file_name(name).is_some_and(|(_, suffix)| suffix == CLEANED_ABORTED_SUFFIX)
+}
+
 /// Completes the exchanges that a crash has interrupted, and removes what was not finished; `names` are those of the directory's files. Before its
 /// segments are looked at. Answers whether there was anything to do.
 pub(crate) async fn recover<D: Disk>(
