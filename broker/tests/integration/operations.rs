@@ -329,17 +329,18 @@ fn was_set(broker: &RunningBroker, whose: &str, setting: &str) -> Option<String>
 }
 
 #[test]
-fn a_partition_that_grows_is_unhealthy_while_it_is_below_its_minimum_isr() {
+fn a_partition_with_fewer_replicas_than_the_minimum_isr_takes_writes_while_it_is_moved() {
     let cluster = RunningCluster::start(3, &SETTINGS);
     let through = cluster.node(1);
     brokerctl(through, "cluster --wait 60", "");
     brokerctl(through, "topic create t --replication-factor 1 --config min.insync.replicas=2", "");
     brokerctl(through, "produce t", &format!("{}\n", "x".repeat(1_000)).repeat(4_000));
     brokerctl(through, "partition move t --to 1,2,3 --no-wait --throttle 1000", "");
-    wait_until(|| json(through, "cluster")["partition_counts"]["under_min_isr"] == 1);
-    assert!(try_brokerctl(through, "cluster --check", "").is_err());
-    brokerctl(through, "partition unthrottle", "");
-    brokerctl(through, "cluster --wait 60", "");
+    cluster.wait_everywhere(|broker| replicas(broker, "t") == (vec![vec![1, 2, 3]], false));
+    brokerctl(through, "produce t", "during the move\n");
+    assert_eq!(brokerctl(through, "consume t --from 4000", ""), "during the move\n");
+    assert_eq!(json(through, "cluster")["partition_counts"]["under_min_isr"], 0);
+    assert!(is_moving(through, "t"));
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub fn broker_census(image: &MetadataImage, broker: BrokerId, defaults: &TopicDe
             }
             let in_sync = partition.in_sync_replicas.len();
             let problems = Replication::of(partition, min_insync_replicas).problems();
-            let least = min_insync_replicas.min(partition.replicas.len());
+            let least = min_insync_replicas.min(partition.replication_factor());
             census.leaders += 1;
             census.under_replicated += problems.under_replicated;
             census.under_min_isr += problems.under_min_isr;

@@ -73,6 +73,11 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// How many replicas it has apart from those that a reassignment is adding. `min.insync.replicas` is capped at this.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len() - self.adding_replicas.len()
+    }
+
     /// The in-sync and the eligible leader replicas: each has every committed record.
     pub fn complete_replicas(&self) -> impl Iterator<Item = BrokerId> {
         self.in_sync_replicas.iter().chain(&self.eligible_leader_replicas).copied()
@@ -426,7 +431,7 @@ impl PartitionImage {
         lost_data: Option<BrokerId>,
         rules: &PartitionRules<'_>,
     ) {
-        if self.in_sync_replicas.len() >= rules.effective_min_insync_replicas(self.replicas.len()) {
+        if self.in_sync_replicas.len() >= rules.effective_min_insync_replicas(self.replication_factor()) {
             self.eligible_leader_replicas = Box::default();
             self.last_known_eligible_leader_replicas = Box::default();
             return;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use coord::replica::PartitionState;
 use futures::FutureExt;
+use storage::data_dir::FormatVersion;
 use storage::store::HighWatermarkMode;
 use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
@@ -132,7 +133,11 @@ fn tell_partition<H: MetadataHost>(
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
     }
-    let min_insync_replicas = host.replication_config(&topic.configs).min_insync_replicas;
+    let mut min_insync_replicas = host.replication_config(&topic.configs).min_insync_replicas;
+    // The controller of an older release also counts the replicas that are being added, and keeps eligible leaders accordingly.
+    if image.format_version() >= FormatVersion::V2 {
+        min_insync_replicas = min_insync_replicas.min(found.replication_factor());
+    }
     let state = PartitionState::new(found, min_insync_replicas, |id| {
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
     });

@@ -300,6 +300,7 @@ pub fn alter_replica_configs(
         };
         view.rules(&changed, None, |rules, _| {
             for (partition, state) in topic.indexed_partitions() {
+                // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
                 if needed(topic, replicas) != needed(&changed, replicas) {
                     let state = state.under_other_rules(rules);
