@@ -32,6 +32,11 @@ impl BrokerSessions {
         };
     }
 
+    /// Forgets the disks of brokers that have been silent for `session_ms`: only a heartbeat would clear the mark.
+    pub fn forget_silent_disks(&mut self, session_ms: i64, now_ms: MonotonicMs) {
+        self.full.retain(|id| self.heard_ms.get(id).is_some_and(|heard_ms| now_ms - *heard_ms <= session_ms));
+    }
+
     /// Brokers whose disks take nothing: they had better not lead.
     pub fn full(&self) -> &BTreeSet<BrokerId> {
         &self.full

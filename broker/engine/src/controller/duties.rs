@@ -108,6 +108,7 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
                 if now_ms - rests_from_ms > session_ms / STANDSTILL_SHARE {
                     sessions.begin_anew(now_ms);
                 }
+                sessions.forget_silent_disks(session_ms, now_ms);
                 let left = sessions.left(image, &gone, now_ms);
                 let mut silent = sessions.expired(image, session_ms, now_ms);
                 silent.retain(|broker| !left.contains(broker));

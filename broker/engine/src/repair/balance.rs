@@ -75,14 +75,14 @@ impl Balancer {
         // Sizes are measured while nothing is being copied, and the moves that start are then deducted from the room.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
         let racks = controller.look(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
-        if let Some(racks) = &racks {
+        // A new controller cannot wait for a long move before it replaces a dead broker.
+        let is_urgent = is_due && self.usage.is_none() && !dead.is_empty();
+        if racks.is_some() || is_urgent {
             self.next_plan_ms = now_ms + millis(settings.interval);
-            self.usage = sizes::collect(
-                shard,
-                &racks.keys().copied().map(BrokerId).collect::<Vec<_>>(),
-                settings.reserve_bytes,
-            )
-            .await;
+            let up: Vec<BrokerId> = controller.look(|image, _| {
+                image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+            })?;
+            self.usage = sizes::collect(shard, &up, settings.reserve_bytes).await;
         }
         let (sizes, room) = self.usage.as_mut()?;
         full.iter().for_each(|id| room.set(id.0, 0, 0, 0));

@@ -1,7 +1,7 @@
 //! Grows the internal topics with the cluster.
 //!
-//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: a replica that is being added counts toward the
-//! effective `min.insync.replicas`.
+//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in format version 1 a replica that is being added
+//! counts toward the effective `min.insync.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,10 @@ fn grow(
     wanted: &InternalTopic,
     full: &BTreeSet<BrokerId>,
 ) -> Option<Vec<MetadataRecord>> {
+    let canceled = cancel_abandoned(view, topic);
+    if !canceled.is_empty() {
+        return Some(canceled);
+    }
     let factor = topic.partitions.iter().map(|state| state.replicas.len()).min()?;
     let is_unsettled = topic
         .partitions
@@ -87,6 +91,18 @@ fn grow(
         }));
     }
     Some(records)
+}
+
+/// Cancels the reassignments that wait for a broker which has been unregistered.
+fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let abandoned = topic
+        .indexed_partitions()
+        .filter(|(_, state)| state.adding_replicas.iter().any(|id| view.image.broker(*id).is_none()));
+    let canceled = abandoned.filter_map(|(partition, state)| {
+        let state = view.rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
+        Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state })
+    });
+    canceled.collect()
 }
 
 /// The least loaded broker that is up and not a replica yet, in a new rack if possible.
@@ -164,6 +180,14 @@ mod tests {
         let mut image = cluster(&[Some("a"), Some("a"), None, Some("b")], &[1], &[1]);
         assert_eq!(grown(&mut image), (vec![1, 4], None));
         assert_eq!(grown(&mut image), (vec![1, 4], None), "the reassignment is still in progress");
+    }
+
+    #[test]
+    fn a_broker_that_is_unregistered_while_it_is_added_is_replaced() {
+        let mut image = cluster(&[Some("a"); 3], &[1], &[1]);
+        assert_eq!(grown(&mut image).0, [1, 2]);
+        image.replay(&MetadataRecord::UnregisterBroker { broker_id: BrokerId(2), broker_epoch: 0 }).unwrap();
+        assert_eq!([grown(&mut image).0, grown(&mut image).0], [vec![1], vec![1, 3]]);
     }
 
     #[test]

@@ -126,12 +126,15 @@ fn target(state: &PartitionImage) -> Vec<i32> {
     state.target_replicas().iter().map(|id| id.0).collect()
 }
 
-/// Reassignments that wait for a fenced broker or a leader copy nothing, and do not count.
+/// Reassignments that only wait for a fenced broker or a leader copy nothing, and do not count.
 fn ongoing(image: &MetadataImage) -> usize {
     let is_copying = |state: &&PartitionImage| {
         state.is_reassigning()
             && state.leader.is_some()
-            && state.target_replicas().iter().all(|id| image.is_active(*id))
+            && state
+                .target_replicas()
+                .iter()
+                .any(|id| image.is_active(*id) && !state.in_sync_replicas.contains(id))
     };
     image.topics().flat_map(|topic| &topic.partitions).filter(is_copying).count()
 }

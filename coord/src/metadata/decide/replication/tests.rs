@@ -9,7 +9,7 @@ use super::*;
 use crate::config::ConfigResourceType;
 use crate::group::GroupConfig;
 use crate::metadata::decide::{
-    ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, create_topics,
+    ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, create_topics, is_settled,
 };
 use crate::metadata::{BrokerSessions, DecideContext};
 use crate::types::LeaderEpoch;
@@ -410,4 +410,26 @@ fn brokers_with_full_disks_do_not_hand_leadership_to_each_other() {
     let full: BTreeSet<BrokerId> = BROKERS[..3].iter().copied().collect();
     assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, &full))), Ok(0));
     assert_eq!((cluster.state().leader, cluster.state().leader_epoch), (BROKERS[0], LeaderEpoch(0)));
+}
+
+#[test]
+fn the_full_disk_of_a_broker_is_forgotten_when_its_session_expires() {
+    let mut sessions = BrokerSessions::new(MonotonicMs(0));
+    sessions.heard(BROKERS[0], MonotonicMs(0));
+    sessions.note_disk(BROKERS[0], true);
+    for (now_ms, full) in [(1_000, 1), (1_001, 0)] {
+        sessions.forget_silent_disks(1_000, MonotonicMs(now_ms));
+        assert_eq!(sessions.full().len(), full);
+    }
+}
+
+#[test]
+fn a_move_counts_as_ongoing_while_it_copies_although_another_replica_is_down() {
+    let mut cluster = Cluster::new("1");
+    cluster.fence(BROKERS[1]);
+    let (id, target) = (cluster.id(), Reassignment::To(vec![BROKERS[0], BROKERS[1], BROKERS[3]]));
+    cluster.run(|view| reassign_partition(view, id, &target, true)).unwrap();
+    assert!(!is_settled(&cluster.image));
+    cluster.propose(&[BROKERS[0], BROKERS[2], BROKERS[3]]).unwrap();
+    assert!(cluster.state().is_reassigning() && is_settled(&cluster.image));
 }
