@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use crate::config::{TopicDefaults, replication_config};
+use crate::metadata::names::is_internal;
 use crate::metadata::{BrokerRegistration, PartitionImage, TopicImage};
 
 /// A class of problems.
@@ -32,6 +33,8 @@ pub enum ProblemKind {
     ProduceRejected,
     /// A broker leads a partition of `__consumer_offsets` without coordinating its groups.
     CoordinatorUnavailable,
+    /// The caller's ACLs hide a part of the cluster's state.
+    NotAuthorized,
 }
 
 impl ProblemKind {
@@ -61,6 +64,7 @@ impl ProblemKind {
             Self::Damaged => "damaged",
             Self::ProduceRejected => "produce_rejected",
             Self::CoordinatorUnavailable => "coordinator_unavailable",
+            Self::NotAuthorized => "not_authorized",
         }
     }
 }
@@ -119,6 +123,8 @@ pub struct Replication {
     pub replicas: usize,
     /// Those of them that a reassignment is adding.
     pub adding: usize,
+    /// Whether the partition needs those to survive the loss of a node; see [`is_growing`].
+    pub is_growing: bool,
     /// The size of the ISR.
     pub in_sync: usize,
     /// The topic's `min.insync.replicas`.
@@ -132,6 +138,7 @@ impl Replication {
             has_leader: state.leader.is_some(),
             replicas: state.replicas.len(),
             adding: state.adding_replicas.len(),
+            is_growing: false,
             in_sync: state.in_sync_replicas.len(),
             min_insync_replicas,
         }
@@ -139,12 +146,20 @@ impl Replication {
 
     /// The partition's problems: each count is 0 or 1.
     pub fn problems(self) -> PartitionProblems {
+        let factor = self.replicas.saturating_sub(self.adding);
         PartitionProblems {
             offline: usize::from(!self.has_leader),
-            under_replicated: usize::from(self.in_sync + self.adding < self.replicas),
-            under_min_isr: usize::from(self.in_sync < self.min_insync_replicas.min(self.replicas)),
+            under_replicated: usize::from(
+                self.in_sync < if self.is_growing { self.replicas } else { factor },
+            ),
+            under_min_isr: usize::from(self.in_sync < self.min_insync_replicas.min(factor)),
         }
     }
+}
+
+/// Whether a reassignment that removes `removing` replicas is one by which an internal topic grows with the cluster.
+pub fn is_growing(topic: &str, removing: usize) -> bool {
+    is_internal(topic) && removing == 0
 }
 
 /// How many partitions have each problem.
@@ -152,7 +167,7 @@ impl Replication {
 pub struct PartitionProblems {
     /// They have no leader.
     pub offline: usize,
-    /// A replica is not in sync, other than one that a reassignment is adding.
+    /// A replica is not in sync, other than one that a reassignment is adding to a topic of users.
     pub under_replicated: usize,
     /// They reject writes with `acks=all`.
     pub under_min_isr: usize,
@@ -163,7 +178,10 @@ impl PartitionProblems {
     pub fn of_topic(topic: &TopicImage, defaults: &TopicDefaults) -> PartitionProblems {
         let least = replication_config(&topic.configs, defaults).min_insync_replicas;
         let mut problems = PartitionProblems::default();
-        topic.partitions.iter().for_each(|state| problems += Replication::of(state, least).problems());
+        for state in &topic.partitions {
+            let is_growing = is_growing(&topic.name, state.removing_replicas.len());
+            problems += Replication { is_growing, ..Replication::of(state, least) }.problems();
+        }
         problems
     }
 
@@ -315,6 +333,27 @@ mod tests {
         assert_eq!(kinds("VVVo", &[]), []);
         assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterSilent]);
         assert_eq!(kinds("VVv", &[3]), [ProblemKind::BrokerDown]);
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_is_missed_only_by_a_growing_internal_topic() {
+        for (topic, removing, missing) in
+            [("t", 0, 0), ("__consumer_offsets", 1, 0), ("__consumer_offsets", 0, 1)]
+        {
+            let is_growing = is_growing(topic, removing);
+            let replication = Replication {
+                has_leader: true,
+                replicas: 2,
+                adding: 1,
+                is_growing,
+                in_sync: 1,
+                min_insync_replicas: 2,
+            };
+            assert_eq!(
+                replication.problems(),
+                PartitionProblems { under_replicated: missing, ..Default::default() }
+            );
+        }
     }
 
     #[test]

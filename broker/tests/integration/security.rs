@@ -20,7 +20,7 @@ use protocol::wire::Few;
 use protocol::{ApiKey, ErrorCode};
 
 use crate::client::Client;
-use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::http;
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
@@ -593,6 +593,22 @@ fn describing_a_topic_needs_no_rights_on_the_cluster() {
     operator.add_acls(&[entry(&(ResourceType::Topic, Operation::DescribeConfigs, "t"))]).expect("added");
     let partition = &json(&broker, "topic describe t")["partitions"][0];
     assert!(partition["log_end_offset"].is_number() && partition["bytes"].is_null(), "{partition}");
+}
+
+#[test]
+fn a_check_fails_if_acls_hide_a_part_of_the_cluster() {
+    let (broker, mut operator) = start();
+    create_topic(&broker, &mut operator);
+    let mut allow = |needed: Needed| operator.add_acls(&[entry(&needed)]).expect("added");
+    let refusal = |line: &str| try_brokerctl(&broker, line, "").expect_err("it cannot see everything").1;
+    allow((ResourceType::Cluster, Operation::Alter, "kafka-cluster"));
+    assert!(refusal("log verify").contains("TOPIC_AUTHORIZATION_FAILED"));
+    assert!(refusal("cluster --check").contains("cannot be checked completely"));
+    allow((ResourceType::Topic, Operation::Describe, "*"));
+    assert!(refusal("cluster --check").contains("CLUSTER_AUTHORIZATION_FAILED"));
+    allow((ResourceType::Cluster, Operation::DescribeConfigs, "kafka-cluster"));
+    brokerctl(&broker, "cluster --check", "");
+    brokerctl(&broker, "log verify", "");
 }
 
 #[test]

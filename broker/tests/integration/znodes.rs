@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use crate::harness::brokerctl::replica_counts;
+use crate::harness::brokerctl::{replica_counts, replicas};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 use brokerctl::zookeeper::{Zookeeper, ZookeeperError};
@@ -212,4 +212,16 @@ fn four_letter_words_describe_the_node_that_is_asked() {
     wait_until(|| ask("mntr", "zk_synced_followers\t2\n").iter().filter(|leads| **leads).count() == 1);
     word(cluster.node(2), "srst");
     assert_eq!(ask("srvr", "Received: 0\n"), [false, true, true]);
+}
+
+#[test]
+fn four_letter_words_report_that_a_tree_below_its_minimum_isr_is_not_served() {
+    let cluster = RunningCluster::start_controllers(1, &[]);
+    let [first, second, third] = [2, 3, 4].map(|id| cluster.join(id, &["zookeeper_listen=127.0.0.1:0"]));
+    create(&mut connect(&first), "/a", "", 0).expect("created");
+    wait_until(|| replicas(&first, "__znodes").1 && replica_counts(&first, "__znodes") == [3]);
+    assert_eq!(word(&first, "isro"), "rw");
+    assert_eq!([second.terminate(), third.terminate()], [Some(0); 2]);
+    wait_until(|| word(&first, "isro") == "null");
+    assert!(word(&first, "srvr").contains("not currently serving requests"));
 }

@@ -7,6 +7,8 @@ use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_engine::znodes::front::Front;
 use broker_engine::znodes::home::Incoming;
 use broker_runtime::limits;
+use coord::health::PartitionProblems;
+use coord::metadata::names::ZNODES_TOPIC;
 use coord::znode::words::{Addressee, Facts};
 use coord::znode::{ConnectionId, Delivery, ZnodeCoordinator};
 use protocol::zookeeper::Word;
@@ -71,11 +73,14 @@ pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
     }
 }
 
-/// False while the node is cut off from its cluster, or no broker leads the tree.
+/// False while the node is cut off from its cluster, no broker leads the tree, or the tree cannot commit changes.
 async fn is_serving(shard: &Rc<Shard>) -> bool {
     let exclusion = shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
     exclusion.await.is_none()
         && (shard.znodes.coordinators.topic().is_none() || locate::place(shard).is_some())
+        && shard.image().topic(ZNODES_TOPIC).is_none_or(|topic| {
+            PartitionProblems::of_topic(topic, &shard.live().topic_defaults).under_min_isr == 0
+        })
 }
 
 /// Answers a word, and ends the connection.

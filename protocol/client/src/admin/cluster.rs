@@ -150,6 +150,10 @@ impl<T: Transport> Client<T> {
         let reason = async {
             let mut connection = self.broker(broker).await?;
             let response = connection.call(&request).await?;
+            let denied = protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED.code();
+            if response.results.iter().any(|result| result.error_code == denied) {
+                check(|| format!("describing the config of broker {broker}"), denied, None)?;
+            }
             let mut configs = response.results.iter().flat_map(|result| &result.configs);
             let found = configs.find(|config| config.name == PRODUCE_REFUSAL_CONFIG);
             Ok::<_, ClientError>(found.and_then(|config| config.value.as_deref()).map(str::to_owned))

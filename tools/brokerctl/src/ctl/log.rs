@@ -7,6 +7,7 @@ use clap::Args;
 use protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
+use super::cluster::{check_all_visible, log_dirs};
 use super::group::TopicChoice;
 use super::table::{count_text, write_table};
 use super::{CtlError, GlobalArgs};
@@ -65,7 +66,12 @@ fn range_json(range: &DamagedRange) -> Value {
 /// The replicas of the chosen partitions, each with its broker.
 fn replicas(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
     let (topics, chosen): (Vec<Topic>, _) = match choices {
-        [] => (client.topics()?, None),
+        [] => {
+            let (topics, brokers) = (client.topics()?, client.brokers()?);
+            let held = log_dirs(client, brokers.into_keys())?;
+            check_all_visible(client, &topics, &held)?;
+            (topics, None)
+        }
         _ => TopicChoice::resolve(client, choices)
             .map(|(topics, partitions)| (topics, Some(BTreeSet::from_iter(partitions))))?,
     };

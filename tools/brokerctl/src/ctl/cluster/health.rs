@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coord::health::{PartitionProblems, Replication};
+use coord::health::{PartitionProblems, Replication, is_growing};
 
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
@@ -17,7 +17,7 @@ pub struct PartitionHealth {
     pub in_sync: Vec<i32>,
     /// Nobody leads it.
     pub is_offline: bool,
-    /// Not all of its replicas are in sync; those that a reassignment adds do not count.
+    /// Not all of its replicas are in sync; those that a reassignment adds count only for internal topics.
     pub is_under_replicated: bool,
     /// Fewer are in sync than `min.insync.replicas`: producers with acks=all are refused.
     pub is_under_min_isr: bool,
@@ -46,6 +46,7 @@ impl PartitionHealth {
 }
 
 fn problems(
+    topic: &str,
     partition: &Partition,
     moving: Option<&Reassignment>,
     min_insync_replicas: usize,
@@ -54,6 +55,7 @@ fn problems(
         has_leader: partition.leader >= 0,
         replicas: partition.replicas.len(),
         adding: moving.map_or(0, |moving| moving.adding.len()),
+        is_growing: is_growing(topic, moving.map_or(0, |moving| moving.removing.len())),
         in_sync: partition.in_sync_replicas.len(),
         min_insync_replicas,
     };
@@ -71,7 +73,8 @@ pub fn judge(
     let judge_one = |topic: &Topic, found: &Partition| {
         let partition = TopicPartition::new(&topic.name, found.index);
         let moving = moving.get(&partition).copied();
-        let problems = problems(found, moving, min_insync_replicas.get(&topic.name).copied().unwrap_or(1));
+        let problems =
+            problems(&topic.name, found, moving, min_insync_replicas.get(&topic.name).copied().unwrap_or(1));
         PartitionHealth {
             leader: found.leader,
             replicas: found.replicas.clone(),

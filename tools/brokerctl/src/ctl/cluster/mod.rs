@@ -18,6 +18,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use protocol::error::ErrorCode;
 use protocol::uuid_text;
 use serde_json::json;
 
@@ -35,7 +36,8 @@ A partition is listed if it is offline, under-replicated or being reassigned. LA
 behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
 
 --check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
-a partition is offline or under-replicated, a replica is damaged, a broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator.";
+a partition is offline or under-replicated, a replica is damaged, a broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator. \
+They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// Between two looks at a cluster that is waited for.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
@@ -187,15 +189,19 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
         health.lags = lags.remove(&health.partition).unwrap_or_default();
     }
     shown.extend(rest);
+    let log_dirs = log_dirs(
+        &mut client,
+        brokers.iter().filter(|broker| !broker.known.is_fenced).map(|broker| broker.known.id),
+    )?;
     Ok(Cluster {
         id: described.id,
         controller: described.controller,
         lacks_controller: lacks_controller || quorum.as_ref().is_some_and(|quorum| quorum.leader < 0),
         quorum,
-        complaints: Complaints::ask(&mut client, &brokers, &topics)?,
+        complaints: Complaints::ask(&mut client, &brokers, &topics, &log_dirs)?,
         partitions: shown,
         features: client.features()?,
-        log_dirs: log_dirs(&mut client, &brokers)?,
+        log_dirs,
         brokers,
         shows_all: args.verbose,
     })
@@ -219,7 +225,7 @@ fn down(brokers: &[Broker], topics: &[Topic]) -> BTreeSet<i32> {
     holders.filter(|id| !is_up(id)).copied().collect()
 }
 
-/// `min.insync.replicas` of the topics with a replica that is not in sync, including one that is being added.
+/// `min.insync.replicas` of the topics with a replica that is not in sync.
 fn min_insync_replicas(
     client: &mut Client,
     topics: &[Topic],
@@ -242,10 +248,29 @@ fn min_insync_replicas(
     Ok(found)
 }
 
-fn log_dirs(client: &mut Client, brokers: &[Broker]) -> Result<Vec<LogDir>, ClientError> {
+/// Fails if the brokers hold a topic that is missing from `visible` because the principal may not describe it.
+pub fn check_all_visible(
+    client: &mut Client,
+    visible: &[Topic],
+    log_dirs: &[LogDir],
+) -> Result<(), ClientError> {
+    let visible: BTreeSet<&str> = visible.iter().map(|topic| topic.name.as_str()).collect();
+    let held = log_dirs.iter().flat_map(|dir| &dir.replicas).map(|replica| replica.partition.topic.as_str());
+    for name in held.collect::<BTreeSet<_>>().difference(&visible) {
+        match client.topic(name, false) {
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Err(error),
+            // It is being created or deleted.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The log directories of those of the `brokers` that respond.
+pub fn log_dirs(client: &mut Client, brokers: impl Iterator<Item = i32>) -> Result<Vec<LogDir>, ClientError> {
     let mut log_dirs = Vec::new();
-    for broker in brokers.iter().filter(|broker| !broker.known.is_fenced) {
-        match client.log_dirs(broker.known.id, None) {
+    for broker in brokers {
+        match client.log_dirs(broker, None) {
             Ok(dirs) => log_dirs.extend(dirs),
             Err(ClientError::Unsupported { .. }) => {}
             // One that has just stopped does not hide the others.

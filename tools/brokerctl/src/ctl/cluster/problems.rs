@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::client::{
-    Client, ClientError, DamagedReplica, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
+    Client, ClientError, DamagedReplica, LogDir, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
 };
 use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind};
 use protocol::error::ErrorCode;
 
 use super::super::log::damage_text;
 use super::super::table::{count_text, list_text};
-use super::{Broker, Cluster};
+use super::{Broker, Cluster, check_all_visible};
 
 /// What brokers say of themselves that no partition shows.
 #[derive(Debug, Default)]
@@ -19,18 +19,30 @@ pub struct Complaints {
     pub produce_refusals: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
     pub uncoordinated: Vec<UnavailableCoordinator>,
+    /// An authorization failure that hides a part of the cluster's state.
+    pub denied: Option<String>,
     /// Replicas that are known to be damaged.
     pub damaged: Vec<DamagedReplica>,
 }
 
 impl Complaints {
     /// Asks all brokers that are up.
-    pub fn ask(client: &mut Client, brokers: &[Broker], topics: &[Topic]) -> Result<Complaints, ClientError> {
-        let mut complaints = Complaints::default();
+    pub fn ask(
+        client: &mut Client,
+        brokers: &[Broker],
+        topics: &[Topic],
+        log_dirs: &[LogDir],
+    ) -> Result<Complaints, ClientError> {
+        let denied = check_all_visible(client, topics, log_dirs).err().map(|error| error.to_string());
+        let mut complaints = Complaints { denied, ..Complaints::default() };
         for broker in brokers.iter().filter(|broker| !broker.known.is_fenced) {
             let id = broker.known.id;
-            let refusal = client.produce_refusal(id)?;
-            complaints.produce_refusals.extend(refusal.map(|cause| (id, cause)));
+            match client.produce_refusal(id) {
+                Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                    complaints.denied = Some(error.to_string());
+                }
+                refusal => complaints.produce_refusals.extend(refusal?.map(|cause| (id, cause))),
+            }
             match client.damaged_replicas(id) {
                 Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {}
                 damaged => complaints.damaged.extend(damaged?),
@@ -65,6 +77,8 @@ impl Complaints {
             let example = format!("{}: {}", replicas[0].partition, damage_text(replicas[0]));
             problems.push(Problem::damaged(broker, replicas.len(), &example));
         }
+        let denied = self.denied.iter().map(|why| format!("the cluster cannot be checked completely: {why}"));
+        problems.extend(denied.map(|text| Problem { kind: ProblemKind::NotAuthorized, text }));
         problems
     }
 }
@@ -113,7 +127,7 @@ mod tests {
                 gone(3, 2, ErrorCode::NOT_COORDINATOR),
                 gone(4, 3, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             ],
-            damaged: Vec::new(),
+            ..Complaints::default()
         };
         let sentences = complaints.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>();
         assert_eq!(sentences.len(), 3);
