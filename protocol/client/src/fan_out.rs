@@ -31,6 +31,10 @@ impl PartitionsByBroker {
         leaders
     }
 
+    pub(crate) fn partition_count(&self) -> usize {
+        self.0.values().flat_map(BTreeMap::values).map(Vec::len).sum()
+    }
+
     /// Adds a partition to those that `broker` is queried for.
     pub fn add(&mut self, broker: i32, topic: &str, partition: i32) {
         let topics = self.0.entry(broker).or_default();

@@ -64,17 +64,30 @@ impl<T: Transport> Client<T> {
         fan_out(requests).await.map(BTreeMap::from_iter)
     }
 
-    /// Like [`Client::list_offsets`], but fails on any error. Offline partitions are omitted.
+    /// Like [`Client::list_offsets`], but follows leader changes and fails on any other error. Offline partitions are omitted.
     pub async fn offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Topic>,
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let leaders = PartitionsByBroker::leaders(topics, partitions);
+        let mut leaders = PartitionsByBroker::leaders(topics, partitions);
+        let attempt = async || {
+            let offsets = self.list_offsets(&leaders, spec).await.complete();
+            if offsets.as_ref().is_err_and(has_moved) {
+                let names: BTreeSet<&str> = partitions.iter().map(|wanted| wanted.topic.as_str()).collect();
+                let topics = self.topics_named(&Vec::from_iter(names)).await?;
+                let current = PartitionsByBroker::leaders(topics.values(), partitions);
+                // A partition that is between two leaders must not be omitted.
+                if current.partition_count() >= leaders.partition_count() {
+                    leaders = current;
+                }
+            }
+            offsets
+        };
         // A new leader needs a moment to learn its high watermark.
-        let is_early = |error: &ClientError| error.code() == Some(ErrorCode::OFFSET_NOT_AVAILABLE);
-        self.retry(async || self.list_offsets(&leaders, spec).await.complete(), is_early).await
+        self.retry(attempt, |error| has_moved(error) || error.code() == Some(ErrorCode::OFFSET_NOT_AVAILABLE))
+            .await
     }
 
     /// The log start offset and high watermark of each partition.
@@ -141,6 +154,10 @@ impl<T: Transport> Client<T> {
         });
         Ok(results.collect())
     }
+}
+
+fn has_moved(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
 #[cfg(test)]

@@ -115,6 +115,13 @@ fn a_passing_error_and_a_broken_connection_are_tried_again() {
 }
 
 #[test]
+fn a_topic_is_described_during_a_leader_change() {
+    let broker = FakeBroker::start().with_topic("t", 1);
+    broker.refuse_offsets(2);
+    assert!(brokerctl(&broker, "topic describe t", "").expect("retried").contains("1 partition"));
+}
+
+#[test]
 fn a_record_whose_acknowledgement_is_lost_is_not_written_twice() {
     let broker = FakeBroker::start().with_topic("t", 1);
     broker.lose_answers(1);
