@@ -221,17 +221,18 @@ def scrub(machine, figures, options):
         for broker in (plain, scrubbing):
             broker.bench("produce", "--topic", "old", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "512KiB", "--partitions", "1", "--duration", "1s", "--warmup", "0s")
         settle()
+        p99 = {plain: [], scrubbing: []}
         for pair in range(SCRUB_PAIRS):
-            p99 = {}
             for broker, other in ((plain, scrubbing), (scrubbing, plain))[:: 1 if pair % 2 else -1]:
                 with other.suspended():
                     before, begun = broker.metrics(), time.monotonic()
-                    p99[broker] = broker.bench("produce", *paced)["latency"]["p99_ns"] / MS
+                    p99[broker].append(broker.bench("produce", *paced)["latency"]["p99_ns"] / MS)
                     if broker is scrubbing:
                         figures.add("scrub rate during the measurement", (broker.metrics()[SCRUBBED] - before[SCRUBBED]) / 1e6 / (time.monotonic() - begun), "MB/s")
-            figures.add("produce at 2,000/s without a scrub: p99", p99[plain], "ms")
-            figures.add("produce at 2,000/s during a scrub: p99", p99[scrubbing], "ms")
-            figures.add("produce during a scrub: p99 relative to no scrub", p99[scrubbing] / p99[plain], "")
+    without, beside = statistics.median(p99[plain]), statistics.median(p99[scrubbing])
+    figures.add("produce at 2,000/s without a scrub: p99", without, "ms")
+    figures.add("produce at 2,000/s during a scrub: p99", beside, "ms")
+    figures.add("produce during a scrub: p99 relative to no scrub", beside / without, "")
 
 
 def partitions(machine, figures, options):
