@@ -22,7 +22,11 @@ use crate::{
 };
 use bytes::Bytes;
 use protocol::records::iter_batches;
-use std::{ops::Range, path::PathBuf, rc::Rc};
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+    rc::Rc,
+};
 
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_ENDING: &str = ".damaged";
@@ -33,6 +37,12 @@ const KEPT_VERSIONS_MAX: usize = 16;
 /// Whether a file holds batches from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
     parse_file_name(name).is_some_and(|(_, suffix)| suffix == SALVAGED_SUFFIX)
+}
+
+fn with_ending(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    name.into()
 }
 
 impl<D: Disk> ShardStore<D> {
@@ -160,9 +170,15 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), StorageError> {
         let paths = self.files_named(is_wanted).await?;
         for path in &paths {
-            let mut name = path.clone().into_os_string();
-            name.push(ending);
-            self.shared.disk.rename(path, &PathBuf::from(name)).await?;
+            let mut target = with_ending(path, ending);
+            // Files of an earlier loss are the operator's to remove.
+            for number in (1..KEPT_VERSIONS_MAX).filter(|_| ending == LOST_ENDING) {
+                if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
+                    break;
+                }
+                target = with_ending(path, &format!(".{number}{ending}"));
+            }
+            self.shared.disk.rename(path, &target).await?;
         }
         if !paths.is_empty() {
             self.state.borrow_mut().damaged_files_changed(true);
@@ -199,11 +215,6 @@ impl<D: Disk> LogInner<D> {
         self.state.borrow_mut().damaged_files_changed(true);
         for number in 0..KEPT_VERSIONS_MAX {
             let suffix = if number == 0 { format!("log{ending}") } else { format!("log.{number}{ending}") };
-            // Accepting a loss renames the file, which must not replace an earlier one.
-            let lost = self.segment_file(base_offset, &format!("{suffix}{LOST_ENDING}"));
-            if self.shared.disk.open(&lost, OpenMode::READ).await.is_ok() {
-                continue;
-            }
             match self.shared.disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => return tracing::warn!(%error, "cannot keep a damaged file"),

@@ -152,8 +152,8 @@ impl<D: Disk> ShardStore<D> {
 
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
-        // An older release leaves the mark of a failed start in place.
-        if has_lost_journal || format_version < FormatVersion::V2 {
+        // The mark of a failed start also outlasts a loss of the checkpoints, and a run of an older release.
+        if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
             match disk.remove(&lost_mark).await {
                 Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
                 Err(error) if error.is_not_found() => {}

@@ -573,3 +573,21 @@ fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
     log.advance_high_watermark(Offset(1));
     assert!(run.read_all(&log, Offset::ZERO, 1 << 20) == stored(&new, Offset::ZERO) && !log.is_damaged());
 }
+
+#[test]
+fn each_accepted_loss_keeps_its_own_file() {
+    let (disk, peer) = stopped();
+    let nobody = Peer { lacking: 0..BATCHES, ..peer };
+    for position in [100, 3000] {
+        disk.corrupt(&segments(&disk)[0], position, 1);
+        let (mut run, log) = open(&disk);
+        scrub(&mut run, &log);
+        run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+        run.pool.run_until(run.store.accept_missing(&log, Offset::ZERO..Offset(BATCHES))).unwrap();
+        run.shutdown();
+    }
+    assert_eq!(
+        disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "lost")).count(),
+        2
+    );
+}
