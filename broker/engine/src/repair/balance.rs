@@ -66,11 +66,11 @@ impl Balancer {
         let dead =
             self.fenced_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
         let dead: BTreeSet<BrokerId> = dead.map(|((id, _), _)| *id).collect();
-        if !full.is_empty()
+        if !(full.is_empty() && dead.is_empty())
             && let (partitions @ 1.., _) =
                 controller.commit_view(|view| Ok(cancel_moves(view, &full))).await.ok()?
         {
-            broker_log::warn!(partitions, "canceled reassignments to brokers whose disks are full");
+            broker_log::warn!(partitions, "canceled reassignments to brokers that are full or unregistered");
         }
         // Sizes are measured while nothing is being copied, and the moves that start are then deducted from the room.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;

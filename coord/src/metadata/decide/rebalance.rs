@@ -59,12 +59,12 @@ pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_ma
     Decision { records, reply: () }
 }
 
-/// Calls off the reassignments that add a replica on a broker whose disk is `full`.
+/// Calls off the reassignments that add a replica on a broker whose disk is `full`, or that has been unregistered.
 pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
     let mut records = Vec::new();
     for topic in view.image.topics() {
         for (index, state) in topic.indexed_partitions() {
-            if state.adding_replicas.iter().any(|id| full.contains(id)) {
+            if state.adding_replicas.iter().any(|id| full.contains(id) || view.image.broker(*id).is_none()) {
                 let id = TopicIdPartition::new(topic.id, index);
                 let decision = reassign_partition(view, id, &Reassignment::Cancel, true);
                 records.extend(decision.into_iter().flat_map(|decision| decision.records));

@@ -9,7 +9,8 @@ use super::*;
 use crate::config::ConfigResourceType;
 use crate::group::GroupConfig;
 use crate::metadata::decide::{
-    ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, create_topics, is_settled,
+    ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, cancel_moves, create_topics,
+    is_settled,
 };
 use crate::metadata::{BrokerSessions, DecideContext};
 use crate::types::LeaderEpoch;
@@ -432,4 +433,15 @@ fn a_move_counts_as_ongoing_while_it_copies_although_another_replica_is_down() {
     assert!(!is_settled(&cluster.image));
     cluster.propose(&[BROKERS[0], BROKERS[2], BROKERS[3]]).unwrap();
     assert!(cluster.state().is_reassigning() && is_settled(&cluster.image));
+}
+
+#[test]
+fn a_move_to_a_broker_that_has_been_unregistered_is_canceled() {
+    let mut cluster = Cluster::new("1");
+    let (id, target) = (cluster.id(), Reassignment::To(vec![BROKERS[0], BROKERS[1], BROKERS[3]]));
+    cluster.run(|view| reassign_partition(view, id, &target, true)).unwrap();
+    assert_eq!(cluster.run(|view| Ok(cancel_moves(view, &BTreeSet::new()))), Ok(0));
+    let broker_epoch = cluster.epoch(BROKERS[3]);
+    cluster.image.replay(&MetadataRecord::UnregisterBroker { broker_id: BROKERS[3], broker_epoch }).unwrap();
+    assert_eq!(cluster.run(|view| Ok(cancel_moves(view, &BTreeSet::new()))), Ok(1));
 }
