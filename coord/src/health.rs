@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
+pub use storage::data_dir::FormatVersion;
+
 use crate::config::{TopicDefaults, replication_config};
 use crate::metadata::names::is_internal;
 use crate::metadata::{BrokerRegistration, PartitionImage, TopicImage};
@@ -129,11 +131,13 @@ pub struct Replication {
     pub in_sync: usize,
     /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: usize,
+    /// The cluster's format version.
+    pub format: FormatVersion,
 }
 
 impl Replication {
     /// Of a partition in the metadata.
-    pub fn of(state: &PartitionImage, min_insync_replicas: usize) -> Replication {
+    pub fn of(state: &PartitionImage, min_insync_replicas: usize, format: FormatVersion) -> Replication {
         Replication {
             has_leader: state.leader.is_some(),
             replicas: state.replicas.len(),
@@ -141,7 +145,15 @@ impl Replication {
             is_growing: false,
             in_sync: state.in_sync_replicas.len(),
             min_insync_replicas,
+            format,
         }
+    }
+
+    /// The size of the ISR that the leader requires. Replicas that are being added count only in format version 1, where the
+    /// controller may be of a release that keeps eligible leaders on that assumption.
+    pub fn effective_min_insync_replicas(self) -> usize {
+        let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
+        self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
     }
 
     /// The partition's problems: each count is 0 or 1.
@@ -152,7 +164,7 @@ impl Replication {
             under_replicated: usize::from(
                 self.in_sync < if self.is_growing { self.replicas } else { factor },
             ),
-            under_min_isr: usize::from(self.in_sync < self.min_insync_replicas.min(factor)),
+            under_min_isr: usize::from(self.in_sync < self.effective_min_insync_replicas()),
         }
     }
 }
@@ -175,12 +187,16 @@ pub struct PartitionProblems {
 
 impl PartitionProblems {
     /// Of a topic in the metadata.
-    pub fn of_topic(topic: &TopicImage, defaults: &TopicDefaults) -> PartitionProblems {
+    pub fn of_topic(
+        topic: &TopicImage,
+        defaults: &TopicDefaults,
+        format: FormatVersion,
+    ) -> PartitionProblems {
         let least = replication_config(&topic.configs, defaults).min_insync_replicas;
         let mut problems = PartitionProblems::default();
         for state in &topic.partitions {
             let is_growing = is_growing(&topic.name, state.removing_replicas.len());
-            problems += Replication { is_growing, ..Replication::of(state, least) }.problems();
+            problems += Replication { is_growing, ..Replication::of(state, least, format) }.problems();
         }
         problems
     }
@@ -231,11 +247,12 @@ impl Observation {
         brokers: impl Iterator<Item = &'a BrokerRegistration>,
         topics: impl Iterator<Item = &'a TopicImage>,
         defaults: &TopicDefaults,
+        format: FormatVersion,
     ) -> Observation {
         let mut partitions = PartitionProblems::default();
         let mut damaged: BTreeMap<i32, (usize, String)> = BTreeMap::new();
         for topic in topics {
-            partitions += PartitionProblems::of_topic(topic, defaults);
+            partitions += PartitionProblems::of_topic(topic, defaults, format);
             for (index, state) in topic.indexed_partitions() {
                 for broker in &state.damaged_replicas {
                     damaged.entry(broker.0).or_insert_with(|| (0, format!("{}-{index}", topic.name))).0 += 1;
@@ -348,7 +365,9 @@ mod tests {
                 is_growing,
                 in_sync: 1,
                 min_insync_replicas: 2,
+                format: FormatVersion::V2,
             };
+            assert_eq!(Replication { format: FormatVersion::V1, ..replication }.problems().under_min_isr, 1);
             assert_eq!(
                 replication.problems(),
                 PartitionProblems { under_replicated: missing, ..Default::default() }

@@ -52,8 +52,8 @@ pub fn broker_census(image: &MetadataImage, broker: BrokerId, defaults: &TopicDe
                 continue;
             }
             let in_sync = partition.in_sync_replicas.len();
-            let problems = Replication::of(partition, min_insync_replicas).problems();
-            let least = min_insync_replicas.min(partition.replication_factor());
+            let replication = Replication::of(partition, min_insync_replicas, image.format_version());
+            let (problems, least) = (replication.problems(), replication.effective_min_insync_replicas());
             census.leaders += 1;
             census.under_replicated += problems.under_replicated;
             census.under_min_isr += problems.under_min_isr;

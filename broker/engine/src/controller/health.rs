@@ -12,7 +12,12 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
         return None;
     }
     let mut observation = shard.with_topic_defaults(|defaults| {
-        Observation::of_metadata(image.brokers(), image.topics().map(|topic| &**topic), defaults)
+        Observation::of_metadata(
+            image.brokers(),
+            image.topics().map(|topic| &**topic),
+            defaults,
+            image.format_version(),
+        )
     });
     if shard.controller_config().planted.has(PlantedBug::HealthIgnoresReplicas) {
         observation.partitions = PartitionProblems::default();

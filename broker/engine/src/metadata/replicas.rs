@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
+use coord::health::Replication;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use coord::replica::PartitionState;
 use futures::FutureExt;
-use storage::data_dir::FormatVersion;
 use storage::store::HighWatermarkMode;
 use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
@@ -133,11 +133,9 @@ fn tell_partition<H: MetadataHost>(
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
     }
-    let mut min_insync_replicas = host.replication_config(&topic.configs).min_insync_replicas;
-    // The controller of an older release also counts the replicas that are being added, and keeps eligible leaders accordingly.
-    if image.format_version() >= FormatVersion::V2 {
-        min_insync_replicas = min_insync_replicas.min(found.replication_factor());
-    }
+    let configured = host.replication_config(&topic.configs).min_insync_replicas;
+    let min_insync_replicas =
+        Replication::of(found, configured, image.format_version()).effective_min_insync_replicas();
     let state = PartitionState::new(found, min_insync_replicas, |id| {
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
     });

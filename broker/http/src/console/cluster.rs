@@ -72,7 +72,7 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
 /// Adds to the metadata what only the active controller and the other brokers know.
 async fn observe(operator: Operator<'_>, view: &View) -> Observation {
     let topics = view.topics.iter().map(|topic| &**topic);
-    let mut observation = Observation::of_metadata(view.brokers.iter(), topics, &view.defaults);
+    let mut observation = Observation::of_metadata(view.brokers.iter(), topics, &view.defaults, view.format);
     let quorum = async {
         view.controller?;
         timeout(HEALTH_TIMEOUT, operator.client().quorum()).await.ok()?.ok()?

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use coord::config::TopicDefaults;
+use coord::health::FormatVersion;
 use coord::health::PartitionProblems;
 use coord::metadata::{BrokerRegistration, TopicImage};
 use coord::types::BrokerId;
@@ -33,6 +34,8 @@ pub struct View {
     pub topics: Topics,
     /// The configs that topics have if they say nothing else.
     pub defaults: TopicDefaults,
+    /// The cluster's format version.
+    pub format: FormatVersion,
     /// Why this broker takes no records from producers, if it does not.
     pub produce_refusal: Option<String>,
     offset: i64,
@@ -54,6 +57,7 @@ impl Operator<'_> {
                 brokers: image.brokers().cloned().collect(),
                 topics: Topics::default(),
                 defaults: shard.live().topic_defaults.clone(),
+                format: shard.image().format_version(),
                 produce_refusal: shard.produce_refusal(),
                 offset: image.next_offset(),
             })
@@ -117,6 +121,6 @@ impl View {
 
     /// What is wrong with a topic's partitions.
     pub fn problems(&self, topic: &TopicImage) -> PartitionProblems {
-        PartitionProblems::of_topic(topic, &self.defaults)
+        PartitionProblems::of_topic(topic, &self.defaults, self.format)
     }
 }

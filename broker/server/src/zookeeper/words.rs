@@ -79,7 +79,9 @@ async fn is_serving(shard: &Rc<Shard>) -> bool {
     exclusion.await.is_none()
         && (shard.znodes.coordinators.topic().is_none() || locate::place(shard).is_some())
         && shard.image().topic(ZNODES_TOPIC).is_none_or(|topic| {
-            PartitionProblems::of_topic(topic, &shard.live().topic_defaults).under_min_isr == 0
+            PartitionProblems::of_topic(topic, &shard.live().topic_defaults, shard.image().format_version())
+                .under_min_isr
+                == 0
         })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coord::health::{PartitionProblems, Replication, is_growing};
+use storage::data_dir::FormatVersion;
 
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
@@ -50,6 +51,7 @@ fn problems(
     partition: &Partition,
     moving: Option<&Reassignment>,
     min_insync_replicas: usize,
+    format: FormatVersion,
 ) -> PartitionProblems {
     let replication = Replication {
         has_leader: partition.leader >= 0,
@@ -58,6 +60,7 @@ fn problems(
         is_growing: is_growing(topic, moving.map_or(0, |moving| moving.removing.len())),
         in_sync: partition.in_sync_replicas.len(),
         min_insync_replicas,
+        format,
     };
     replication.problems()
 }
@@ -67,14 +70,20 @@ pub fn judge(
     topics: &[Topic],
     reassignments: &[Reassignment],
     min_insync_replicas: &BTreeMap<String, usize>,
+    format: FormatVersion,
 ) -> Vec<PartitionHealth> {
     let moving: BTreeMap<&TopicPartition, &Reassignment> =
         reassignments.iter().map(|moving| (&moving.partition, moving)).collect();
     let judge_one = |topic: &Topic, found: &Partition| {
         let partition = TopicPartition::new(&topic.name, found.index);
         let moving = moving.get(&partition).copied();
-        let problems =
-            problems(&topic.name, found, moving, min_insync_replicas.get(&topic.name).copied().unwrap_or(1));
+        let problems = problems(
+            &topic.name,
+            found,
+            moving,
+            min_insync_replicas.get(&topic.name).copied().unwrap_or(1),
+            format,
+        );
         PartitionHealth {
             leader: found.leader,
             replicas: found.replicas.clone(),
@@ -126,7 +135,7 @@ mod tests {
             adding: vec![4],
             removing: vec![1],
         };
-        let judged = judge(&[topic], &[moving], &BTreeMap::from([("t".to_owned(), 2)]));
+        let judged = judge(&[topic], &[moving], &BTreeMap::from([("t".to_owned(), 2)]), FormatVersion::V2);
         let states: Vec<String> = judged.iter().map(|health| health.states().join(" and ")).collect();
         assert_eq!(
             states,

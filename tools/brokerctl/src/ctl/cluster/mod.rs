@@ -18,9 +18,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use coord::metadata::decide::FORMAT_VERSION;
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
 use serde_json::json;
+use storage::data_dir::FormatVersion;
 
 use super::table::{bytes_text, cell, count_text, list_text, write_table};
 use super::{CtlError, GlobalArgs};
@@ -151,7 +153,7 @@ fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, C
             GlobalArgs { timeout: attempt.timeout.min(QUORUM_TIMEOUT_SECONDS), ..attempt.clone() };
         let looked = look(args, attempt.client()?, impatient.client()?);
         let is_settled = match &looked {
-            Ok(cluster) => cluster.problems().is_empty(),
+            Ok(cluster) => cluster.problems().is_empty() || cluster.complaints.denied.is_some(),
             Err(error) => !error.is_retriable(),
         };
         if is_settled || Instant::now() + WAIT_PAUSE >= deadline {
@@ -180,7 +182,11 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
         .collect();
     let reassignments = if lacks_controller { Vec::new() } else { client.reassignments_if_supported()? };
     let min_insync_replicas = min_insync_replicas(&mut client, &topics)?;
-    let judged = health::judge(&topics, &reassignments, &min_insync_replicas);
+    let features = client.features()?;
+    let is_finalized =
+        features.iter().any(|feature| feature.name == FORMAT_VERSION && feature.level >= Some(2));
+    let format = if is_finalized { FormatVersion::V2 } else { FormatVersion::V1 };
+    let judged = health::judge(&topics, &reassignments, &min_insync_replicas, format);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
         judged.into_iter().partition(|health| args.verbose || health.is_worth_a_look());
     let partitions = shown.iter().map(|health| health.partition.clone()).collect();
@@ -200,7 +206,7 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
         quorum,
         complaints: Complaints::ask(&mut client, &brokers, &topics, &log_dirs)?,
         partitions: shown,
-        features: client.features()?,
+        features,
         log_dirs,
         brokers,
         shows_all: args.verbose,
