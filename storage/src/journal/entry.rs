@@ -67,6 +67,11 @@ pub(crate) fn batch_summary(batch: &[u8]) -> [u8; 8] {
 }
 
 impl EntryKind {
+    /// Whether the entry holds or names a record batch.
+    pub(crate) fn is_batch(self) -> bool {
+        matches!(self, Self::Batch | Self::BatchAfterGap | Self::BatchInSegment)
+    }
+
     /// The kind with this number, if there is one.
     pub fn from_u8(kind: u8) -> Option<Self> {
         [

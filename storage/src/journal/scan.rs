@@ -221,9 +221,7 @@ impl<D: Disk> Scan<D> {
                 self.readers[place.file].get(place.pos, place.header.commit_bytes() as usize).await?;
             let (entries, _) = format::walk_entries(&commit, &place.header);
             let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
-            let batches = headers.filter(|entry| {
-                matches!(entry.kind, EntryKind::Batch | EntryKind::BatchAfterGap | EntryKind::BatchInSegment)
-            });
+            let batches = headers.filter(|entry| entry.kind.is_batch());
             found.extend(batches.map(|entry| entry.partition).filter(|id| !self.hit.contains_key(id)));
         }
         self.readers.iter_mut().for_each(Reader::forget);

@@ -282,6 +282,12 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.commit = commit.seq.0;
             self.sequence = if self.report.is_migrating { self.sequence + 1 } else { commit.seq.0 };
             for entry in commit.entries {
+                if let Some(log) = self.contradicted_by(&entry) {
+                    // Its other entries are skipped from now on.
+                    log.start_over("the checkpoints have lost a truncation of the log").await?;
+                    self.shared.dirty.borrow_mut().retain(|index| *index != log.index);
+                    self.salvage.remove(&log.index);
+                }
                 self.apply_entry(entry)?;
             }
             commit.after_damage.into_iter().for_each(|entry| self.salvage_entry(entry));
@@ -394,6 +400,25 @@ impl<'a, D: Disk> Replay<'a, D> {
         self.unflushed_bytes = 0;
         self.flushed = Some(self.sequence);
         Ok(())
+    }
+
+    /// The replica that has this batch's offset in an earlier leader epoch. Only the checkpoints record a truncation, so they have lost
+    /// one, and describe records that are gone.
+    fn contradicted_by(&self, entry: &ScannedEntry) -> Option<Rc<LogInner<D>>> {
+        let header = &entry.header;
+        let log = self.shared.log_by_id(&header.partition).filter(|_| header.kind.is_batch())?;
+        let is_contradicted = {
+            let state = log.state.borrow();
+            self.commit > state.journal_from
+                && header.base_offset < state.log_end
+                && state.is_online()
+                && state.can_start_over()
+                && state
+                    .leader_epochs
+                    .epoch_for_offset(header.base_offset)
+                    .is_some_and(|epoch| epoch < header.leader_epoch)
+        };
+        is_contradicted.then_some(log)
     }
 
     fn salvage_entry(&mut self, entry: ScannedEntry) {

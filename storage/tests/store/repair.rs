@@ -591,3 +591,45 @@ fn each_accepted_loss_keeps_its_own_file() {
         2
     );
 }
+
+#[test]
+fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let open = |disk: &SimDisk| {
+        let run = Run::open(disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+        let log = run.log(&spec);
+        (run, log)
+    };
+    let replicate = |run: &mut Run, log: &PartitionLog<SimDisk>, offsets: Range<i64>, epoch: i32| {
+        for offset in offsets {
+            let mut bytes = stored(&batch(BatchOptions::default(), 0, 1, 100, NOW), Offset(offset));
+            bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+            let checked = iter_batches(&bytes).next().unwrap().unwrap().checked().unwrap();
+            log.append_replica(&checked, WallClockMs(NOW)).unwrap();
+            run.pool.run_until(run.store.all_durable()).unwrap();
+        }
+    };
+    let disk = SimDisk::new(1);
+    let (mut run, log) = open(&disk);
+    replicate(&mut run, &log, 0..2, 0);
+    replicate(&mut run, &log, 2..4, 1);
+    run.pool.run_until(run.store.flush()).unwrap();
+    let path = disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap();
+    let before = disk.content(&path).unwrap();
+    run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(2))).unwrap();
+    replicate(&mut run, &log, 2..6, 2);
+    assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
+
+    let disk = disk.crash(Survival::Everything, 1);
+    write(&disk, &path, &before);
+    let (mut run, log) = open(&disk);
+    assert!(log.damage().is_incomplete);
+    assert_eq!((log.offsets().log_end_offset, log.leader_epochs()), (Offset::ZERO, vec![]));
+    run.pool.run_until(run.store.resume_incomplete(&log)).unwrap();
+    replicate(&mut run, &log, 0..2, 0);
+    replicate(&mut run, &log, 2..6, 2);
+    run.pool.run_until(run.store.flush()).unwrap();
+    let (mut run, log) = open(&disk.crash(Survival::Everything, 1));
+    scrub(&mut run, &log);
+    assert_eq!((log.is_damaged(), log.offsets().log_end_offset), (false, Offset(6)));
+}
