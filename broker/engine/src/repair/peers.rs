@@ -50,10 +50,12 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
     /// `None` if the peer is asked as the leader, and its log ends before `offsets`.
     async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Option<Fetched> {
         let unavailable = Some(Fetched::Unavailable { until: offsets.end });
-        if self.silent.borrow().contains(&peer) {
+        // A truncation may be waiting for this repair. What it removes stays missing: the leader's records there contradict the log's epochs.
+        let asked = offsets.start..self.pending_truncation().map_or(offsets.end, |to| to.min(offsets.end));
+        if self.silent.borrow().contains(&peer) || asked.is_empty() {
             return unavailable;
         }
-        let frame = self.exchange(peer, offsets).await;
+        let frame = self.exchange(peer, &asked).await;
         let Some((frame, response)) = frame
             .as_ref()
             .and_then(|frame| Some((frame, response_in::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?)))
@@ -96,10 +98,18 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         self.shard.timeout(TIMEOUT, self.links.ask(self.shard, peer, frame)).await?.ok()
     }
 
+    fn pending_truncation(&self) -> Option<Offset> {
+        self.shard.replicas().get(&self.log.id())?.pending_truncation()
+    }
+
     /// Two logs with the same leader epoch at an offset are the same up to there. Where one of them was copied after compaction, its epochs
     /// begin later; then it is enough that both know the records as committed, or that replication has matched them.
     fn has_same_history(&self, response: &ReadReplicaResponse<'_>) -> bool {
         let next = Offset(response.next_offset);
+        // It may have been decided while the request was in flight.
+        if self.pending_truncation().is_some_and(|to| to < next) {
+            return false;
+        }
         self.log.epoch_of_record(Offset(next.0.saturating_sub(1))) == Some(LeaderEpoch(response.leader_epoch))
             || response.is_committed && next <= self.log.offsets().high_watermark
             || self.shard.replicas().get(&self.log.id()).is_some_and(|replica| {

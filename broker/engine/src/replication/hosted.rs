@@ -135,6 +135,13 @@ impl<D: Disk> Hosted<D> {
         self.replica.borrow().matches_leader(epoch, end)
     }
 
+    /// While a truncation is decided but not carried out: the offset up to which the stored log stays. Beyond it, the replica already
+    /// describes other records than the log has.
+    pub fn pending_truncation(&self) -> Option<Offset> {
+        let replica = self.replica.borrow();
+        (replica.log().generation() != self.generation.get()).then(|| replica.log().durable_end())
+    }
+
     /// See [`Replica::awaits_controller`].
     pub fn awaits_controller(&self) -> bool {
         self.replica.borrow().awaits_controller()
