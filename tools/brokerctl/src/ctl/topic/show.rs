@@ -60,9 +60,32 @@ struct Description {
     configs: BTreeMap<String, String>,
 }
 
+/// A leader that has just stopped is in the metadata until it is fenced.
+const FAILOVER_ATTEMPTS: u32 = 10;
+const FAILOVER_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// Runs `topic describe`.
 pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let topic = client.topic(name, false)?;
+    let mut attempts = 1;
+    loop {
+        let topic = client.topic(name, false)?;
+        match describe_topic(client, topic, name, json, out) {
+            Err(CtlError::Client(ClientError::Connect { .. })) if attempts < FAILOVER_ATTEMPTS => {
+                attempts += 1
+            }
+            outcome => return outcome,
+        }
+        std::thread::sleep(FAILOVER_PAUSE);
+    }
+}
+
+fn describe_topic(
+    client: &mut Client,
+    topic: Topic,
+    name: &str,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let partitions: Vec<TopicPartition> = topic.topic_partitions().collect();
     let description = Description {
         start: client.offsets([&topic], &partitions, OffsetSpec::Earliest)?,
