@@ -28,7 +28,7 @@ pub use settings::Config;
 pub use settings::listeners::{CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, host_name};
 pub use sources::{ConfigError, Loaded, load, read};
 pub use values::{
-    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, LogFormat, ProcessRoles,
-    RebalanceProtocols, ReplicaSelector, ZeroCopy,
+    Assignors, ByteSize, CORES_MAX, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat,
+    ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,
 };
 pub use voters::{QuorumVoter, QuorumVoters};

@@ -17,7 +17,7 @@ use crate::settings::listeners::{NamedAddresses, ProtocolMap};
 use crate::settings::security::{Authorizer, ClientAuth, ClusterTls, Principals};
 use crate::settings::zookeeper::{Words, ZookeeperListen};
 use crate::values::{
-    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, LogFormat, ProcessRoles,
+    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat, ProcessRoles,
     RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value, ZeroCopy,
 };
 use crate::voters::QuorumVoters;
@@ -186,6 +186,9 @@ settings! {
     /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data has
     /// been flushed to segments.
     journal_files_max: u32 = 16;
+    /// Whether busy partitions write small batches once, directly to their segments. "auto" does so under load,
+    /// unless the disk is measured to be clearly faster with the journal. "always" and "off" skip the measurement.
+    journal_bypass: JournalBypass = JournalBypass::Auto;
     /// Free disk space below which produce requests are rejected. Fetch requests are still served.
     low_space_bytes: ByteSize = ByteSize(1 << 30);
     /// Interval between checks for segments that are eligible for deletion.

@@ -383,6 +383,18 @@ word_value! {
 }
 
 word_value! {
+    /// When busy partitions write small batches directly to their segments.
+    JournalBypass {
+        /// Under load, unless the disk is measured to be faster with the journal.
+        Auto = "auto",
+        /// Whenever a partition is busy.
+        Always = "always",
+        /// Never.
+        Off = "off",
+    }
+}
+
+word_value! {
     /// Which replica consumers are told to read from (KIP-392).
     ReplicaSelector {
         /// The leader.

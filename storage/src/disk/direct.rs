@@ -17,6 +17,7 @@ use super::{
     lent::Lender,
     open::{FILE_MODE, Opener, io_error},
     sys,
+    write_time::WriteTime,
 };
 use crate::error::{DiskError, DiskOperation};
 use bytes::Bytes;
@@ -90,6 +91,7 @@ pub struct DirectDisk {
     ring: Option<Rc<dyn WriteRing>>,
     opener: Rc<Opener>,
     giving_back: Rc<OnceCell<GivingBack>>,
+    write_time: Rc<WriteTime>,
 }
 
 impl DirectDisk {
@@ -106,6 +108,7 @@ impl DirectDisk {
             ring: None,
             opener: Opener::new(),
             giving_back: Rc::default(),
+            write_time: Rc::default(),
         })
     }
 
@@ -255,8 +258,8 @@ impl Disk for DirectDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> DiskResult<DirectFile> {
         let opened = self.opener.open(path, mode, self.observed.begin()).await;
         let file = opened.map_err(|source| DiskError::new("open", path, source))?;
-        let Self { pool, lender, observed, ring, .. } = self.clone();
-        Ok(DirectFile { file: Rc::new(file), path: path.into(), pool, lender, observed, ring })
+        let Self { pool, lender, observed, ring, write_time, .. } = self.clone();
+        Ok(DirectFile { file: Rc::new(file), path: path.into(), pool, lender, observed, ring, write_time })
     }
 
     async fn list(&self, dir: &Path) -> DiskResult<Vec<DirEntry>> {
@@ -379,6 +382,10 @@ impl Disk for DirectDisk {
         let space = blocking("stat the file system of", path, sys::file_system_space).await?;
         Ok(space.available_bytes)
     }
+
+    fn write_time(&self) -> Duration {
+        self.write_time.total()
+    }
 }
 
 /// An open file of [`DirectDisk`].
@@ -390,6 +397,7 @@ pub struct DirectFile {
     lender: Rc<Lender>,
     observed: Observed,
     ring: Option<Rc<dyn WriteRing>>,
+    write_time: Rc<WriteTime>,
 }
 
 impl DirectFile {
@@ -410,6 +418,7 @@ impl DiskFile for DirectFile {
             pos.is_multiple_of(BLOCK as u64) && len.is_multiple_of(BLOCK),
             "unaligned write of {len} at {pos}"
         );
+        let _in_flight = self.write_time.begin();
         let written = match &self.ring {
             Some(ring) => ring.write(Rc::clone(&self.file), pos, buf.slice(..len)).await.map_err(Into::into),
             None => {
@@ -453,6 +462,7 @@ impl DiskFile for DirectFile {
     }
 
     async fn sync_data(&self) -> DiskResult<()> {
+        let _in_flight = self.write_time.begin();
         let synced = match &self.ring {
             Some(ring) => ring.sync_data(Rc::clone(&self.file)).await.map_err(Into::into),
             None => {

@@ -20,6 +20,8 @@ mod open;
 mod pool;
 pub mod sim;
 mod sys;
+#[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
+mod write_time;
 
 pub use direct::{DirectDisk, DirectFile, DiskObserver, WriteRing};
 pub use pool::{BufferPool, FrozenBuf, IoBuf};
@@ -28,7 +30,10 @@ pub use sys::{FileSystemSpace, file_system_space};
 
 use crate::error::DiskError;
 use bytes::Bytes;
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 /// The unit of writing: alignment of positions, lengths and buffers.
 pub const BLOCK: usize = 4096;
@@ -156,6 +161,8 @@ pub trait Disk: Clone + 'static {
     async fn sync_all(&self, dir: &Path) -> DiskResult<()>;
     /// Bytes that an unprivileged writer can still use on the file system of `path`.
     async fn free_space(&self, path: &Path) -> DiskResult<u64>;
+    /// The total time during which at least one write or sync of a file was in flight.
+    fn write_time(&self) -> Duration;
 }
 
 /// An open file. All methods take `&self`: wrap it in an `Rc` to share it.

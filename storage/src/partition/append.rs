@@ -314,9 +314,13 @@ impl<D: Disk> LogInner<D> {
             max_timestamp,
             appended_ms: now_ms.0,
         };
-        let large = match entry.kind {
-            EntryKind::Batch => self.place_large(state, entry, durability, bytes, next, &mut patch_once)?,
+        let bypass = match entry.kind {
+            EntryKind::Batch => self.choose_bypass(state, bytes.len(), durability),
             _ => None,
+        };
+        let large = match bypass {
+            Some(bypass) => self.place_large(state, entry, bypass, bytes, next, &mut patch_once)?,
+            None => None,
         };
         let added = match &large {
             Some(large) => large.added,
@@ -337,9 +341,10 @@ impl<D: Disk> LogInner<D> {
         shared.producers.note_added(state.producers.len() - producers_before);
         shared.note_sync_due(state.unsynced.due_ms(&state.config));
         shared.note_changed(self.index, state, added.commit);
-        match large {
-            Some(large) => self.begin_large(state, &tail, large),
-            None => self.prepare_for_large(state, bytes.len()),
+        match (large, bypass) {
+            (Some(large), _) => self.begin_large(state, &tail, large),
+            (None, Some(bypass)) => self.prepare_for_large(state, bypass),
+            (None, None) => {}
         }
         add(&shared.counters.appended_batches, 1);
         add(&shared.counters.appended_bytes, bytes.len() as u64);

@@ -9,13 +9,37 @@ use crate::{
     },
     types::Offset,
 };
+use bytes::Bytes;
 use std::collections::VecDeque;
+
+/// Why a batch goes straight to the segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bypass {
+    /// It is large enough for a write of its own.
+    Large,
+    /// Its log is busy: it shares a write with the log's other batches in its commit.
+    Grouped,
+}
+
+/// A batch that is not durable in the segment yet.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    last_offset: Offset,
+    /// The commit that waits for it.
+    commit: u64,
+    bypass: Bypass,
+}
+
+/// The end of the active segment: its base offset, its size, and how often the log's files have been exchanged.
+type SegmentEnd = (Offset, u64, u64);
 
 /// The large batches of one log that are on their way to the segment.
 #[derive(Debug, Default)]
 pub(crate) struct LargeBatches {
-    /// Those that are not safe yet, oldest first: the last offset, and the commit that waits for it.
-    pending: VecDeque<(Offset, u64)>,
+    /// Oldest first.
+    pending: VecDeque<Pending>,
+    /// The segment's last, partial block as it was written. The next write repeats it.
+    last_block: Option<(SegmentEnd, Bytes)>,
     /// The log's end, if a large batch is the last one.
     end: Option<LargeBatchEnd>,
     /// Somebody writes them, or soon will.
@@ -35,12 +59,12 @@ pub(crate) struct LargeBatchEnd {
 
 impl LargeBatches {
     /// A large batch was appended; its end is known if all of the block before it is.
-    pub fn appended(&mut self, batch: &TailBatch, end: Option<LargeBatchEnd>) {
+    pub fn appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
         assert!(
-            self.pending.back().is_none_or(|(last, _)| *last < batch.base_offset),
+            self.pending.back().is_none_or(|last| last.last_offset < batch.base_offset),
             "batches are in order"
         );
-        self.pending.push_back((batch.last_offset(), batch.commit));
+        self.pending.push_back(Pending { last_offset: batch.last_offset(), commit: batch.commit, bypass });
         self.end = end;
     }
 
@@ -57,8 +81,8 @@ impl LargeBatches {
     /// Everything below `written_end` is durable in segments. Answers the commits that need not wait any longer: one for each large batch.
     pub fn written_up_to(&mut self, written_end: Offset) -> Vec<u64> {
         let mut safe = Vec::new();
-        while let Some((_, commit)) = self.pending.pop_front_if(|(last, _)| *last < written_end) {
-            safe.push(commit);
+        while let Some(batch) = self.pending.pop_front_if(|batch| batch.last_offset < written_end) {
+            safe.push(batch.commit);
         }
         safe
     }
@@ -71,6 +95,11 @@ impl LargeBatches {
     /// The segment could not be made ready, and no commit waits for that.
     pub fn given_up(&mut self) {
         self.is_queued = false;
+    }
+
+    /// Whether nothing is being written or waited for.
+    pub fn is_idle(&self) -> bool {
+        !self.is_queued && self.pending.is_empty() && self.awaited.is_none()
     }
 
     /// The log ends elsewhere.
@@ -126,6 +155,27 @@ impl LogState {
         }
         let end = self.large_batches.as_ref()?.end.as_ref()?;
         (end.offset == self.log_end && end.position == planned.position).then_some(&end.block)
+    }
+
+    fn segment_end(&self) -> Option<SegmentEnd> {
+        self.segments.last().map(|active| (active.base_offset, active.size, self.swaps))
+    }
+
+    /// Keeps the active segment's last, partial block, which was just written.
+    pub fn keep_last_block(&mut self, block: Bytes) {
+        self.large_batches().last_block = self.segment_end().map(|end| (end, block));
+    }
+
+    /// The block that was kept, if the segment still ends with it.
+    pub fn last_block(&self) -> Option<Bytes> {
+        let (end, block) = self.large_batches.as_ref()?.last_block.as_ref()?;
+        (Some(*end) == self.segment_end()).then(|| block.clone())
+    }
+
+    /// The commit of the oldest pending batch, if that batch waits for others to share a write with.
+    pub fn grouping_commit(&self) -> Option<u64> {
+        let oldest = self.large_batches.as_ref()?.pending.front()?;
+        (oldest.bypass == Bypass::Grouped).then_some(oldest.commit)
     }
 
     /// Whether large batches wait for being written.

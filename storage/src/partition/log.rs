@@ -10,6 +10,7 @@ use crate::{
         segment::{self, SegmentMeta},
         state::{Availability, LogOffsets, LogState},
         transactions::OpenTransaction,
+        write::WriteMode,
     },
     store::{cache::LogIndex, config::PartitionSpec, segment_files::SegmentKey, shared::Shared},
     types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition},
@@ -34,8 +35,10 @@ pub(crate) struct LogInner<D: Disk> {
     pub index: LogIndex,
     pub shared: Rc<Shared<D>>,
     pub state: RefCell<LogState>,
-    /// Somebody writes to its segments: see `LogInner::writing`.
-    pub is_being_written: Cell<bool>,
+    /// Who writes to its segments: see `LogInner::writing`.
+    pub writer: Cell<Option<WriteMode>>,
+    /// How many wait for that to end.
+    pub waiting_writers: Cell<u32>,
     /// What recovery has found in the segments and has yet to see to.
     pub findings: RefCell<Option<Box<Findings>>>,
 }
@@ -63,7 +66,8 @@ impl<D: Disk> LogInner<D> {
             index,
             shared: shared.clone(),
             state: RefCell::new(state),
-            is_being_written: Cell::default(),
+            writer: Cell::default(),
+            waiting_writers: Cell::default(),
             findings: RefCell::default(),
         }
     }

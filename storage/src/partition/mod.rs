@@ -9,7 +9,7 @@
 //! | `read`, `read_cold` | whole batches from memory or from segment files |
 //! | `lookup` | records by timestamp |
 //! | `write` | from memory into segment files; opening the next segment |
-//! | `large_batch`, `write_large` | large batches, which go straight to the segment |
+//! | `large_batch`, `write_large`, `backlog` | batches that go straight to the segment: large ones, and those of a busy log |
 //! | `recycle` | segments that are written over the files of deleted ones |
 //! | `recover` | a partition's segments at a start |
 //! | `damage`, `damaged_files`, `recover_damage` | what is known to be damaged; the files that this leaves; damage found at a start |
@@ -33,6 +33,7 @@
 pub(crate) mod aborted;
 mod append;
 mod aside;
+pub(crate) mod backlog;
 pub mod cleaner;
 pub mod config;
 pub(crate) mod damage;

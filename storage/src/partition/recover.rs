@@ -36,7 +36,7 @@ pub(crate) struct Findings {
     unsynced: Vec<Offset>,
 }
 
-/// Smaller batches are never named in the journal without being held there. Bytes.
+/// The checksums of smaller batches are not compared with those that the journal names, which bounds the memory of a recovery. Bytes.
 const LARGE_FROM_BYTES: usize = 4096;
 
 /// Why a partition cannot be opened.
@@ -124,10 +124,10 @@ impl<D: Disk> LogInner<D> {
             }
         };
         let mut scanned_bytes = 0;
-        // Less than a block is the padding of the last write. Should it hold batches, the journal has them too: it only names what is larger.
-        let unscanned = (BLOCK as u64).min(self.shared.config.large_batch_bytes as u64);
+        // Less than a block is the padding of the last write, but may hold small batches. In format version 1 the journal has those too.
         // A later segment continues the log only behind all of this one.
-        let unscanned = if segments.is_empty() { unscanned } else { 1 };
+        let unscanned = if segments.is_empty() && !records_integrity { BLOCK as u64 } else { 1 };
+        let unscanned = unscanned.min(self.shared.config.large_batch_bytes as u64);
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= unscanned;
         if let Some(active) = from.filter(|active| !is_clean && has_more(active)) {
             let bytes = self.extend_from(active.size, limit(&active), true).await?.0;

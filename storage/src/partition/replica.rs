@@ -79,15 +79,21 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.shared.check_writable(uses_reserve || batches.iter().all(|batch| batch.is_control()))
     }
 
-    /// Up to where the log can be read at present: its end, but for what gathers in a commit that has yet to begin.
+    /// Up to where the log can be read at present: its end, but for what gathers in the buffer of a commit that has yet to begin.
     pub fn readable_end(&self) -> Offset {
         let state = self.inner.state.borrow();
         let frozen = self.inner.shared.frozen_commit.get();
-        match (state.tail.end_of_commit(frozen), state.tail.first_offset()) {
+        let end = match (state.tail.end_of_commit(frozen), state.tail.first_offset()) {
             (Some(end), _) => end,
             (None, Some(_)) => state.written_end,
             (None, None) => state.log_end,
+        };
+        if state.large_batches.is_none() {
+            return end;
         }
+        // Followers write these while the leader does.
+        let bypassing = state.tail.from(end).take_while(|batch| batch.has_own_buffer());
+        bypassing.last().map_or(end, |batch| batch.end_offset())
     }
 
     /// Whether what lies at `offset` is read from memory.

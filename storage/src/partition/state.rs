@@ -15,10 +15,11 @@ use crate::{
     partition::{
         aborted::Aborted,
         aside::Aside,
+        backlog::Backlog,
         config::LogConfig,
         damage::Damage,
         index::{IndexedBatch, SegmentIndex},
-        large_batch::{LargeBatchEnd, LargeBatches},
+        large_batch::{Bypass, LargeBatchEnd, LargeBatches},
         leader_epoch::LeaderEpochCache,
         producer_state::{BatchKind, EarlierProducers, ProducerBatch, ProducerEntry, ProducerStates},
         segment::SegmentMeta,
@@ -138,7 +139,8 @@ pub(crate) struct LogFields {
     /// It waits in the shard's list of logs to be flushed.
     pub is_dirty: bool,
     pub waiters: WakeList,
-    /// Large batches that go straight to the segment, if there have been any.
+    pub backlog: Backlog,
+    /// Batches that go straight to the segment, if there have been any lately.
     pub large_batches: Option<Box<LargeBatches>>,
     /// From here on every offset has a record, unless that is missing.
     pub gaps_below: Offset,
@@ -357,6 +359,7 @@ impl LogState {
         log.tail.push(batch.tail);
         log.log_end = batch.tail.end_offset();
         log.unwritten_bytes += u64::from(batch.tail.size);
+        log.backlog.bytes += u64::from(batch.tail.size);
         log.unsynced.note(batch.tail.commit);
         log.check();
     }
@@ -374,6 +377,10 @@ impl LogState {
         let log = &mut self.log;
         log.durable_end = log.durable_end.max(end);
         assert!(log.durable_end <= log.log_end, "nothing is durable that was not appended");
+        log.backlog.bytes = match log.durable_end == log.log_end {
+            true => 0,
+            false => log.tail.from(log.durable_end).map(|batch| u64::from(batch.size)).sum(),
+        };
         let committed_end = match log.high_watermark_mode {
             HighWatermarkMode::FollowsDurableEnd => log.durable_end,
             HighWatermarkMode::Replicated => log.committed_end,
@@ -467,10 +474,15 @@ impl LogState {
         self.log.large_batches.get_or_insert_default()
     }
 
-    /// A large batch was appended; `end` is where it ends in the segment, if that is known.
-    pub fn large_batch_appended(&mut self, batch: &TailBatch, end: Option<LargeBatchEnd>) {
+    /// Samples the backlog before a batch is appended. Returns whether the log is busy.
+    pub fn sample_backlog(&mut self, batch_bytes: usize, threshold: u64) -> bool {
+        self.log.backlog.sample(batch_bytes as u64, threshold)
+    }
+
+    /// A batch was appended that goes straight to the segment; `end` is where it ends there, if that is known.
+    pub fn large_batch_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
         assert_eq!(batch.end_offset(), self.log.log_end, "it was appended as any other");
-        self.large_batches().appended(batch, end);
+        self.large_batches().appended(batch, bypass, end);
     }
 }
 
@@ -532,6 +544,7 @@ impl LogState {
     /// All changes of the log are in synced segments and in the checkpoint.
     pub fn flushed(&mut self) {
         self.log.is_dirty = false;
+        self.log.large_batches.take_if(|large| large.is_idle());
     }
 
     /// The active segment has a file of its own now, which a backup does not share.

@@ -21,7 +21,9 @@ use protocol::records::BatchView;
 use std::rc::Rc;
 
 /// Size of one write, unless a single batch is larger, or less may be under way. Bytes.
-const WRITE_BYTES: usize = 512 << 10;
+pub(super) const WRITE_BYTES: usize = 512 << 10;
+/// The same for a durable write. Larger than a commit, so that a log catches up while its appends still go through the journal.
+const DURABLE_WRITE_BYTES: usize = 2 << 20;
 /// Smaller segments are not preallocated. Bytes.
 const PREALLOCATE_FROM_BYTES: u64 = 4 << 20;
 
@@ -40,7 +42,7 @@ pub(crate) enum Step {
 /// Who writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteMode {
-    /// The flusher: what is in the journal, synced at the end.
+    /// The flusher and other maintenance: what is in the journal, synced at the end.
     Flush,
     /// For large batches that commits wait for: durable write by write.
     Durable,
@@ -51,8 +53,20 @@ pub(crate) struct WritingGuard<'a, D: Disk>(&'a LogInner<D>);
 
 impl<D: Disk> Drop for WritingGuard<'_, D> {
     fn drop(&mut self) {
-        self.0.is_being_written.set(false);
+        self.0.writer.set(None);
         self.0.shared.written.notify_all();
+    }
+}
+
+/// Counts as waiting for a log's [`WritingGuard`] for as long as this lives.
+struct WaitingWriter<'a, D: Disk>(&'a LogInner<D>);
+
+impl<D: Disk> Drop for WaitingWriter<'_, D> {
+    fn drop(&mut self) {
+        self.0.waiting_writers.update(|count| count - 1);
+        if self.0.writer.get().is_none() {
+            self.0.shared.written.notify_all();
+        }
     }
 }
 
@@ -118,13 +132,27 @@ impl<D: Disk> LogInner<D> {
 
     /// Waits until nobody else writes to the log's segments, and is the one who does.
     pub(crate) async fn writing(&self) -> WritingGuard<'_, D> {
-        self.shared.written.wait_until(|| !self.is_being_written.get()).await;
+        self.waiting_writers.update(|count| count + 1);
+        let _waiting = WaitingWriter(self);
+        self.shared.written.wait_until(|| self.writer.get().is_none()).await;
         self.try_writing().expect("nobody writes")
+    }
+
+    /// The same for [`WriteMode::Durable`], after all who wait in [`writing`](Self::writing).
+    pub(super) async fn writing_after_others(&self) -> WritingGuard<'_, D> {
+        let is_free = || self.writer.get().is_none() && self.waiting_writers.get() == 0;
+        self.shared.written.wait_until(is_free).await;
+        self.writer.set(Some(WriteMode::Durable));
+        WritingGuard(self)
     }
 
     /// The same, if nobody writes at present.
     pub(crate) fn try_writing(&self) -> Option<WritingGuard<'_, D>> {
-        (!self.is_being_written.replace(true)).then_some(WritingGuard(self))
+        if self.writer.get().is_some() {
+            return None;
+        }
+        self.writer.set(Some(WriteMode::Flush));
+        Some(WritingGuard(self))
     }
 
     /// What is to be written next of commits up to `up_to`.
@@ -136,7 +164,7 @@ impl<D: Disk> LogInner<D> {
         }
         let write_bytes = match mode {
             WriteMode::Flush => WRITE_BYTES.min(self.shared.gates.limit_writes(self.shared.is_pressed())),
-            WriteMode::Durable => WRITE_BYTES,
+            WriteMode::Durable => DURABLE_WRITE_BYTES,
         };
         let cache = self.shared.cache.borrow();
         let mut batches = Vec::new();
@@ -235,8 +263,7 @@ impl<D: Disk> LogInner<D> {
         let _pass = self.pass(mode, len).await;
         let start = active.size - buffer.lead as u64;
         file.write_at(start, &buffer.data, len).await?;
-        let slice = buffer.data.slice(buffer.lead..end);
-        self.written(&[(*batch, slice)], start + len as u64, len);
+        self.written(&[(*batch, buffer.batch())], start + len as u64, len);
         Ok(Bytes::copy_from_slice(&buffer.data.slice(end - end % BLOCK..end)))
     }
 

@@ -6,57 +6,126 @@ use crate::{
     journal::{AddedEntry, CommitSeq, Durability, EntryHeader, EntryKind, Location, batch_summary},
     partition::{
         error::AppendError,
-        large_batch::LargeBatchEnd,
+        large_batch::{Bypass, LargeBatchEnd, Planned},
         log::LogInner,
         segment::{NextBatch, reserve_step},
         state::LogState,
         tail::{TailBatch, own_buffer},
-        write::{Step, WriteMode},
+        write::{Step, WRITE_BYTES, WriteMode},
     },
     store::{
         cache::LargeBatchBuffer,
         shared::{Switches, add},
     },
+    types::Offset,
 };
 
-/// A log is prepared for large batches when it has so many times the least size of one to be flushed: that must be worth a sync.
+/// A log is prepared for direct writes when it has so many times the least size of one to be flushed: that must be worth a sync.
 const PREPARE_FROM_BATCHES: u64 = 4;
 
 /// A large batch on its way, and what is known of its place.
 pub(super) struct PlacedLargeBatch {
     /// The commit that names it, and its place in memory.
     pub added: AddedEntry,
+    bypass: Bypass,
     end: Option<LargeBatchEnd>,
     buffer: LargeBatchBuffer,
 }
 
+/// The outcome of one step of a log's writer.
+enum Progress {
+    Written,
+    /// What precedes the next pending batch is in a commit that has yet to begin.
+    AwaitsCommit,
+    /// Nothing is pending, and the segment is ready for more.
+    Finished,
+}
+
 impl<D: Disk> LogInner<D> {
-    /// Gives a large batch its place in the log's segment, if it is one and that is possible now. `patch` gives the copy its offsets.
+    /// Whether a batch that is about to be appended should go straight to the segment.
+    pub(super) fn choose_bypass(
+        &self,
+        state: &mut LogState,
+        size: usize,
+        durability: Durability,
+    ) -> Option<Bypass> {
+        let shared = &self.shared;
+        let is_busy = state.sample_backlog(size, shared.config.busy_log_bytes);
+        // Compaction exchanges segments while nobody writes to the log.
+        if durability != Durability::Sync || state.config.cleanup_compact {
+            return None;
+        }
+        if size >= shared.config.large_batch_bytes {
+            return Some(Bypass::Large);
+        }
+        if !is_busy || state.has_gaps {
+            return None;
+        }
+        add(&shared.counters.busy_bytes, size as u64);
+        shared.is_bypassing_journal().then_some(Bypass::Grouped)
+    }
+
+    /// Gives a batch its place in the log's segment, if that is possible now. `patch` gives the copy its offsets.
     pub(super) fn place_large(
         &self,
         state: &LogState,
         header: &EntryHeader,
-        durability: Durability,
+        bypass: Bypass,
         batch: &[u8],
         next: NextBatch,
         patch: impl FnOnce(&mut [u8]),
     ) -> Result<Option<PlacedLargeBatch>, AppendError> {
         let shared = &self.shared;
-        if batch.len() < shared.config.large_batch_bytes || durability != Durability::Sync {
-            return Ok(None);
-        }
-        // Compaction exchanges segments while nobody writes to the log.
-        if state.config.cleanup_compact {
+        let fits_journal = batch.len() as u64 <= shared.journal.payload_bytes_max();
+        if fits_journal && self.would_stall_commit(state, bypass) {
             return Ok(None);
         }
         let Some(planned) = state.plan_large_batch(next, self.index.into()) else {
             return Ok(None);
         };
+        let (buffer, end) = match bypass {
+            Bypass::Large => self.lay_out(state, planned, header, batch, patch),
+            Bypass::Grouped => {
+                let mut data = shared.disk.alloc(batch.len());
+                data[..batch.len()].copy_from_slice(batch);
+                patch(&mut data[..batch.len()]);
+                (LargeBatchBuffer { data: data.freeze(), lead: 0, bytes: batch.len(), position: None }, None)
+            }
+        };
+        if let Some(last) = state.tail.last().filter(|last| !last.has_own_buffer()) {
+            // Its bytes can be written only when its commit has begun to be, so that must not be the one that waits for this batch.
+            shared.journal.seal_through(CommitSeq(last.commit));
+        }
+        let summary = batch_summary(&buffer.batch());
+        let entry = EntryHeader { kind: EntryKind::BatchInSegment, ..*header };
+        let commit = shared.journal.add_entry(&entry, Durability::Sync, &[&summary], |_| {})?.commit;
+        shared.journal.hold(commit);
+        let number = shared.cache.borrow().large_batches_of(commit.0);
+        let location = Location { start: own_buffer(number), len: batch.len() as u32 };
+        Ok(Some(PlacedLargeBatch { added: AddedEntry { commit, location }, bypass, end, buffer }))
+    }
 
+    /// Whether a commit would have to wait for more than the batch's own write, and hold up all logs of the shard.
+    fn would_stall_commit(&self, state: &LogState, bypass: Bypass) -> bool {
+        let journaled_bytes = state.unwritten_bytes.saturating_sub(state.backlog.bytes);
+        !state.has_pending_large_batch()
+            && (self.writer.get() == Some(WriteMode::Flush)
+                || bypass == Bypass::Grouped && journaled_bytes > WRITE_BYTES as u64)
+    }
+
+    /// Copies a large batch into a buffer that can be written to its planned place as it is. Also returns where the batch ends, if that is known.
+    fn lay_out(
+        &self,
+        state: &LogState,
+        planned: Planned,
+        header: &EntryHeader,
+        batch: &[u8],
+        patch: impl FnOnce(&mut [u8]),
+    ) -> (LargeBatchBuffer, Option<LargeBatchEnd>) {
         let before = state.block_before(planned);
         let lead = planned.lead();
         let end = lead + batch.len();
-        let mut buffer = shared.disk.alloc(end);
+        let mut buffer = self.shared.disk.alloc(end);
         match before {
             Some(block) => buffer[..lead].copy_from_slice(block),
             None => buffer[..lead].fill(0),
@@ -66,18 +135,6 @@ impl<D: Disk> LogInner<D> {
         buffer[end..block_align(end)].fill(0);
         let buffer = buffer.freeze();
 
-        if let Some(last) = state.tail.last().filter(|last| !last.has_own_buffer()) {
-            // Its bytes can be written only when its commit has begun to be, so that must not be the one that waits for this batch.
-            shared.journal.seal_through(CommitSeq(last.commit));
-        }
-        let summary = batch_summary(&buffer.slice(lead..end));
-        let entry = EntryHeader { kind: EntryKind::BatchInSegment, ..*header };
-        let commit = shared.journal.add_entry(&entry, durability, &[&summary], |_| {})?.commit;
-        shared.journal.hold(commit);
-        let number = shared.cache.borrow().large_batches_of(commit.0);
-        let location = Location { start: own_buffer(number), len: batch.len() as u32 };
-        let added = AddedEntry { commit, location };
-
         let last_block = end - end % BLOCK;
         let is_end_known = before.is_some() || last_block >= lead;
         let end = is_end_known.then(|| LargeBatchEnd {
@@ -86,24 +143,24 @@ impl<D: Disk> LogInner<D> {
             block: buffer.slice(last_block..end).to_vec(),
         });
         let position = before.is_some().then_some(planned.position);
-        let buffer = LargeBatchBuffer { data: buffer, lead, bytes: batch.len(), position };
-        Ok(Some(PlacedLargeBatch { added, end, buffer }))
+        (LargeBatchBuffer { data: buffer, lead, bytes: batch.len(), position }, end)
     }
 
     /// A large batch was appended to the log: keeps its bytes for readers, and has it written.
     pub(super) fn begin_large(&self, state: &mut LogState, tail: &TailBatch, placed: PlacedLargeBatch) {
-        state.large_batch_appended(tail, placed.end);
+        state.large_batch_appended(tail, placed.bypass, placed.end);
         self.shared.cache.borrow_mut().put_large_batch(tail.commit, placed.buffer);
         add(&self.shared.counters.direct_bytes, tail.size.into());
         self.queue_large_writes(state);
     }
 
-    /// A large batch had to go into the journal: has the log prepared for the next one, if enough has gathered.
-    pub(super) fn prepare_for_large(&self, state: &mut LogState, size: usize) {
-        let from = self.shared.config.large_batch_bytes;
-        let is_worth_it =
-            size >= from && state.unwritten_bytes >= (from as u64).saturating_mul(PREPARE_FROM_BATCHES);
-        if is_worth_it && !state.config.cleanup_compact {
+    /// A batch had to go into the journal after all: has the log prepared for the next one, if enough has gathered.
+    pub(super) fn prepare_for_large(&self, state: &mut LogState, bypass: Bypass) {
+        let write_bytes = match bypass {
+            Bypass::Large => self.shared.config.large_batch_bytes as u64,
+            Bypass::Grouped => self.shared.config.busy_log_bytes,
+        };
+        if state.unwritten_bytes >= write_bytes.saturating_mul(PREPARE_FROM_BATCHES) {
             self.queue_large_writes(state);
         }
     }
@@ -135,63 +192,70 @@ impl<D: Disk> LogInner<D> {
     /// large batch finds the segment ready for it.
     pub(crate) async fn write_large_batches(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
-        let mut writing = self.writing().await;
         let prepare_to = self.state.borrow().log_end;
-        let mut last_block = None;
         loop {
-            let (is_waited_for, is_prepared, awaits_segment) = {
-                let state = self.state.borrow();
-                let awaits_segment = state.awaits_segment(self.index.into());
-                (state.has_pending_large_batch(), state.written_end >= prepare_to, awaits_segment)
-            };
-            if !is_waited_for && !awaits_segment && (is_prepared || !self.has_step()) {
-                self.reserve_ahead().await?;
-                let mut state = self.state.borrow_mut();
-                if !state.has_pending_large_batch() {
-                    state.large_batches().segment_prepared();
-                    return Ok(());
-                }
-                continue;
+            let grouping_commit = self.state.borrow().grouping_commit();
+            if let Some(commit) = grouping_commit
+                && shared.journal.durable(CommitSeq(commit - 1)).await.is_err()
+            {
+                // The journal reports its own failure.
+                return Ok(());
             }
-            let done = match self.next_step(WriteMode::Durable, u64::MAX) {
-                Step::Nothing if awaits_segment => self.roll().await.map(|()| None),
-                // What is before the next large batch is in a commit that has yet to begin.
-                Step::Nothing => {
+            match self.write_next(prepare_to).await {
+                Ok(Progress::Written) => {}
+                Ok(Progress::Finished) => return Ok(()),
+                Ok(Progress::AwaitsCommit) => {
                     let failed = || shared.switches.failed.borrow().is_some();
                     shared.frozen.wait_until(|| self.has_step() || failed()).await;
                     if failed() {
                         return Ok(());
                     }
-                    continue;
                 }
-                Step::Roll => self.roll().await.map(|()| None),
-                Step::Write(batches) => self.write(WriteMode::Durable, &batches, last_block).await.map(Some),
-                Step::Whole(batch, buffer) => {
-                    self.write_whole(WriteMode::Durable, &batch, &buffer).await.map(Some)
-                }
-            };
-            last_block = match done {
-                Ok(block) => block,
                 Err(error) if error.is_out_of_space() => {
-                    // Retention, which may free some, writes to the log, too.
-                    drop(writing);
                     if !self.waits_for_space(error).await? {
                         return Ok(());
                     }
-                    writing = self.writing().await;
-                    None
                 }
                 Err(error) => return Err(error),
-            };
-            let safe = {
-                let mut state = self.state.borrow_mut();
-                let written_end = state.written_end;
-                state.large_batches().written_up_to(written_end)
-            };
-            for commit in safe {
-                shared.journal.let_go(CommitSeq(commit));
             }
         }
+    }
+
+    /// One write or roll. Others get the log in between: under constant load, the flusher and retention would otherwise wait for ever.
+    async fn write_next(&self, prepare_to: Offset) -> Result<Progress, StorageError> {
+        let _writing = self.writing_after_others().await;
+        let _permit = self.shared.large_batches.writers.enter(1).await;
+        let (is_waited_for, is_prepared, awaits_segment, last_block) = {
+            let state = self.state.borrow();
+            let awaits_segment = state.awaits_segment(self.index.into());
+            let is_prepared = state.written_end >= prepare_to;
+            (state.has_pending_large_batch(), is_prepared, awaits_segment, state.last_block())
+        };
+        if !is_waited_for && !awaits_segment && (is_prepared || !self.has_step()) {
+            self.reserve_ahead().await?;
+            let mut state = self.state.borrow_mut();
+            if state.has_pending_large_batch() {
+                return Ok(Progress::Written);
+            }
+            state.large_batches().segment_prepared();
+            return Ok(Progress::Finished);
+        }
+        let last_block = match self.next_step(WriteMode::Durable, u64::MAX) {
+            Step::Nothing if !awaits_segment => return Ok(Progress::AwaitsCommit),
+            Step::Nothing | Step::Roll => return self.roll().await.map(|()| Progress::Written),
+            Step::Write(batches) => self.write(WriteMode::Durable, &batches, last_block).await?,
+            Step::Whole(batch, buffer) => self.write_whole(WriteMode::Durable, &batch, &buffer).await?,
+        };
+        let safe = {
+            let mut state = self.state.borrow_mut();
+            state.keep_last_block(last_block);
+            let written_end = state.written_end;
+            state.large_batches().written_up_to(written_end)
+        };
+        for commit in safe {
+            self.shared.journal.let_go(CommitSeq(commit));
+        }
+        self.reserve_ahead().await.map(|()| Progress::Written)
     }
 
     /// A write has found no space: waits until it may be tried again. Says no if nobody waits for it, or if the store has failed.

@@ -38,6 +38,13 @@ pub struct LargeBatchBuffer {
     pub position: Option<u64>,
 }
 
+impl LargeBatchBuffer {
+    /// The batch itself.
+    pub fn batch(&self) -> Bytes {
+        self.data.slice(self.lead..self.lead + self.bytes)
+    }
+}
+
 /// A log that lost cached batches: everything of commits up to `up_to` is gone from memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Evicted {
@@ -109,8 +116,7 @@ impl CommitCache {
     /// Part of commit `seq`, if it is frozen and still in memory; or a large batch.
     pub fn slice(&self, seq: u64, at: u32, len: u32) -> Option<Bytes> {
         if own_buffer_number(at).is_some() {
-            let large = self.large_batch(seq, at)?;
-            return Some(large.data.slice(large.lead..large.lead + large.bytes));
+            return self.large_batch(seq, at).map(LargeBatchBuffer::batch);
         }
         let data = self.commits[self.find(seq)?].data.as_ref()?;
         Some(data.slice(at as usize..at as usize + len as usize))

@@ -5,6 +5,7 @@ use crate::{
     data_dir::FormatVersion,
     journal::{Durability, JournalConfig},
     partition::config::LogConfig,
+    store::JournalBypass,
     types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
 };
 use std::{path::PathBuf, rc::Rc};
@@ -61,6 +62,10 @@ pub struct StoreConfig {
     pub low_space_bytes: u64,
     /// Batches from this size on are written once, straight to their segment, and only named in the journal. Bytes.
     pub large_batch_bytes: usize,
+    /// A log is busy while this much of it waits for the disk on average. Bytes.
+    pub busy_log_bytes: u64,
+    /// When the smaller batches of busy logs are written like large ones. Needs format version 2.
+    pub journal_bypass: JournalBypass,
     /// A log keeps as many files of deleted segments, to write them again, as it has filled segments within this time. Milliseconds.
     pub recycle_ms: i64,
     /// Smaller files are not worth that. Bytes.
@@ -104,6 +109,8 @@ impl StoreConfig {
             cache_bytes: 256 << 20,
             low_space_bytes: 1 << 30,
             large_batch_bytes: 256 << 10,
+            busy_log_bytes: 24 << 10,
+            journal_bypass: JournalBypass::Auto,
             recycle_ms: 300_000,
             recycle_from_bytes: 16 << 20,
             sync_together_from: 64,
@@ -210,8 +217,10 @@ pub struct StoreStats {
     pub flushed_bytes: u64,
     /// Bytes that went to the disk for that: whole blocks, a segment's last one each time that it is written.
     pub segment_written_bytes: u64,
-    /// Bytes of large batches that went straight to segments, and not through the journal.
+    /// Bytes of batches that went straight to segments, and not through the journal.
     pub direct_bytes: u64,
+    /// Whether the small batches of busy logs do so at present.
+    pub is_bypassing_journal: bool,
     /// Segments that were begun in the file of a deleted one.
     pub recycled_segments: u64,
     /// Bytes of commits written to the journal, in whole blocks.

@@ -12,6 +12,9 @@
 //! Where that cannot be done at once (no segment yet, one that is to be closed, no space reserved in it) the batch goes into the journal as any other, and
 //! the log is prepared for the next one. A batch that no journal file can hold is refused instead, and the log is prepared for that very one, which has to come again. Where the disk is full while a commit waits, it goes on waiting until there is space. Nothing but speed depends on the planned place: if it turns out to be another one the bytes are copied there.
 //!
+//! Under load, the small batches of a [busy](crate::partition::backlog) log take the same path if the shard has [chosen](super::bypass) so. They wait until the
+//! previous commit is durable, and are then copied into one write per log: group commit for segments.
+//!
 //! Batches of compacted topics always go through the journal, and so do all batches with [`Durability::Write`](crate::journal::Durability::Write).
 //!
 //! The limit is the file system. A new segment is new space: its blocks are reserved, but with each sync the file system
@@ -24,7 +27,7 @@
 use crate::{
     disk::Disk,
     error::StorageError,
-    store::{cache::LogIndex, shared::Shared},
+    store::{StoreConfig, cache::LogIndex, shared::Shared},
     wake::{ByteGate, Notify},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -39,6 +42,9 @@ use std::{
 /// Bytes of durable writes under way at once.
 const DURABLE_BYTES_IN_FLIGHT: usize = 8 << 20;
 
+/// Logs that are written at once.
+const WRITERS_MAX: usize = 64;
+
 /// Logs that somebody has to write for.
 #[derive(Debug)]
 pub(crate) struct LargeBatchQueue {
@@ -48,20 +54,21 @@ pub(crate) struct LargeBatchQueue {
     pub awaiting_space: Cell<usize>,
     /// Bounds what is under way at once.
     pub gate: ByteGate,
+    /// Bounds the logs that are written at once, and so their open files.
+    pub writers: ByteGate,
 }
 
-impl Default for LargeBatchQueue {
-    fn default() -> Self {
+impl LargeBatchQueue {
+    pub fn new(config: &StoreConfig) -> Self {
         Self {
             logs: RefCell::default(),
             wanted: Notify::default(),
             awaiting_space: Cell::default(),
             gate: ByteGate::new(DURABLE_BYTES_IN_FLIGHT),
+            writers: ByteGate::new(config.logs_at_once(WRITERS_MAX)),
         }
     }
-}
 
-impl LargeBatchQueue {
     /// Has the large batches of a log written.
     pub fn push(&self, log: LogIndex) {
         self.logs.borrow_mut().push(log);

@@ -10,7 +10,7 @@
 //! | `segment_files` | open segment files and loaded indexes |
 //! | `read_ahead` | what readers of cold data will want next |
 //! | `flusher`, `together` | rounds of flushing; many logs synced with the file system as a whole |
-//! | `large_batches` | large batches, written straight to segments |
+//! | `large_batches`, `bypass` | batches that are written straight to segments; whether those of busy logs are |
 //! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
 //! | `recovery`, `journal_summary` | from checkpoints, segments and journal to logs that can be served |
 //! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
@@ -23,6 +23,7 @@
 //! | `layout` | generations of shards |
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted ones |
 
+mod bypass;
 pub mod cache;
 pub(crate) mod checkpoint;
 mod checkpoint_log;
@@ -49,6 +50,7 @@ mod strays;
 mod together;
 mod unstable;
 
+pub use bypass::JournalBypass;
 pub use config::{
     CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };

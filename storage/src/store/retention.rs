@@ -140,7 +140,10 @@ impl<D: Disk> ShardStore<D> {
             if log.retention(now_ms) != RetentionDecision::DeleteFirst(reason) {
                 return Ok(false);
             }
-            log.roll().await?;
+            // Their writer may also have closed the segment meanwhile.
+            if log.state.borrow().segments.len() == 1 {
+                log.roll().await?;
+            }
         }
         let commit = {
             let mut state = log.state.borrow_mut();

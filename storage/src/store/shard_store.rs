@@ -365,6 +365,7 @@ impl<D: Disk> ShardStore<D> {
         self.shared.now_ms.set(now_ms);
         self.shared.proven_ms.set(proven_ms);
         self.shared.gates.tick(self.shared.is_pressed());
+        self.shared.bypass.borrow_mut().tick(self.shared.write_counters());
         self.shared.read_ahead.borrow_mut().expire(now_ms);
         self.check_space().await?;
         self.shared.journal.retry_upkeep();
@@ -519,6 +520,7 @@ impl<D: Disk> ShardStore<D> {
             flushed_bytes: counters.flushed_bytes.get(),
             segment_written_bytes: counters.segment_written_bytes.get(),
             direct_bytes: counters.direct_bytes.get(),
+            is_bypassing_journal: shared.is_bypassing_journal(),
             journal_written_bytes: shared.journal.written_bytes(),
             recycled_segments: counters.recycled_segments.get(),
             segment_syncs: counters.segment_syncs.get(),

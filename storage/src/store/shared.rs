@@ -8,6 +8,7 @@ use crate::{
     journal::{CommitSeq, Journal, Pressure},
     partition::{log::LogInner, state::LogState},
     store::{
+        bypass::{BypassChoice, WriteCounters},
         cache::{CommitCache, LogIndex},
         config::{CommitEvent, StoreConfig},
         disk_gates::DiskGates,
@@ -32,6 +33,9 @@ use std::{
 /// Besides what waits in the journals, so much stays free of the space that `low_space_bytes` reserves, if that is enough: for indexes, checkpoints, metadata.
 const RESERVE_SPARE_BYTES: u64 = 64 << 20;
 
+/// A shard is under load if its busy logs append this multiple of `busy_log_bytes` per second.
+const LOAD_FACTOR: u64 = 128;
+
 /// Counters since the store was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -41,7 +45,9 @@ pub(crate) struct Counters {
     pub flushed_bytes: Cell<u64>,
     /// In whole blocks, the last one of a segment each time that it is written.
     pub segment_written_bytes: Cell<u64>,
-    /// Of large batches that went straight to segments.
+    /// Of small batches that could bypass the journal because their log was busy.
+    pub busy_bytes: Cell<u64>,
+    /// Of batches that went straight to segments.
     pub direct_bytes: Cell<u64>,
     pub recycled_segments: Cell<u64>,
     pub segment_syncs: Cell<u64>,
@@ -142,6 +148,7 @@ pub(crate) struct Shared<D: Disk> {
     pub commit_observer: RefCell<Option<CommitObserver>>,
     /// Large batches that go straight to segments.
     pub large_batches: LargeBatchQueue,
+    pub bypass: RefCell<BypassChoice>,
     /// Wakes who waits for a commit to begin: its bytes can be read then.
     pub frozen: Notify,
     /// Wakes those who wait until nobody writes to a log's segments.
@@ -156,6 +163,11 @@ impl<D: Disk> Shared<D> {
         Rc::new(Self {
             files: FileCache::new(config.max_open_files, config.index_cache_bytes),
             read_ahead: RefCell::new(ReadAhead::new(config.read_ahead_bytes)),
+            bypass: RefCell::new(BypassChoice::new(
+                config.journal_bypass,
+                config.busy_log_bytes.saturating_mul(LOAD_FACTOR),
+            )),
+            large_batches: LargeBatchQueue::new(&config),
             spares: RefCell::default(),
             pieces_wanted: RefCell::default(),
             piece_wanted: Notify::default(),
@@ -190,7 +202,6 @@ impl<D: Disk> Shared<D> {
             maintenance: futures::lock::Mutex::new(()),
             throttle,
             commit_observer: RefCell::default(),
-            large_batches: LargeBatchQueue::default(),
             frozen: Notify::default(),
             written: Notify::default(),
             moved: RefCell::default(),
@@ -324,6 +335,21 @@ impl<D: Disk> Shared<D> {
         add(&self.counters.segment_written_bytes, written_bytes as u64);
         self.throttle.note_flushed(bytes, self.room_used());
         self.room.notify_all();
+    }
+
+    /// Whether the small batches of busy logs go straight to segments at present.
+    pub fn is_bypassing_journal(&self) -> bool {
+        // The recovery of older releases can overlook a batch that is smaller than a block.
+        self.format_version.get() >= FormatVersion::V2 && self.bypass.borrow().is_active()
+    }
+
+    pub fn write_counters(&self) -> WriteCounters {
+        WriteCounters {
+            write_time: self.disk.write_time(),
+            appended_bytes: self.counters.appended_bytes.get(),
+            busy_bytes: self.counters.busy_bytes.get(),
+            flushed_bytes: self.counters.flushed_bytes.get(),
+        }
     }
 
     /// Whether the flusher should run although nobody is waiting for room yet.

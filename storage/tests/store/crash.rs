@@ -7,6 +7,7 @@ use storage::clock::ProvenWallClockMs;
 use storage::{
     AppendError, Offset, PartitionLog, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::Survival},
+    store::JournalBypass,
 };
 
 const PARTITIONS: i32 = 3;
@@ -301,12 +302,40 @@ fn random_lives_lose_no_large_batch() {
     }
 }
 
+/// Logs become busy and quiet again all the time, and some batches are large.
+fn bypass_config() -> StoreConfig {
+    let journal_bypass = JournalBypass::Always;
+    StoreConfig { journal_bypass, busy_log_bytes: 1300, large_batch_bytes: 6000, ..together_config() }
+}
+
+#[test]
+fn no_batch_of_a_busy_log_is_lost_wherever_the_power_fails() {
+    let specs = specs();
+    let mut run = Run::open(&SimDisk::new(1), bypass_config(), specs.clone()).unwrap();
+    work(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
+    let stats = run.store.stats();
+    assert!((15..85).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
+
+    for at in 1..=lives_with(bypass_config, 1, |_| None, 1, Survival::AnySubset) {
+        lives_with(bypass_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    }
+}
+
+#[test]
+fn random_lives_lose_no_batch_of_a_busy_log() {
+    for seed in 400..460 {
+        let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
+        let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
+        lives_with(bypass_config, seed, crash_at, 6, survival);
+    }
+}
+
 #[test]
 fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
     let specs = specs();
     let mut recycled = 0;
-    for seed in 0..45 {
-        let config = [direct_config, mixed_config, together_config][seed as usize % 3]();
+    for seed in 0..60 {
+        let config = [direct_config, mixed_config, together_config, bypass_config][seed as usize % 4]();
         let config = StoreConfig { recycle_from_bytes: 0, ..config };
         let (mut disk, mut random) = (SimDisk::new(seed), Random(seed));
         let mut models = vec![Model::default(); PARTITIONS as usize];

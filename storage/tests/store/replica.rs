@@ -508,9 +508,15 @@ fn direct() -> StoreConfig {
     StoreConfig { large_batch_bytes: 300, ..small_store_config(0, 1) }
 }
 
+/// The same because their log is busy.
+fn bypassing() -> StoreConfig {
+    let journal_bypass = storage::store::JournalBypass::Always;
+    StoreConfig { journal_bypass, busy_log_bytes: 400, ..small_store_config(0, 1) }
+}
+
 #[test]
 fn no_cut_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
-    for config in [journal_only, direct] {
+    for config in [journal_only, direct, bypassing] {
         let operations = lives(config, 2, |_| None, 1, Survival::AnySubset);
         assert!(operations > 100, "{operations}");
         for at in 1..=operations {
@@ -521,7 +527,7 @@ fn no_cut_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
 
 #[test]
 fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
-    for config in [journal_only, direct] {
+    for config in [journal_only, direct, bypassing] {
         for at in (1..120).step_by(4) {
             lives(config, 7, |life| if life == 0 { Some(500) } else { Some(at) }, 3, Survival::AnySubset);
         }
@@ -530,8 +536,8 @@ fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
 
 #[test]
 fn random_lives_of_a_follower_lose_nothing_and_bring_nothing_back() {
-    for seed in 300..336 {
-        let config = [journal_only, direct][seed as usize / 3 % 2];
+    for seed in 300..354 {
+        let config = [journal_only, direct, bypassing][seed as usize / 3 % 3];
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 900);
         lives(config, seed, crash_at, 6, survival);

@@ -51,6 +51,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "classic assignments",
         "offsets committed by owners",
         "reads from disk",
+        "journal bypasses seen",
         "jumps of wall clocks",
         "aborted transactions told",
         "compactions",

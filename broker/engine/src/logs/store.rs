@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_config::identity::Identity;
-use broker_config::{Config, Durability};
+use broker_config::{Config, Durability, JournalBypass};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use storage::disk::DirectDisk;
@@ -105,6 +105,11 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.durability = match config.durability {
         Durability::Sync => JournalDurability::Sync,
         Durability::Write => JournalDurability::Write,
+    };
+    store.journal_bypass = match config.journal_bypass {
+        JournalBypass::Auto => storage::store::JournalBypass::Auto,
+        JournalBypass::Always => storage::store::JournalBypass::Always,
+        JournalBypass::Off => storage::store::JournalBypass::Off,
     };
     store.max_open_files = shard.info().shard_open_segments;
     store.cache_bytes = usize::try_from(shard.info().shard_cache_bytes()).unwrap_or(usize::MAX);

@@ -39,6 +39,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "Fraction of the journal's maximum size that holds data not yet flushed to segments.",
             stats.journal_used_ratio,
         ),
+        (
+            "journal_bypass",
+            "1 while busy partitions write small batches directly to segments.",
+            f64::from(stats.is_bypassing_journal),
+        ),
         ("appends_waiting", "Appends waiting for the flusher.", appends_waiting as f64),
         (
             "disk_low_space",
@@ -92,7 +97,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         ("flushed_bytes", "Bytes written to segments.", stats.flushed_bytes),
         (
             "direct_bytes",
-            "Bytes of large batches written directly to segments, bypassing the journal.",
+            "Bytes of batches written directly to segments, bypassing the journal.",
             stats.direct_bytes,
         ),
         ("recycled_segments", "Segments that reused the file of a deleted segment.", stats.recycled_segments),

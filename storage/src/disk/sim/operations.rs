@@ -235,6 +235,10 @@ impl Disk for SimDisk {
         Ok(())
     }
 
+    fn write_time(&self) -> std::time::Duration {
+        std::time::Duration::from_micros(self.operations())
+    }
+
     async fn free_space(&self, path: &Path) -> DiskResult<u64> {
         self.delay(SimOp::Meta).await;
         let state = self.state.borrow();

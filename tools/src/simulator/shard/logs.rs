@@ -9,6 +9,7 @@ use coord::group::Now;
 use coord::types::BrokerId;
 use storage::disk::SimDisk;
 use storage::disk::sim::{SimOp, Survival};
+use storage::store::JournalBypass;
 use storage::{LogConfig, Offset, PartitionLog, StoreConfig, TopicIdPartition};
 use uuid::Uuid;
 
@@ -106,8 +107,16 @@ impl Logs {
             planted: settings.planted,
             traces: settings.traces,
         };
+        let disk_seed = random.bits();
+        if disk_seed.is_multiple_of(2) {
+            // Logs switch between the journal and direct writes, by their own load and by the shard's.
+            config.busy_log_bytes = [64, 256][(disk_seed >> 1) as usize % 2];
+            config.journal_bypass =
+                [JournalBypass::Always, JournalBypass::Auto][(disk_seed >> 2) as usize % 2];
+            config.large_batch_bytes = [600, 256 << 10][(disk_seed >> 3) as usize % 2];
+        }
         Logs {
-            disk: SimDisk::new(random.bits()),
+            disk: SimDisk::new(disk_seed),
             metadata: MetadataStorage::new(random.bits()),
             controller_config: controller_config(me, settings, profile.rebalances),
             config,

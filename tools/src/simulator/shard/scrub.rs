@@ -17,9 +17,12 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     if shard.read_identity().is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs)) {
         return;
     }
-    let damages = shard.disks.damages.get();
+    let (damages, stats) = (shard.disks.damages.get(), shard.store().stats());
+    if stats.is_bypassing_journal && stats.direct_bytes > 0 {
+        shard.events.push(Event::Count("journal bypasses seen"));
+    }
     // A repair may have hidden false damage since the last time.
-    let repaired = (damages == 0).then(|| shard.store().stats().repaired_segments);
+    let repaired = (damages == 0).then_some(stats.repaired_segments);
     if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
         shard.tell(Event::Broken(None, "a log was taken for damaged".to_owned()));
     }
