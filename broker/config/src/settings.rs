@@ -123,6 +123,8 @@ settings! {
     /// CPU cores to run on, with one shard per core, such as "0-7" or "0,2,4". "all" uses every core available to
     /// the process, limited by the cgroup CPU quota and by `memory`.
     cores: Cores = Cores::All;
+    /// Number of shards, which are assigned to `cores` in turn. Empty: one per core, which is the fastest.
+    shards: Option<u32> = None;
     /// Memory for caches, buffers and in-flight requests, divided evenly among the cores. Empty: half of the
     /// machine's memory or of the cgroup memory limit.
     memory: Option<ByteSize> = None;

@@ -1,6 +1,6 @@
 //! What a configuration comes to on this machine: shards, memory, open files. What cannot work is told here, before anything is touched.
 
-use broker_config::{Config, Cores};
+use broker_config::{CORES_MAX, Config, Cores};
 use broker_engine::node::{Error, SHARD_CACHE_BYTES_MIN};
 use broker_runtime::cgroup::GroupLimits;
 use broker_runtime::descriptors::{Descriptors, Needs};
@@ -45,21 +45,23 @@ impl Plan {
             .map_or_else(|| memory::available_to_process(&groups) / MEMORY_SHARE, |memory| memory.0);
         let allowed =
             cores::allowed().map_err(|error| Error::system("cannot read the CPU affinity mask", error))?;
-        let shards = match config.cores {
-            Cores::All => Shards::by_default(allowed, groups.cpus, total / needed),
-            Cores::List(_) => {
+        let shards = match (&config.cores, config.shards.map(|count| count as usize)) {
+            (Cores::All, None) => Shards::by_default(allowed, groups.cpus, total / needed),
+            (Cores::All, Some(count)) => Shards::on(&allowed, count, count >= allowed.len())?,
+            (Cores::List(_), count) => {
                 let cores = chosen(&config.cores, &allowed, cores::on_machine());
                 let cores = cores.map_err(Error::Unsuitable)?;
-                if let Some(quota) = groups.cpus.filter(|cpus| *cpus < cores.len() as f64) {
-                    broker_log::warn!(
-                        shards = cores.len(),
-                        quota,
-                        "the number of shards exceeds the cgroup CPU quota, so shards will be throttled"
-                    );
-                }
-                Shards { cores, are_pinned: true }
+                Shards::on(&cores, count.unwrap_or(cores.len()), true)?
             }
         };
+        let is_explicit = config.cores != Cores::All || config.shards.is_some();
+        if let Some(quota) = groups.cpus.filter(|cpus| is_explicit && *cpus < shards.cores.len() as f64) {
+            broker_log::warn!(
+                shards = shards.cores.len(),
+                quota,
+                "the number of shards exceeds the cgroup CPU quota, so shards will be throttled"
+            );
+        }
         let count = shards.cores.len() as u64;
         let shard_memory_bytes = total / count;
         if shard_memory_bytes < needed {
@@ -96,6 +98,14 @@ fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
 }
 
 impl Shards {
+    /// Assigns `count` shards to `cores` in turn.
+    fn on(cores: &[usize], count: usize, are_pinned: bool) -> Result<Shards, Error> {
+        if !(1..=CORES_MAX).contains(&count) {
+            return Err(Error::Unsuitable(format!("shards must be from 1 to {CORES_MAX}, got {count}")));
+        }
+        Ok(Shards { cores: cores.iter().copied().cycle().take(count).collect(), are_pinned })
+    }
+
     /// One shard for each core that the process may use, unless the quota of processor time or the memory is for fewer. A shard that is held up because the
     /// quota is used up holds up all of its partitions, so a part of a core is no shard.
     fn by_default(allowed: Vec<usize>, cpus: Option<f64>, enough_memory_for: u64) -> Shards {
@@ -133,6 +143,16 @@ mod tests {
         assert_eq!(shards(Some(8.0), 1000), (8, false));
         assert_eq!(shards(None, 4), (4, false));
         assert_eq!(shards(Some(8.0), 0), (1, false));
+    }
+
+    #[test]
+    fn an_explicit_number_of_shards_takes_the_cores_in_turn() {
+        let with = |count| Shards::on(&[2, 5], count, true);
+        assert_eq!(with(5).unwrap().cores, [2, 5, 2, 5, 2]);
+        assert_eq!(with(1).unwrap().cores, [2]);
+        for count in [0, CORES_MAX + 1] {
+            assert!(with(count).unwrap_err().to_string().contains("shards must be from 1 to 1024"));
+        }
     }
 
     #[test]

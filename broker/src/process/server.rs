@@ -619,12 +619,20 @@ fn summary(info: &BrokerInfo) -> String {
         clients = clients.collect::<String>(),
         admin = info.admin_address,
         data = data_dir.display(),
-        cores = match info.cores_are_fixed {
-            true => format!("{} (one shard per core)", Cores::List(info.cores.clone())),
-            false => format!("{} (one shard per core, not pinned)", info.shards()),
-        },
+        cores = describe_cores(info),
         memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
     )
+}
+
+fn describe_cores(info: &BrokerInfo) -> String {
+    if !info.cores_are_fixed {
+        return format!("{} (one shard per core, not pinned)", info.shards());
+    }
+    let repeated = info.cores.iter().skip(1).position(|core| *core == info.cores[0]);
+    match repeated {
+        None => format!("{} (one shard per core)", Cores::List(info.cores.clone())),
+        Some(last) => format!("{} ({} shards)", Cores::List(info.cores[..=last].to_vec()), info.shards()),
+    }
 }
 
 /// Suppresses repeated log lines and reports their number, until the shard is closed.
