@@ -136,7 +136,18 @@ impl ReadResult {
     }
 }
 
-/// Limits of a whole request.
+/// Which of the partitions that have data yield at least one whole batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Minimum {
+    /// None: the partitions of other shards use up the request's limit.
+    Nothing,
+    /// The first.
+    First,
+    /// Each, until the limit is reached.
+    Each,
+}
+
+/// Limits of a whole request, or of a shard's part of it.
 #[derive(Debug, Clone)]
 pub struct ReadLimits {
     /// Most bytes of all partitions together.
@@ -145,8 +156,8 @@ pub struct ReadLimits {
     pub isolation: Isolation,
     /// Where the reader is, if leaders look whether a follower is nearer.
     pub rack: Option<Arc<str>>,
-    /// Whether each partition that has data yields at least one whole batch, until the limit is reached, and not the first one alone.
-    pub at_least_one_of_each: bool,
+    /// Which partitions yield a batch even if it exceeds the limits.
+    pub minimum: Minimum,
 }
 
 /// What a shard has read, and the memory that it takes: to be held until the last slice is sent.
@@ -158,7 +169,22 @@ pub struct ShardReads {
     pub permit: Option<Permit>,
 }
 
-/// Reads the partitions in order. The first that has data yields at least one whole batch, however large it is.
+/// Reads the partitions like [`read_all`] if they have at most `share` bytes. Otherwise reads nothing, and returns about how much each has.
+pub async fn read_within<H: DataHost>(
+    shard: Rc<H>,
+    reads: Few<PartitionRead>,
+    limits: ReadLimits,
+    share: usize,
+) -> Result<ShardReads, Few<usize>> {
+    let available = |read: &PartitionRead| WantedRead::of(&*shard, *read).available_bytes(limits.isolation);
+    let available: Few<usize> = reads.iter().map(|read| available(read).unwrap_or(0)).collect();
+    match available.iter().sum::<usize>() <= share {
+        true => Ok(read_all(shard, reads, limits).await),
+        false => Err(available),
+    }
+}
+
+/// Reads the partitions in order.
 ///
 /// What is read is charged to the shard's memory budget first. If the budget stays short for [`BUDGET_WAIT`] the answer is empty rather than
 /// late: two requests that each hold memory of one shard and wait for another's would wait for each other.
@@ -171,14 +197,15 @@ pub async fn read_all<H: DataHost>(
     if let Some(rack) = &limits.rack {
         wanted.iter_mut().for_each(|wanted| wanted.look_for_nearer(&*shard, rack));
     }
-    let permit = match available_bytes(&wanted, &limits) {
+    let is_empty = limits.max_bytes == 0 && limits.minimum == Minimum::Nothing;
+    let permit = match if is_empty { 0 } else { available_bytes(&wanted, &limits) } {
         0 => None,
         bytes => shard.timeout(BUDGET_WAIT, shard.budget().acquire(bytes)).await,
     };
     let has_memory = permit.is_some();
     let mut results = Few::with_capacity(wanted.len());
     let mut left = if has_memory { limits.max_bytes } else { 0 };
-    let mut is_first = has_memory;
+    let mut is_first = has_memory && limits.minimum != Minimum::Nothing;
     for wanted in &wanted {
         let max_bytes = wanted.read.max_bytes.min(left);
         let result = match wanted.read(&*shard, limits.isolation, max_bytes, is_first).await {
@@ -189,7 +216,15 @@ pub async fn read_all<H: DataHost>(
             shard.metrics().follower_bytes_out.add(result.bytes as u64);
         }
         left = left.saturating_sub(result.bytes);
-        is_first &= result.bytes == 0 || (limits.at_least_one_of_each && left > 0);
+        if result.bytes == 0
+            && max_bytes < wanted.read.max_bytes
+            && !is_first
+            && wanted.is_cold(limits.isolation)
+        {
+            // What is left is less than a batch. Each further partition would read from the disk to find that out.
+            left = 0;
+        }
+        is_first &= result.bytes == 0 || (limits.minimum == Minimum::Each && left > 0);
         results.push(result);
     }
     ShardReads { results, permit }
@@ -245,6 +280,12 @@ impl<D: Disk> WantedRead<D> {
         let offsets = log.offsets();
         let from = self.read.offset_in(&offsets).ok()?;
         log.available_bytes(from, isolation.end(&offsets), self.read.max_bytes.max(1)).ok()
+    }
+
+    /// Whether it has data to yield that is only on disk.
+    fn is_cold(&self, isolation: Isolation) -> bool {
+        self.log.as_ref().is_some_and(|log| !log.is_in_memory(Offset(self.read.fetch_offset)))
+            && self.available_bytes(isolation).is_some_and(|bytes| bytes > 0)
     }
 
     async fn read(

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker_config::ReplicaSelector;
-use broker_engine::data::partitions::{self, ByOwner, HeldPartition, TopicName};
-use broker_engine::data::read::{self, Isolation, PartitionRead, ReadLimits, ReadResult};
+use broker_engine::data::partitions::{self, HeldPartition, TopicName};
+use broker_engine::data::read::{self, Isolation, Minimum, PartitionRead, ReadLimits, ReadResult};
 use broker_engine::data::sessions::{
     FetchPartition, FetchPlan, FinishedFetch, PartitionNews, SessionRequest, TopicRef,
 };
@@ -29,7 +29,7 @@ use coord::security::Operation;
 use coord::security::quotas::QuotaKey;
 use coord::types::BrokerId;
 use futures::FutureExt;
-use futures::future::{Either, join_all, select, select_all};
+use futures::future::{Either, select, select_all};
 use protocol::ErrorCode;
 use protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -38,6 +38,7 @@ use protocol::messages::fetch::{
 use protocol::wire::{Few, Records};
 use tokio::sync::oneshot;
 
+use super::fetch_shards::{Groups, read_shards, reads_of};
 use super::leader_hints::LeaderHints;
 use super::old_fetch::read_message_sets;
 use crate::api::call::{Answer, Call};
@@ -84,7 +85,7 @@ pub async fn handle(call: Call) -> Answer {
             .min(call.most_at_once()),
         isolation: Isolation::from_wire(request.isolation_level),
         rack: rack(&call, &request),
-        at_least_one_of_each: call.version < FIRST_VERSION_WITH_TOTAL_LIMIT,
+        minimum: if call.version < FIRST_VERSION_WITH_TOTAL_LIMIT { Minimum::Each } else { Minimum::First },
     };
     let wait = FetchWait {
         min_bytes: (request.min_bytes.max(0) as usize).min(limits.max_bytes),
@@ -187,9 +188,6 @@ pub struct FetchWait {
     deadline: Instant,
 }
 
-/// The reads of one request by shard, each with its places in the plan.
-type Groups = ByOwner<(usize, PartitionRead)>;
-
 /// Reads all partitions, again and again until there is enough or time is over.
 pub async fn read_or_wait(
     call: &Call,
@@ -202,7 +200,7 @@ pub async fn read_or_wait(
     loop {
         let (mut results, groups) = route(call, plan);
         groups.iter().for_each(|(owner, _)| call.note_call(*owner));
-        let memory = read(shard, &groups, limits, &mut results).await;
+        let memory = read_shards(shard, &groups, limits, &mut results).await;
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
         let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::is_urgent);
         // Woken for more, but no further whole batch fits the limits: this is what there is.
@@ -270,39 +268,6 @@ fn find_readable(
     (held.is_led || may_follow).then_some(held).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
-fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
-    group.iter().map(|(_, read)| *read).collect()
-}
-
-async fn read(
-    shard: &Rc<Shard>,
-    groups: &Groups,
-    limits: &ReadLimits,
-    results: &mut [ReadResult],
-) -> Few<Permit> {
-    let answers = match &groups[..] {
-        [(owner, group)] if *owner == shard.id => {
-            shard.mesh.note_local_call();
-            Few::one(read::read_all(shard.clone(), reads_of(group), limits.clone()).await)
-        }
-        _ => {
-            let calls = groups.iter().map(|(owner, group)| {
-                let (reads, limits) = (reads_of(group), limits.clone());
-                shard.mesh.call(*owner, move |shard| read::read_all(shard.clone(), reads, limits))
-            });
-            join_all(calls.collect::<Vec<_>>()).await.into()
-        }
-    };
-    let mut memory = Few::new();
-    for ((_, group), answer) in groups.iter().zip(answers) {
-        for ((place, _), result) in group.iter().zip(answer.results) {
-            results[*place] = result;
-        }
-        memory.extend(answer.permit);
-    }
-    memory
-}
-
 /// Waits until the request is worth reading again; false if time is over or the broker stops first. `have` is what each group had when it was read.
 ///
 /// With several shards each waits for an equal part of the missing bytes: when all of them are there, at least one shard has its part.
@@ -343,7 +308,7 @@ async fn wait_for_bytes(
     matches!(runtime::timeout(left, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
 }
 
-/// The limit holds for all shards together; each has kept it for itself.
+/// The shards divide the limit by estimates, and each may exceed its part by a batch.
 fn apply_total_limit(results: &mut [ReadResult], max_bytes: usize) {
     let mut left = max_bytes;
     let mut is_first = true;

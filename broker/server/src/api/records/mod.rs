@@ -1,11 +1,12 @@
 //! Requests that read or write partition logs. `old_produce` and `old_fetch` convert the message formats before Kafka 0.11;
-//! `leader_hints` names the current leader in error responses.
+//! `fetch_shards` divides a fetch among shards; `leader_hints` names the current leader in error responses.
 
 pub(crate) mod copy_records;
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
 pub(crate) mod fetch;
-pub(crate) mod leader_hints;
+mod fetch_shards;
+mod leader_hints;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod old_fetch;

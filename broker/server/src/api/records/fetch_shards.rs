@@ -1,0 +1,142 @@
+//! Reads the partitions of a fetch on the shards that own them, and divides the request's size limit among those.
+//!
+//! Each shard first gets an equal share, which is enough for a consumer that keeps up. A shard that has more reads nothing and reports how much it has. The
+//! rest of the limit then goes to the partitions of those shards in the order of the request, so that no shard reads what the response has no room for.
+
+use std::rc::Rc;
+
+use broker_engine::data::partitions::ByOwner;
+use broker_engine::data::read::{self, Minimum, PartitionRead, ReadLimits, ReadResult, ShardReads};
+use broker_runtime::budget::Permit;
+use futures::future::join_all;
+use protocol::wire::Few;
+
+use crate::shard::Shard;
+
+/// The reads of one request by shard, each with its place in the request.
+pub type Groups = ByOwner<(usize, PartitionRead)>;
+
+/// The reads of a group, without their places.
+pub fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
+    group.iter().map(|(_, read)| *read).collect()
+}
+
+/// Puts what each partition yields at its place in `results`. Returns the memory that this takes.
+pub async fn read_shards(
+    shard: &Rc<Shard>,
+    groups: &Groups,
+    limits: &ReadLimits,
+    results: &mut [ReadResult],
+) -> Few<Permit> {
+    let reads = match &groups[..] {
+        [] => Few::new(),
+        [(owner, group)] if *owner == shard.id => {
+            shard.mesh.note_local_call();
+            Few::one(read::read_all(shard.clone(), reads_of(group), limits.clone()).await)
+        }
+        [(owner, group)] => {
+            let (reads, limits) = (reads_of(group), limits.clone());
+            Few::one(shard.mesh.call(*owner, move |shard| read::read_all(shard.clone(), reads, limits)).await)
+        }
+        _ => read_several(shard, groups, limits).await,
+    };
+    let mut memory = Few::new();
+    for ((_, group), read) in groups.iter().zip(reads) {
+        for ((place, _), result) in group.iter().zip(read.results) {
+            results[*place] = result;
+        }
+        memory.extend(read.permit);
+    }
+    memory
+}
+
+async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -> Few<ShardReads> {
+    let share = limits.max_bytes / groups.len();
+    let attempts = groups.iter().map(|(owner, group)| {
+        let (reads, limits) = (reads_of(group), limits.clone());
+        shard.mesh.call(*owner, move |shard| read::read_within(shard.clone(), reads, limits, share))
+    });
+    let attempts = join_all(attempts.collect::<Vec<_>>()).await;
+    if attempts.iter().all(Result::is_ok) {
+        return attempts.into_iter().flatten().collect();
+    }
+
+    let mut demands = Vec::new();
+    for (group, ((_, reads), attempt)) in groups.iter().zip(&attempts).enumerate() {
+        let available = reads.iter().zip(attempt.as_ref().err().into_iter().flatten());
+        demands.extend(available.map(|((place, _), bytes)| Demand { place: *place, group, bytes: *bytes }));
+    }
+    demands.sort_unstable_by_key(|demand| demand.place);
+    let mut reads: Vec<Option<ShardReads>> = attempts.into_iter().map(Result::ok).collect();
+    loop {
+        let left = limits.max_bytes.saturating_sub(reads.iter().flatten().map(bytes_of).sum());
+        let parts = divide(left, &demands, groups.len());
+        // Also a shard without a part reports offsets and errors.
+        let due = reads.iter_mut().zip(&parts).zip(groups.iter());
+        let due = due.filter(|((read, part), _)| read.is_none() || **part > 0);
+        let calls = due.map(|((read, &max_bytes), (owner, group))| async move {
+            let minimum = if max_bytes == 0 { Minimum::Nothing } else { limits.minimum };
+            let (reads, limits) = (reads_of(group), ReadLimits { max_bytes, minimum, ..limits.clone() });
+            *read = Some(
+                shard.mesh.call(*owner, move |shard| read::read_all(shard.clone(), reads, limits)).await,
+            );
+        });
+        join_all(calls.collect::<Vec<_>>()).await;
+        // A part that has yielded nothing, such as that of a damaged partition, must not starve the other shards.
+        let is_unused =
+            reads.iter().flatten().zip(&parts).any(|(read, part)| *part > 0 && bytes_of(read) == 0);
+        demands.retain(|demand| parts[demand.group] == 0);
+        if !is_unused || demands.is_empty() {
+            return reads.into_iter().flatten().collect();
+        }
+    }
+}
+
+fn bytes_of(read: &ShardReads) -> usize {
+    read.results.iter().map(|result| result.bytes).sum()
+}
+
+/// About how much a partition has to read.
+#[derive(Debug, Clone, Copy)]
+struct Demand {
+    place: usize,
+    group: usize,
+    bytes: usize,
+}
+
+/// Each group's part of `max_bytes`, by `demands` in the order of the request. The first partition with data always has a part, because a fetch has to make
+/// progress.
+fn divide(max_bytes: usize, demands: &[Demand], groups: usize) -> Vec<usize> {
+    let (mut parts, mut left) = (vec![0; groups], max_bytes.max(1));
+    for demand in demands {
+        let bytes = demand.bytes.min(left);
+        parts[demand.group] += bytes;
+        left -= bytes;
+    }
+    // The demands are estimates, which may be too low.
+    let surplus = left / parts.iter().filter(|part| **part > 0).count().max(1);
+    parts.iter_mut().filter(|part| **part > 0).for_each(|part| *part += surplus);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts(max_bytes: usize) -> Vec<usize> {
+        let demands = [(0, 0, 0), (1, 1, 40), (2, 2, 10), (3, 0, 40), (4, 1, 40)];
+        divide(max_bytes, &demands.map(|(place, group, bytes)| Demand { place, group, bytes }), 3)
+    }
+
+    #[test]
+    fn the_limit_goes_to_partitions_in_the_order_of_the_request() {
+        assert_eq!(parts(160), [50, 90, 20]);
+        assert_eq!(parts(60), [10, 40, 10]);
+        assert_eq!(parts(30), [0, 30, 0]);
+    }
+
+    #[test]
+    fn the_first_partition_with_data_is_read_whatever_the_limit() {
+        assert_eq!(parts(0), [0, 1, 0]);
+    }
+}
