@@ -101,7 +101,9 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
                 broker.incarnation_id = id.into_uuid();
             }
         }
-        MetadataRecord::Topic { partitions, .. } => partitions.iter_mut().for_each(await_election),
+        MetadataRecord::Topic { partitions, .. } => {
+            partitions.iter_mut().map(std::sync::Arc::make_mut).for_each(await_election)
+        }
         MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
         _ => {}
     }
@@ -136,7 +138,7 @@ mod tests {
                 topic_id: Uuid::from_u128(2),
                 name: "t".into(),
                 configs: Vec::new(),
-                partitions: vec![PartitionImage::new(BrokerId(1), ids(&[1, 2, 3]), ids(&[1, 3]))],
+                partitions: vec![PartitionImage::new(BrokerId(1), ids(&[1, 2, 3]), ids(&[1, 3])).into()],
             },
         ];
         let (position, data) = (LogPosition { term: 4, index: 2 }, encode_entry(&records).into());

@@ -94,6 +94,7 @@ impl System {
                     rack: rack.clone(),
                     endpoints: Vec::new(),
                     fenced: false,
+                    shards: 1,
                 };
                 match register_broker(&self.image, registration, false) {
                     Ok(decision) => {

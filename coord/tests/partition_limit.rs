@@ -17,6 +17,7 @@ fn add_broker(image: &mut MetadataImage, id: i32) {
         rack: None,
         endpoints: Vec::new(),
         fenced: false,
+        shards: 1,
     };
     let registered = register_broker(image, broker, false).unwrap();
     image.replay_all(&registered.records).unwrap();

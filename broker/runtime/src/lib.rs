@@ -3,7 +3,7 @@
 //! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `nudge`: wake one that sleeps with work pending;
 //! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
 //! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at startup;
-//! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: which shard owns a partition;
+//! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: their numbers;
 //! - `background`: long computations on idle-priority threads;
 //! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in flight;
 //! - `cores`, `cgroup`, `limits`, `descriptors`: the resources that the process may use;

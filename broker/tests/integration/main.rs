@@ -39,6 +39,7 @@ mod repair;
 mod replication;
 mod resilience;
 mod security;
+mod shards;
 mod tls;
 mod topics;
 mod transaction_limits;

@@ -113,6 +113,7 @@ mod tests {
                 fenced,
                 rack: None,
                 endpoints: Vec::new(),
+                shards: 1,
             };
             image.replay(&MetadataRecord::RegisterBroker(registration)).unwrap();
         }
@@ -120,7 +121,7 @@ mod tests {
             topic_id: Uuid::from_u128(2),
             name: "t".into(),
             configs: vec![("min.insync.replicas".to_owned(), "2".to_owned())],
-            partitions: vec![
+            partitions: [
                 partition(1, &[1, 2, 3], &[1, 2, 3], &[]),
                 partition(1, &[1, 2, 3], &[1, 2], &[]),
                 partition(1, &[2, 1, 3], &[1], &[]),
@@ -128,7 +129,9 @@ mod tests {
                 partition(1, &[1, 2, 3], &[1, 2], &[3]),
                 partition(2, &[2, 3], &[2, 3], &[]),
                 partition(-1, &[3], &[3], &[]),
-            ],
+            ]
+            .map(Into::into)
+            .into(),
         };
         image.replay(&topic).unwrap();
         image

@@ -33,16 +33,23 @@
 //!
 //! Version 2 is written when a partition has damaged replicas, which needs format version 2:
 //! partition      := as in version 1 | list of damaged replica i32
+//!
+//! Version 3 is written when a partition has slots, and version 1 of kind 2 when the number of shards is known. Both need format version 2:
+//! partition      := as in version 2 | has_slots bool | if so: shared slot u32 | list of (broker_id i32 | slot u32)
+//! RegisterBroker := as in version 0 | shards u16
 //! ```
 //!
 //! A reader refuses entry versions, kinds and record versions that it does not know: silently skipping a change would give an image
 //! that differs from everybody else's. A body must be consumed to its last byte.
+
+use std::sync::Arc;
 
 use super::codec::{Reader, RecordError, Writer};
 use super::image::{BrokerRegistration, Endpoint, NodeDirectory};
 use super::partition::PartitionImage;
 use super::record::{Kind, MetadataRecord};
 use super::security_records;
+use super::slots::Slots;
 use crate::config::ConfigResourceType;
 use crate::types::{BrokerId, LeaderEpoch, PartitionId};
 
@@ -52,6 +59,10 @@ pub const ENTRY_VERSION: u8 = 1;
 const WHOLE_PARTITION_VERSION: u8 = 1;
 /// Version of a record that also holds their damaged replicas.
 const DAMAGED_PARTITION_VERSION: u8 = 2;
+/// Version of a record that also holds their slots.
+const SLOTTED_PARTITION_VERSION: u8 = 3;
+/// Version of a registration with the number of shards.
+const SHARDED_BROKER_VERSION: u8 = 1;
 /// kind + version + body length
 const MIN_RECORD_BYTES: usize = 6;
 /// leader, two epochs, two list lengths
@@ -65,6 +76,7 @@ impl MetadataRecord {
                 partitions.as_slice()
             }
             MetadataRecord::PartitionChange { state, .. } => std::slice::from_ref(state),
+            MetadataRecord::RegisterBroker(broker) if broker.shards > 0 => return SHARDED_BROKER_VERSION,
             MetadataRecord::NoOp
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::RegisterBroker(_)
@@ -82,10 +94,13 @@ impl MetadataRecord {
             | MetadataRecord::ClientQuota { .. }
             | MetadataRecord::DelegationToken { .. } => &[],
         };
+        if partitions.iter().any(|partition| partition.slots.is_some()) {
+            return SLOTTED_PARTITION_VERSION;
+        }
         if partitions.iter().any(|partition| !partition.damaged_replicas.is_empty()) {
             return DAMAGED_PARTITION_VERSION;
         }
-        if partitions.iter().all(fits_version_0) { 0 } else { WHOLE_PARTITION_VERSION }
+        if partitions.iter().all(|partition| fits_version_0(partition)) { 0 } else { WHOLE_PARTITION_VERSION }
     }
 
     fn encode(&self, w: &mut Writer) {
@@ -98,7 +113,7 @@ impl MetadataRecord {
         match self {
             MetadataRecord::NoOp => {}
             MetadataRecord::Cluster { cluster_id } => w.uuid(*cluster_id),
-            MetadataRecord::RegisterBroker(broker) => encode_broker(w, broker),
+            MetadataRecord::RegisterBroker(broker) => encode_broker(w, broker, version),
             MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
                 w.i32(broker_id.0);
                 w.i64(*broker_epoch);
@@ -224,7 +239,7 @@ fn decode_body(kind: Kind, version: u8, r: &mut Reader<'_>) -> Result<MetadataRe
     Ok(match kind {
         Kind::NoOp => MetadataRecord::NoOp,
         Kind::Cluster => MetadataRecord::Cluster { cluster_id: r.uuid("cluster id")? },
-        Kind::RegisterBroker => MetadataRecord::RegisterBroker(decode_broker(r)?),
+        Kind::RegisterBroker => MetadataRecord::RegisterBroker(decode_broker(r, version)?),
         Kind::UnregisterBroker => MetadataRecord::UnregisterBroker {
             broker_id: decode_broker_id(r)?,
             broker_epoch: r.i64("broker epoch")?,
@@ -308,7 +323,7 @@ fn decode_resource_type(r: &mut Reader<'_>) -> Result<ConfigResourceType, Record
         .ok_or(RecordError::Invalid("resource type"))
 }
 
-fn encode_broker(w: &mut Writer, broker: &BrokerRegistration) {
+fn encode_broker(w: &mut Writer, broker: &BrokerRegistration, version: u8) {
     w.i32(broker.id.0);
     w.uuid(broker.incarnation_id);
     w.i64(broker.broker_epoch);
@@ -321,9 +336,12 @@ fn encode_broker(w: &mut Writer, broker: &BrokerRegistration) {
         w.u16(endpoint.port);
         w.i16(endpoint.security_protocol);
     }
+    if version >= SHARDED_BROKER_VERSION {
+        w.u16(u16::try_from(broker.shards).unwrap_or(u16::MAX));
+    }
 }
 
-fn decode_broker(r: &mut Reader<'_>) -> Result<BrokerRegistration, RecordError> {
+fn decode_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, RecordError> {
     let id = decode_broker_id(r)?;
     let incarnation_id = r.uuid("incarnation id")?;
     let broker_epoch = r.i64("broker epoch")?;
@@ -339,17 +357,18 @@ fn decode_broker(r: &mut Reader<'_>) -> Result<BrokerRegistration, RecordError> 
             security_protocol: r.i16("security protocol")?,
         });
     }
-    Ok(BrokerRegistration { id, incarnation_id, broker_epoch, fenced, rack, endpoints })
+    let shards = if version >= SHARDED_BROKER_VERSION { r.u16("shards")?.into() } else { 0 };
+    Ok(BrokerRegistration { id, incarnation_id, broker_epoch, fenced, rack, endpoints, shards })
 }
 
-fn encode_partitions(w: &mut Writer, partitions: &[PartitionImage], version: u8) {
+fn encode_partitions(w: &mut Writer, partitions: &[Arc<PartitionImage>], version: u8) {
     w.len(partitions.len());
     for partition in partitions {
         encode_partition(w, partition, version);
     }
 }
 
-fn decode_partitions(r: &mut Reader<'_>, version: u8) -> Result<Vec<PartitionImage>, RecordError> {
+fn decode_partitions(r: &mut Reader<'_>, version: u8) -> Result<Vec<Arc<PartitionImage>>, RecordError> {
     let count = r.len(MIN_PARTITION_BYTES, "partitions")?;
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
@@ -381,9 +400,33 @@ fn encode_partition(w: &mut Writer, partition: &PartitionImage, version: u8) {
     if version >= DAMAGED_PARTITION_VERSION {
         encode_broker_ids(w, &partition.damaged_replicas);
     }
+    if version >= SLOTTED_PARTITION_VERSION {
+        encode_slots(w, partition.slots.as_ref());
+    }
 }
 
-fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<PartitionImage, RecordError> {
+fn encode_slots(w: &mut Writer, slots: Option<&Slots>) {
+    w.bool(slots.is_some());
+    let Some(slots) = slots else { return };
+    w.u32(slots.shared);
+    w.len(slots.exceptions.len());
+    for (broker, slot) in &slots.exceptions {
+        w.i32(broker.0);
+        w.u32(*slot);
+    }
+}
+
+fn decode_slots(r: &mut Reader<'_>) -> Result<Option<Slots>, RecordError> {
+    if !r.bool("has slots")? {
+        return Ok(None);
+    }
+    let shared = r.u32("shared slot")?;
+    let count = r.len(8, "slots")?;
+    let exceptions = (0..count).map(|_| Ok((decode_broker_id(r)?, r.u32("slot")?)));
+    Ok(Some(Slots { shared, exceptions: exceptions.collect::<Result<_, RecordError>>()? }))
+}
+
+fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<Arc<PartitionImage>, RecordError> {
     let leader = BrokerId(r.i32("leader")?);
     let leader_epoch = LeaderEpoch(r.i32("leader epoch")?);
     let partition_epoch = r.i32("partition epoch")?;
@@ -407,7 +450,10 @@ fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<PartitionImage, R
     if version >= DAMAGED_PARTITION_VERSION {
         partition.damaged_replicas = decode_broker_ids(r)?;
     }
-    Ok(partition)
+    if version >= SLOTTED_PARTITION_VERSION {
+        partition.slots = decode_slots(r)?;
+    }
+    Ok(Arc::new(partition))
 }
 
 fn encode_broker_ids(w: &mut Writer, brokers: &[BrokerId]) {
@@ -473,27 +519,38 @@ mod tests {
                 port: 9092,
                 security_protocol: 0,
             }],
+            shards: 0,
         };
+        let slots = Some(Slots { shared: 70_000, exceptions: [(BrokerId(4), 9)].into() });
         vec![
             MetadataRecord::NoOp,
             MetadataRecord::Cluster { cluster_id: topic_id },
+            MetadataRecord::RegisterBroker(BrokerRegistration { shards: 8, ..broker.clone() }),
             MetadataRecord::RegisterBroker(broker),
+            MetadataRecord::Partitions {
+                topic_id,
+                first_partition: PartitionId(2),
+                partitions: vec![
+                    PartitionImage { slots, ..partition.clone() }.into(),
+                    partition.clone().into(),
+                ],
+            },
             MetadataRecord::UnregisterBroker { broker_id: BrokerId(5), broker_epoch: 6 },
             MetadataRecord::BrokerFencing { broker_id: BrokerId(5), broker_epoch: 6, fenced: false },
             MetadataRecord::Topic {
                 topic_id,
                 name: "t".into(),
                 configs: vec![("a".to_owned(), "b".to_owned())],
-                partitions: vec![partition.clone(), partition.clone()],
+                partitions: vec![partition.clone().into(), partition.clone().into()],
             },
             MetadataRecord::RemoveTopic { topic_id },
             MetadataRecord::Partitions {
                 topic_id,
                 first_partition: PartitionId(7),
-                partitions: vec![partition.clone()],
+                partitions: vec![partition.clone().into()],
             },
-            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(8), state: partition },
-            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(9), state: whole },
+            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(8), state: partition.into() },
+            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(9), state: whole.into() },
             MetadataRecord::TopicConfig { topic_id, config: "c".to_owned(), value: None },
             MetadataRecord::TopicConfig { topic_id, config: "c".to_owned(), value: Some("d".to_owned()) },
             MetadataRecord::ProducerIds { broker_id: BrokerId(5), broker_epoch: 6, next_producer_id: 1000 },
@@ -571,7 +628,7 @@ mod tests {
             topic_id: Uuid::from_u128(7),
             name: "ab".into(),
             configs: vec![],
-            partitions: vec![partition],
+            partitions: vec![partition.into()],
         }]);
         let mut expected = vec![1, 0, 0, 0, 1, 5, 0, 0, 0, 0, 58];
         expected.extend([0; 15]);

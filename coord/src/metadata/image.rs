@@ -2,7 +2,8 @@
 //!
 //! Every shard holds its own image and replays into it. Lookups by topic id or name are one or two hash lookups; names are also kept in
 //! order, for answers in pages. Topics are shared (`Arc`) between copies of an image, so that a copy costs one pointer per topic and a
-//! change copies only the topic that it touches; replaying into an image that nobody else holds copies nothing.
+//! change copies only the topic that it touches; replaying into an image that nobody else holds copies nothing. The state of a partition is shared with
+//! the record that it came from, so the images of a node's shards hold it once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,6 +49,8 @@ pub struct BrokerRegistration {
     pub rack: Option<String>,
     /// One for each listener that clients may use.
     pub endpoints: Vec<Endpoint>,
+    /// Its number of shards; 0 if it registered in format version 1.
+    pub shards: usize,
 }
 
 impl BrokerRegistration {
@@ -78,7 +81,7 @@ pub struct TopicImage {
     /// The topic's name.
     pub name: Arc<str>,
     /// Partitions by index, without gaps.
-    pub partitions: Vec<PartitionImage>,
+    pub partitions: Vec<Arc<PartitionImage>>,
     /// Configs that were set on the topic, by name; everything else has its default.
     pub configs: BTreeMap<String, String>,
 }
@@ -86,7 +89,7 @@ pub struct TopicImage {
 impl TopicImage {
     /// One partition's state.
     pub fn partition(&self, partition: PartitionId) -> Option<&PartitionImage> {
-        self.partitions.get(usize::try_from(partition.0).ok()?)
+        self.partitions.get(usize::try_from(partition.0).ok()?).map(Arc::as_ref)
     }
 
     /// Whether the broker itself owns the topic.
@@ -96,7 +99,7 @@ impl TopicImage {
 
     /// Partitions with their indexes, in order.
     pub fn indexed_partitions(&self) -> impl ExactSizeIterator<Item = (PartitionId, &PartitionImage)> {
-        self.partitions.iter().enumerate().map(|(index, partition)| (PartitionId(index as i32), partition))
+        self.partitions.iter().enumerate().map(|(index, partition)| (PartitionId(index as i32), &**partition))
     }
 }
 
@@ -345,7 +348,7 @@ impl MetadataImage {
                     || format!("epochs of partition {}-{} do not increase", topic.name, partition.0),
                 )?;
                 debug_assert_eq!(state.check(), Ok(()), "{state:?}");
-                *current = state.clone();
+                *current = Arc::clone(state);
                 Ok(())
             }
             MetadataRecord::TopicConfig { topic_id, config, value } => {
@@ -442,7 +445,7 @@ impl MetadataImage {
         id: Uuid,
         name: &Arc<str>,
         configs: &[(String, String)],
-        partitions: &[PartitionImage],
+        partitions: &[Arc<PartitionImage>],
     ) -> Result<(), String> {
         ensure(!self.topics.contains_key(&id), || format!("topic id {id} already exists"))?;
         ensure(!self.topic_ids.contains_key(name), || format!("topic {name} already exists"))?;

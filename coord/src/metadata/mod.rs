@@ -10,7 +10,7 @@
 //! - [`census`]: how many partitions are well, for metrics;
 //! - [`snapshot`]: an image as the shortest list of records that gives it;
 //! - [`names`]: rules for topic names;
-//! - [`placement`]: which brokers hold a new partition;
+//! - [`placement`]: which brokers hold a new partition; [`slots`]: which of their shards;
 //! - [`balance`]: where existing replicas should move.
 
 pub mod balance;
@@ -25,6 +25,7 @@ pub mod partition;
 pub mod placement;
 pub mod record;
 mod security_records;
+pub mod slots;
 pub mod snapshot;
 
 pub use codec::RecordError;

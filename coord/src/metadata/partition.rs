@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::slots::Slots;
 use crate::error::CoordError;
 use crate::planted::{Planted, PlantedBug};
 use crate::types::{BrokerId, LeaderEpoch};
@@ -37,6 +38,8 @@ pub struct PartitionImage {
     pub last_unclean_epoch: LeaderEpoch,
     /// Replicas that lack some of their records until they are repaired. They are in the ISR only if no intact replica is.
     pub damaged_replicas: Box<[BrokerId]>,
+    /// Which shard owns each replica. `None` if the partition was created in format version 1.
+    pub slots: Option<Slots>,
 }
 
 /// What a broker knows about the integrity of its replica.
@@ -65,6 +68,7 @@ impl PartitionImage {
             removing_replicas: Box::default(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             damaged_replicas: Box::default(),
+            slots: None,
         }
     }
 

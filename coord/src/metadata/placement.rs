@@ -115,6 +115,7 @@ mod tests {
                 fenced: *fenced,
                 rack: rack.map(str::to_owned),
                 endpoints: Vec::new(),
+                shards: 1,
             };
             image.replay(&MetadataRecord::RegisterBroker(registration)).unwrap();
         }

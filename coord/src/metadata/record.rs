@@ -49,7 +49,7 @@ pub enum MetadataRecord {
         /// Configs that differ from the defaults, sorted by name.
         configs: Vec<(String, String)>,
         /// Partitions 0 and up.
-        partitions: Vec<PartitionImage>,
+        partitions: Vec<Arc<PartitionImage>>,
     },
     /// A topic was deleted with all its partitions and configs.
     RemoveTopic {
@@ -63,7 +63,7 @@ pub enum MetadataRecord {
         /// The index of the first new partition: the number of partitions before.
         first_partition: PartitionId,
         /// The new partitions.
-        partitions: Vec<PartitionImage>,
+        partitions: Vec<Arc<PartitionImage>>,
     },
     /// The state of one partition changed: replicas, in-sync replicas, leader or epochs.
     PartitionChange {
@@ -72,7 +72,7 @@ pub enum MetadataRecord {
         /// Which partition.
         partition: PartitionId,
         /// The whole new state.
-        state: PartitionImage,
+        state: Arc<PartitionImage>,
     },
     /// One config of a topic changed.
     TopicConfig {
@@ -211,13 +211,13 @@ macro_rules! kinds {
 kinds! {
     0 NoOp 0;
     1 Cluster 0;
-    2 RegisterBroker 0;
+    2 RegisterBroker 1;
     3 UnregisterBroker 0;
     4 BrokerFencing 0;
-    5 Topic 2;
+    5 Topic 3;
     6 RemoveTopic 0;
-    7 Partitions 2;
-    8 PartitionChange 2;
+    7 Partitions 3;
+    8 PartitionChange 3;
     9 TopicConfig 0;
     10 ProducerIds 0;
     11 FeatureLevel 0;

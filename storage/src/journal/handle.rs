@@ -311,10 +311,17 @@ impl<D: Disk> Journal<D> {
     /// Takes no more entries, waits until all is written and synced, notes on disk what was released, and ends [`Journal::run`], which has to be
     /// running.
     pub async fn shutdown(&self) -> Result<(), JournalError> {
+        self.inner.state.borrow_mut().is_closing = true;
+        self.sync_release().await?;
+        self.inner.end(JournalError::Closed);
+        Ok(())
+    }
+
+    /// Waits until all is written and synced, and notes on disk what was released.
+    pub(crate) async fn sync_release(&self) -> Result<(), JournalError> {
         let inner = &self.inner;
         let last = {
             let state = &mut *inner.state.borrow_mut();
-            state.is_closing = true;
             let is_news = state.released > state.recorded_released && state.sealed.is_empty();
             if is_news && state.open.is_none() && inner.open_commit(state, 0) {
                 // A commit without entries: its header says how far the next start need not read.
@@ -323,9 +330,7 @@ impl<D: Disk> Journal<D> {
             CommitSeq(state.next_seq.0 - 1)
         };
         self.durable(last).await?;
-        self.sync_now().await?;
-        inner.end(JournalError::Closed);
-        Ok(())
+        self.sync_now().await
     }
 }
 

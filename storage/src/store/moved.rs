@@ -55,6 +55,15 @@ impl<D: Disk> ShardStore<D> {
                 remove_directory(&self.shared.disk, directory, id.topic_id).await?;
             }
         }
+        if !moved.is_empty() {
+            // After a quorum recovery the partition can be created again on another shard. A change of the number of shards merges all journals, and
+            // would apply these deletions to it.
+            match self.flush().await {
+                Err(error) if error.is_out_of_space() => {}
+                Err(error) => return Err(error),
+                Ok(()) => self.shared.journal.sync_release().await?,
+            }
+        }
         Ok(moved.into_keys().collect())
     }
 }

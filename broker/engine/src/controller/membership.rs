@@ -148,6 +148,7 @@ async fn try_to_register<H: ControllerHost>(
         listeners: config.client_endpoints.iter().chain(&config.cluster_endpoint).map(listener).collect(),
         features: features.collect(),
         rack: config.rack.as_deref().map(Cow::Borrowed),
+        shards: i16::try_from(config.shards).unwrap_or(0),
         log_dirs: vec![shard.metadata().directory_id.get()],
         previous_broker_epoch: if is_new { -1 } else { rejoin::previous_broker_epoch(&**shard) },
         ..Default::default()

@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use broker_config::CORES_MAX;
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::decide::{
@@ -359,6 +360,7 @@ fn registration(request: &BrokerRegistrationRequest<'_>) -> RegisterBroker {
         rack: request.rack.as_deref().map(str::to_owned),
         endpoints: endpoints.collect(),
         fenced: true,
+        shards: usize::try_from(request.shards).unwrap_or(0).min(CORES_MAX),
     }
 }
 

@@ -244,9 +244,10 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
     let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
     let config = shard.controller_config();
     let (id, rack, endpoints) = (shard.broker_id(), config.rack.clone(), config.client_endpoints.clone());
+    let shards = config.shards;
     let registered = controller.commit(move |image: &MetadataImage, context: &mut DecideContext<'_>| {
         let incarnation_id = context.new_id();
-        let command = RegisterBroker { id, incarnation_id, rack, endpoints, fenced: false };
+        let command = RegisterBroker { id, incarnation_id, rack, endpoints, fenced: false, shards };
         register_broker(image, command, true)
     });
     named.await?;

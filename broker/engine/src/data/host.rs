@@ -6,7 +6,7 @@ use broker_config::Config;
 use broker_config::live::LiveConfig;
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
-use coord::metadata::MetadataImage;
+use coord::metadata::{MetadataImage, PartitionImage, slots};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
 
@@ -29,8 +29,24 @@ pub trait AppendHost: Host {
     /// Which shard this is.
     fn shard_id(&self) -> ShardId;
 
-    /// The shard of the broker that has the partition's log.
-    fn owner_of(&self, id: &TopicIdPartition) -> ShardId;
+    /// How many shards the broker has.
+    fn count(&self) -> usize;
+
+    /// The shard of the broker that has the log of a partition in this state.
+    fn owner(&self, id: &TopicIdPartition, state: &PartitionImage) -> ShardId {
+        ShardId(slots::shard_of(id, state.slots.as_ref(), self.broker_id(), self.count()))
+    }
+
+    /// The [owner](Self::owner) of a partition, if this shard's image has it.
+    fn known_owner_of(&self, id: &TopicIdPartition) -> Option<ShardId> {
+        let image = self.image();
+        Some(self.owner(id, image.topic_by_id(id.topic_id)?.partition(id.partition)?))
+    }
+
+    /// The shard to ask about a partition. For an unknown one, any shard can say that it has no such log.
+    fn owner_of(&self, id: &TopicIdPartition) -> ShardId {
+        self.known_owner_of(id).unwrap_or_else(|| self.shard_id())
+    }
 
     /// Whether the shard is being shut down.
     fn is_closing(&self) -> bool;
@@ -57,7 +73,4 @@ pub trait DataHost: AppendHost {
 
     /// What is counted.
     fn metrics(&self) -> &ShardMetrics;
-
-    /// How many shards the broker has.
-    fn count(&self) -> usize;
 }

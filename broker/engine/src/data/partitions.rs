@@ -90,7 +90,12 @@ pub fn find_held(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let id = TopicIdPartition::new(topic.id, PartitionId(partition));
-    Ok(HeldPartition { id, leader_epoch: partition_image.leader_epoch, is_led, owner: shard.owner_of(&id) })
+    Ok(HeldPartition {
+        id,
+        leader_epoch: partition_image.leader_epoch,
+        is_led,
+        owner: shard.owner(&id, partition_image),
+    })
 }
 
 /// Checks the leader epoch that a client believes in (KIP-320); -1 is no belief.

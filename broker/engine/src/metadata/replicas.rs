@@ -113,10 +113,10 @@ fn tell_partition<H: MetadataHost>(
     source: Source,
 ) {
     let (id, replicas) = (TopicIdPartition::new(topic.id, partition), host.replicas());
-    if host.owner_of(&id) != host.shard_id() {
-        return;
-    }
     let Some(found) = topic.partition(partition) else { return };
+    if host.owner(&id, found) != host.shard_id() {
+        return replicas.forget_early(&id);
+    }
     if !found.replicas.contains(&host.broker_id()) {
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
         return replicas.remove(&id);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ahash::AHashMap;
 use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
@@ -134,14 +135,15 @@ impl<'a> NewLogs<'a> {
         &self,
         host: &Rc<H>,
         first: usize,
-        partitions: &[PartitionImage],
+        partitions: &[Arc<PartitionImage>],
     ) -> Vec<PartitionSpec> {
         let name: Rc<str> = Rc::from(self.name);
         let config = topic_log_config(host, self.name, self.configs);
-        let indexed = (first..).map(|index| PartitionId(index as i32)).zip(partitions);
+        let indexed =
+            (first..).map(|index| PartitionId(index as i32)).zip(partitions.iter().map(Arc::as_ref));
         let is_mine = |(partition, image): &(PartitionId, &PartitionImage)| {
             is_held(host, image)
-                && host.owner_of(&TopicIdPartition::new(self.id, *partition)) == host.shard_id()
+                && host.owner(&TopicIdPartition::new(self.id, *partition), image) == host.shard_id()
         };
         let spec = |(partition, image): (PartitionId, &PartitionImage)| PartitionSpec {
             topic_id: self.id,

@@ -25,8 +25,8 @@ use super::pace::Pace;
 use super::witness::Seen;
 use super::{log_start, stale_leader, storing};
 
-/// Partitions of which leaders may know earlier than this node, at once. For more, leaders find out with their next link.
-const EARLY_MAX: usize = 10_000;
+/// Partitions of which leaders may know earlier than this node, at once. For more, their links are ended, so that they ask again.
+const EARLY_MAX: usize = 50_000;
 
 /// A shard's replicas, and what is to be said to their followers.
 pub struct Replicas<D: Disk> {
@@ -150,11 +150,17 @@ impl<D: Disk> Replicas<D> {
     pub(super) fn note_early(&self, id: TopicIdPartition, heard: Heard) {
         let mut early = self.early.borrow_mut();
         if early.len() >= EARLY_MAX {
-            early.clear();
+            // A leader asks once per link.
+            early.drain().for_each(|(_, heard)| self.resend_when_writable(heard.route));
         }
         if heard.supersedes(early.get(&id).copied()) {
             early.insert(id, heard);
         }
+    }
+
+    /// A partition that was not known when its leader sent for it has turned out to be another shard's.
+    pub fn forget_early(&self, id: &TopicIdPartition) {
+        self.early.borrow_mut().remove(id);
     }
 
     fn keep_watching(&self, hosted: &Hosted<D>) {

@@ -321,6 +321,7 @@ impl Cluster {
             rack: None,
             endpoints: Vec::new(),
             fenced: true,
+            shards: 1,
         };
         let registered = register_replica_broker(self.view(), command, true, true).unwrap();
         let broker_epoch = registered.reply;

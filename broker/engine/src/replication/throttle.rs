@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 
 use broker_config::kafka_names::ALL_BROKERS;
-use broker_runtime::placement::shard_of;
 use coord::config::ConfigResourceType;
 use coord::config::throttle::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, is_follower_throttled,
     is_leader_throttled,
 };
+use coord::metadata::slots::shard_of;
 use coord::metadata::{MetadataImage, TopicImage};
 use coord::types::BrokerId;
+use storage::TopicIdPartition;
 
 /// Something of the leader, and of the follower.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,7 +41,8 @@ pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards
     };
     for topic in image.topics().filter(|topic| names_replicas(topic)) {
         for (index, partition) in topic.indexed_partitions() {
-            let shard = || shard_of(topic.id, index.0, shards);
+            let id = TopicIdPartition::new(topic.id, index);
+            let shard = || shard_of(&id, partition.slots.as_ref(), leader, shards);
             let is_behind = |id: &BrokerId| !partition.in_sync_replicas.contains(id);
             let is_led = partition.leader == leader;
             if is_led
@@ -95,7 +97,7 @@ mod tests {
         let mut image = MetadataImage::new();
         let partition = |leader: i32, in_sync: &[i32]| {
             let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect();
-            PartitionImage::new(BrokerId(leader), ids(&[1, 2, 3]), ids(in_sync))
+            PartitionImage::new(BrokerId(leader), ids(&[1, 2, 3]), ids(in_sync)).into()
         };
         let partitions = vec![
             partition(1, &[1, 2]),
@@ -120,7 +122,8 @@ mod tests {
     }
 
     fn shards_of(partitions: &[i32]) -> u64 {
-        let shards = partitions.iter().map(|index| shard_of(Uuid::from_u128(7), *index, SHARDS));
+        let id = |index| TopicIdPartition::new(Uuid::from_u128(7), storage::PartitionId(index));
+        let shards = partitions.iter().map(|index| shard_of(&id(*index), None, BrokerId(1), SHARDS));
         shards.collect::<BTreeSet<_>>().len() as u64
     }
 

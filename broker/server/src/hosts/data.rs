@@ -38,8 +38,8 @@ impl AppendHost for Shard {
         self.id
     }
 
-    fn owner_of(&self, id: &TopicIdPartition) -> ShardId {
-        Shard::owner_of(self, id.topic_id, id.partition.0)
+    fn count(&self) -> usize {
+        Shard::count(self)
     }
 
     fn is_closing(&self) -> bool {
@@ -73,10 +73,6 @@ impl DataHost for Shard {
 
     fn metrics(&self) -> &ShardMetrics {
         &self.metrics
-    }
-
-    fn count(&self) -> usize {
-        Shard::count(self)
     }
 }
 

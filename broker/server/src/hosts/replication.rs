@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use broker_engine::controller;
 use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::host::AppendHost;
 use broker_engine::data::partitions::by_owner;
 use broker_engine::links::connect;
 use broker_engine::logs::Store;
@@ -134,11 +135,19 @@ impl LinkedHost for Shard {
         route: Route,
         appends: Vec<PartitionAppends>,
     ) -> impl Future<Output = ()> + 'static {
-        let with_owners = appends
-            .into_iter()
-            .map(|append| (self.owner_of(append.id.topic_id, append.id.partition.0), append));
+        let mut with_owners = Vec::with_capacity(appends.len());
+        for append in appends {
+            match self.known_owner_of(&append.id) {
+                Some(owner) => with_owners.push((owner, append)),
+                // The metadata is on its way. The leader asks only once, so whichever shard becomes the owner has to hear it.
+                None => with_owners.extend((0..self.count()).map(|shard| (ShardId(shard), append.clone()))),
+            }
+        }
         let calls = by_owner(with_owners).into_iter().map(|(owner, appends)| {
-            self.mesh.call(owner, move |shard: &Rc<Shard>| storing::receive(shard, route, appends))
+            self.mesh.call(owner, move |shard: &Rc<Shard>| {
+                let mine = appends.into_iter().filter(|append| shard.owner_of(&append.id) == shard.id);
+                storing::receive(shard, route, mine.collect())
+            })
         });
         let calls = join_all(calls);
         async move { drop(calls.await) }

@@ -18,7 +18,7 @@ use broker_engine::transactions::Transactions;
 use broker_engine::znodes::Znodes;
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh};
-use broker_runtime::placement::{ShardId, shard_of};
+use broker_runtime::placement::ShardId;
 use broker_runtime::{Background, Pulse, clock};
 use broker_transport::cluster::Cluster;
 use coord::metadata::MetadataImage;
@@ -112,11 +112,6 @@ impl Shard {
     /// Number of shards.
     pub fn count(&self) -> usize {
         self.broker.shards()
-    }
-
-    /// The shard that owns the partition.
-    pub fn owner_of(&self, topic_id: uuid::Uuid, partition: i32) -> ShardId {
-        shard_of(topic_id, partition, self.count())
     }
 
     /// The cluster's metadata as far as this shard has heard. Do not hold it across a wait.

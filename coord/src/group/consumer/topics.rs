@@ -40,7 +40,7 @@ impl TopicsView {
     pub fn from_image(image: &MetadataImage) -> Self {
         let racks: BTreeMap<_, Arc<str>> =
             image.brokers().filter_map(|broker| Some((broker.id, broker.rack.as_deref()?.into()))).collect();
-        let racks_of = |partition: &crate::metadata::PartitionImage| {
+        let racks_of = |partition: &Arc<crate::metadata::PartitionImage>| {
             let mut racks: Vec<_> =
                 partition.replicas.iter().filter_map(|broker| racks.get(broker).cloned()).collect();
             racks.sort();

@@ -1,5 +1,6 @@
 //! The life of the cluster and of its brokers.
 
+use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
 use super::features::FEATURES;
@@ -22,6 +23,8 @@ pub struct RegisterBroker {
     pub endpoints: Vec<Endpoint>,
     /// Whether it starts fenced (until it has caught up with the metadata); the only node of a cluster need not.
     pub fenced: bool,
+    /// Its number of shards; 0 if it does not say.
+    pub shards: usize,
 }
 
 /// Gives a new cluster its id, and every feature its highest level; replies with the id, old or new.
@@ -66,6 +69,7 @@ pub fn register_broker(
         fenced: command.fenced,
         rack: command.rack,
         endpoints: command.endpoints,
+        shards: if image.format_version() >= FormatVersion::V2 { command.shards } else { 0 },
     };
     Ok(Decision { records: vec![MetadataRecord::RegisterBroker(registration)], reply: broker_epoch })
 }

@@ -26,7 +26,11 @@ pub fn report_replicas(
     let change = |(id, condition): (TopicIdPartition, ReplicaCondition)| {
         let (topic, state) = view.partition(id).ok()?;
         let state = view.rules(topic, None, |rules, _| state.with_condition(broker, condition, rules))?;
-        Some(MetadataRecord::PartitionChange { topic_id: id.topic_id, partition: id.partition, state })
+        Some(MetadataRecord::PartitionChange {
+            topic_id: id.topic_id,
+            partition: id.partition,
+            state: state.into(),
+        })
     };
     let distinct: BTreeMap<_, _> = reports.iter().copied().collect();
     Ok(Decision { records: distinct.into_iter().filter_map(change).collect(), reply: () })

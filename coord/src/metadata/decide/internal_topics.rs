@@ -87,7 +87,7 @@ fn grow(
         records.extend(next.map(|state| MetadataRecord::PartitionChange {
             topic_id: topic.id,
             partition,
-            state,
+            state: state.into(),
         }));
     }
     Some(records)
@@ -100,7 +100,7 @@ fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRe
         .filter(|(_, state)| state.adding_replicas.iter().any(|id| view.image.broker(*id).is_none()));
     let canceled = abandoned.filter_map(|(partition, state)| {
         let state = view.rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
-        Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state })
+        Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state: state.into() })
     });
     canceled.collect()
 }
@@ -148,11 +148,12 @@ mod tests {
                 fenced: rack.is_none(),
                 rack: rack.map(str::to_owned),
                 endpoints: Vec::new(),
+                shards: 1,
             };
             image.replay(&MetadataRecord::RegisterBroker(broker)).unwrap();
         }
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
-        let partitions = vec![PartitionImage::new(BrokerId(1), ids(replicas), ids(in_sync))];
+        let partitions = vec![PartitionImage::new(BrokerId(1), ids(replicas), ids(in_sync)).into()];
         let topic = MetadataRecord::Topic {
             topic_id: Uuid::from_u128(1),
             name: "t".into(),

@@ -1,6 +1,7 @@
 //! New partitions, of new topics and of old ones.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::topics::decide_each;
 use super::{DecideContext, Decision};
@@ -10,6 +11,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::partition::PartitionImage;
 use crate::metadata::placement;
 use crate::metadata::record::MetadataRecord;
+use crate::metadata::slots::SlotAssigner;
 use crate::types::{BrokerId, PartitionId};
 
 /// Partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
@@ -40,13 +42,15 @@ pub fn create_partitions(
     context: &mut DecideContext<'_>,
 ) -> Decision<CreatePartitionsReply> {
     let (mut records, mut added) = (Vec::new(), 0);
+    let mut slots = SlotAssigner::new(image);
     let reply = decide_each(
         commands,
         |command| &command.topic,
         |command| {
-            let record = add_partitions(image, command, validate_only, context)?;
-            if let Some(MetadataRecord::Partitions { partitions, .. }) = &record {
+            let mut record = add_partitions(image, command, validate_only, context)?;
+            if let Some(MetadataRecord::Partitions { topic_id, partitions, .. }) = &mut record {
                 count_added(image, &mut added, partitions.len())?;
+                slots.assign(image.topic_by_id(*topic_id).map(AsRef::as_ref), partitions);
             }
             records.extend(record);
             Ok(())
@@ -172,13 +176,13 @@ pub(super) fn new_partitions(
 pub(super) fn with_eligible_leaders(
     mut partitions: Vec<PartitionImage>,
     configs: &BTreeMap<String, String>,
-) -> Vec<PartitionImage> {
+) -> Vec<Arc<PartitionImage>> {
     let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas;
     for state in partitions.iter_mut().filter(|state| state.in_sync_replicas.len() < needed) {
         let others = state.replicas.iter().filter(|id| !state.in_sync_replicas.contains(id));
         state.eligible_leader_replicas = others.copied().collect();
     }
-    partitions
+    partitions.into_iter().map(Arc::new).collect()
 }
 
 /// The first state of a partition: every active replica is in sync (all are empty), the first of them leads.

@@ -136,5 +136,5 @@ fn ongoing(image: &MetadataImage) -> usize {
                 .iter()
                 .any(|id| image.is_active(*id) && !state.in_sync_replicas.contains(id))
     };
-    image.topics().flat_map(|topic| &topic.partitions).filter(is_copying).count()
+    image.topics().flat_map(|topic| &topic.partitions).map(AsRef::as_ref).filter(is_copying).count()
 }

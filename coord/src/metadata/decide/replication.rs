@@ -75,7 +75,7 @@ impl ClusterView<'_> {
                         records.push(MetadataRecord::PartitionChange {
                             topic_id: topic.id,
                             partition,
-                            state,
+                            state: state.into(),
                         });
                     }
                 }
@@ -220,7 +220,7 @@ pub fn alter_partitions(
             records.push(MetadataRecord::PartitionChange {
                 topic_id: id.topic_id,
                 partition: id.partition,
-                state: state.clone(),
+                state: state.clone().into(),
             });
         }
         reply.push(outcome);
@@ -304,7 +304,11 @@ pub fn alter_replica_configs(
                 let replicas = state.replicas.len();
                 if needed(topic, replicas) != needed(&changed, replicas) {
                     let state = state.under_other_rules(rules);
-                    changes.push(MetadataRecord::PartitionChange { topic_id: *topic_id, partition, state });
+                    changes.push(MetadataRecord::PartitionChange {
+                        topic_id: *topic_id,
+                        partition,
+                        state: state.into(),
+                    });
                 }
             }
         });
@@ -358,7 +362,7 @@ pub fn reassign_partition(
 
 fn one_change(id: TopicIdPartition, state: PartitionImage) -> Decision<()> {
     let TopicIdPartition { topic_id, partition } = id;
-    let records = vec![MetadataRecord::PartitionChange { topic_id, partition, state }];
+    let records = vec![MetadataRecord::PartitionChange { topic_id, partition, state: state.into() }];
     Decision { records, reply: () }
 }
 

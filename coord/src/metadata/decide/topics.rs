@@ -12,6 +12,7 @@ use crate::error::CoordError;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::partition::PartitionImage;
 use crate::metadata::record::MetadataRecord;
+use crate::metadata::slots::SlotAssigner;
 use crate::metadata::{names, placement};
 use crate::types::BrokerId;
 
@@ -74,6 +75,7 @@ pub fn create_topics(
     check_total_partitions(topics, options)?;
     let (mut records, mut added) = (Vec::new(), 0);
     let mut new_collisions: HashMap<String, &str> = HashMap::new();
+    let mut slots = SlotAssigner::new(image);
     let reply = decide_each(
         topics,
         |topic| &topic.name,
@@ -93,11 +95,14 @@ pub fn create_topics(
             };
             if !options.validate_only {
                 created.id = new_topic_id(image, context);
+                let mut partitions =
+                    super::partitions::with_eligible_leaders(plan.partitions, &created.configs);
+                slots.assign(None, &mut partitions);
                 records.push(MetadataRecord::Topic {
                     topic_id: created.id,
                     name: Arc::from(topic.name.as_str()),
                     configs: created.configs.clone().into_iter().collect(),
-                    partitions: super::partitions::with_eligible_leaders(plan.partitions, &created.configs),
+                    partitions,
                 });
             }
             Ok(created)

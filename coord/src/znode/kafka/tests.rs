@@ -29,6 +29,7 @@ fn view() -> View {
         fenced: false,
         rack: Some("r".into()),
         endpoints: vec![endpoint("TLS", 9, 1), endpoint("PLAINTEXT", 8, 0)],
+        shards: 1,
     });
     let records = [
         broker,
@@ -36,11 +37,10 @@ fn view() -> View {
             topic_id: TOPIC,
             name: "t".into(),
             configs: vec![("retention.ms".into(), "5".into())],
-            partitions: vec![PartitionImage::new(
-                BrokerId(4),
-                [BrokerId(4), BrokerId(5)].into(),
-                [BrokerId(4)].into(),
-            )],
+            partitions: vec![
+                PartitionImage::new(BrokerId(4), [BrokerId(4), BrokerId(5)].into(), [BrokerId(4)].into())
+                    .into(),
+            ],
         },
     ];
     image.replay_all(&records).expect("they fit");

@@ -81,8 +81,8 @@ impl AppendHost for Shard {
         ShardId(0)
     }
 
-    fn owner_of(&self, _: &TopicIdPartition) -> ShardId {
-        ShardId(0)
+    fn count(&self) -> usize {
+        1
     }
 
     fn is_closing(&self) -> bool {

@@ -64,6 +64,7 @@ impl Broker {
             fenced: false,
             rack: None,
             endpoints: Vec::new(),
+            shards: 1,
         });
         committed.replay(&registration).unwrap();
         let (shard, config) = (Rc::clone(logs.shard()), logs.config.clone());
@@ -197,7 +198,7 @@ fn large_topic(id: u128, name: &str, partitions: i32) -> MetadataRecord {
         topic_id: Uuid::from_u128(id),
         name: name.into(),
         configs: Vec::new(),
-        partitions: (0..partitions).map(|_| held_by(&[ME])).collect(),
+        partitions: (0..partitions).map(|_| held_by(&[ME]).into()).collect(),
     }
 }
 
@@ -209,7 +210,11 @@ fn remove(id: u128) -> MetadataRecord {
 fn moved(id: u128, replicas: &[BrokerId], epoch: i32) -> MetadataRecord {
     let state =
         PartitionImage { partition_epoch: epoch, leader_epoch: LeaderEpoch(epoch), ..held_by(replicas) };
-    MetadataRecord::PartitionChange { topic_id: Uuid::from_u128(id), partition: PartitionId(0), state }
+    MetadataRecord::PartitionChange {
+        topic_id: Uuid::from_u128(id),
+        partition: PartitionId(0),
+        state: state.into(),
+    }
 }
 
 fn partition(id: u128) -> TopicIdPartition {
@@ -290,12 +295,13 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
             _ => Vec::new(),
         };
         let topic_id = Uuid::from_u128(1);
-        let partitions = vec![held_by(&[ME])];
+        let partitions = vec![held_by(&[ME]).into()];
         broker.commit([MetadataRecord::Topic { topic_id, name: name.into(), configs, partitions }]);
         broker.settle();
         broker.fill(partition(1));
         let context = format!("{name}: {state:?}");
-        let change = MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state };
+        let change =
+            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state: state.into() };
         broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), change]);
         broker.settle();
         let offsets = broker.logs.log(partition(1)).unwrap().offsets();

@@ -144,7 +144,7 @@ mod tests {
             topic_id: uuid::Uuid::from_u128(1),
             name: "t".into(),
             configs: vec![],
-            partitions: vec![partition.clone(), partition],
+            partitions: vec![partition.clone().into(), partition.into()],
         };
         image.replay(&topic).unwrap();
         let rows = |indexes: &[i32]| {

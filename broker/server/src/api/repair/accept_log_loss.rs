@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use broker_engine::data::host::AppendHost;
 use broker_engine::repair::{Loss, accept_loss};
 use protocol::messages::accept_log_loss::{AcceptLogLossRequest, AcceptLogLossResponse};
 use storage::Offset;
@@ -16,12 +17,7 @@ pub async fn handle(call: Call) -> Answer {
         let id = authorized_partition(&call, &request.topic, request.partition)?;
         let (start, end) = (Offset(request.start_offset), Offset(request.end_offset));
         let loss = Loss { id, start, end, force: request.force, validate_only: request.validate_only };
-        call.shard
-            .mesh
-            .call(call.shard.owner_of(id.topic_id, id.partition.0), move |owner| {
-                accept_loss(Rc::clone(owner), loss)
-            })
-            .await
+        call.shard.mesh.call(call.shard.owner_of(&id), move |owner| accept_loss(Rc::clone(owner), loss)).await
     };
     let (error_code, error_message) = accepted.await.err().map(error_fields).unwrap_or_default();
     call.respond(&AcceptLogLossResponse { error_code, error_message, ..Default::default() })

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use broker_engine::data::host::AppendHost;
 use protocol::ErrorCode;
 use protocol::messages::verify_log::{VerifyLogRequest, VerifyLogResponse};
 use storage::{Offset, TopicIdPartition};
@@ -16,12 +17,7 @@ pub async fn handle(call: Call) -> Answer {
     let verified = async {
         let (id, from) =
             (authorized_partition(&call, &request.topic, request.partition)?, Offset(request.from_offset));
-        call.shard
-            .mesh
-            .call(call.shard.owner_of(id.topic_id, id.partition.0), move |owner| {
-                verify(Rc::clone(owner), id, from)
-            })
-            .await
+        call.shard.mesh.call(call.shard.owner_of(&id), move |owner| verify(Rc::clone(owner), id, from)).await
     };
     call.respond(&verified.await.unwrap_or_else(|refusal| {
         let (error_code, error_message) = error_fields(refusal);

@@ -74,6 +74,7 @@ impl Cluster {
             rack: None,
             endpoints: Vec::new(),
             fenced: false,
+            shards: 1,
         };
         self.run(|view| register_replica_broker(view, command, is_intact, true)).unwrap();
         self.heartbeat(broker, false);
@@ -96,7 +97,7 @@ impl Cluster {
     }
 
     fn state(&self) -> PartitionImage {
-        self.image.topic_by_id(self.topic).unwrap().partitions[0].clone()
+        PartitionImage::clone(&self.image.topic_by_id(self.topic).unwrap().partitions[0])
     }
 
     fn id(&self) -> TopicIdPartition {
@@ -298,6 +299,7 @@ fn a_process_that_registers_again_has_the_epoch_that_it_had() {
         rack: None,
         endpoints: Vec::new(),
         fenced: true,
+        shards: 1,
     };
     let first = cluster.run(|view| register_replica_broker(view, command.clone(), true, true)).unwrap();
     cluster.heartbeat(BROKERS[3], false);

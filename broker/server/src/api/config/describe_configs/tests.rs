@@ -21,7 +21,7 @@ fn image() -> MetadataImage {
         topic_id: Uuid::from_u128(5),
         name: "t".into(),
         configs: vec![("retention.ms".to_owned(), "77".to_owned())],
-        partitions: vec![partition],
+        partitions: vec![partition.into()],
     };
     image.replay(&record).expect("a new topic");
     set_at_run_time(&mut image, ConfigResourceType::Group, "g", "consumer.session.timeout.ms", "50000");
