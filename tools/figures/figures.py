@@ -14,10 +14,12 @@ import sys
 import tempfile
 import time
 
+from batches import batches
 from certificates import Certificates
 from console import console
 from kafka import Kafka
 from machine import Discard, Machine, finished, settle
+from shards import shards
 from small import small
 from zookeeper import zookeeper
 
@@ -49,6 +51,13 @@ class Figures:
         if result["cpu"] and result["cpu"]["broker"]:
             self.add(f"{name}, broker CPU time", result["cpu"]["broker"]["seconds_per_gb"], "s/GB")
 
+    def amplification(self, name, before, after):
+        def grown(metric):
+            return after[metric] - before[metric]
+
+        written = grown("broker_journal_written_bytes_total") + grown("broker_segment_written_bytes_total")
+        self.add(f"{name}: write amplification", written / grown("broker_appended_bytes_total"), "")
+
     def table(self):
         lines = ["| metric | median | all runs |", "|---|---|---|"]
         for name, values in self.values.items():
@@ -77,14 +86,6 @@ def machine_limits(machine, figures, options):
         figures.add(f"limits: baseline latency at 1,000/s: {quantile}", limits[f"synced_record_{key}_ns"] / MS, "ms")
 
 
-def amplification(figures, name, before, after):
-    def grown(metric):
-        return after[metric] - before[metric]
-
-    written = grown("broker_journal_written_bytes_total") + grown("broker_segment_written_bytes_total")
-    figures.add(f"{name}: write amplification", written / grown("broker_appended_bytes_total"), "")
-
-
 def mean_commit_ms(before, after):
     commits = after["broker_journal_commit_time_ms_count"] - before["broker_journal_commit_time_ms_count"]
     return (after["broker_journal_commit_time_ms_sum"] - before["broker_journal_commit_time_ms_sum"]) / max(1, commits)
@@ -104,7 +105,7 @@ def latency(machine, figures, options):
             if partitions == 1:
                 # Segments get what was appended when the flusher comes round.
                 time.sleep(12)
-                amplification(figures, name, before, broker.metrics())
+                figures.amplification(name, before, broker.metrics())
     # A client that spins leaves nothing of its core to the disk's interrupts, wherever these are handled; so it is tried on either core.
     for broker_cores, client_cores in ((machine.broker_cores, machine.client_cores), (machine.client_cores, machine.broker_cores)):
         with machine.broker("--memory", "1G", cores=broker_cores) as broker:
@@ -123,7 +124,7 @@ def throughput(machine, figures, options):
             figures.throughput(name, result, min(journal_limit(limits), limits["tcp_bytes_per_second"]), "the lower of the journal and loopback limits")
             figures.add(f"{name}, relative to the new-file write limit", 100 * result["payload_bytes_per_second"] / limits["segments_bytes_per_second"], "%")
             if connections == 4:
-                amplification(figures, name, before, broker.metrics())
+                figures.amplification(name, before, broker.metrics())
                 for turn in ("fetch from disk with verification", "fetch from disk with verification, second pass"):
                     figures.throughput(turn, broker.bench("consume", "--from", "beginning"), limits["disk_read_bytes_per_second"], "the direct read limit")
     with machine.broker("--memory", "1G") as broker:
@@ -133,7 +134,7 @@ def throughput(machine, figures, options):
         rates = [point["payload_bytes"] for point in result["points"] if not point["warmup"]][:-1]
         figures.add("max produce throughput, 64 KiB batches: ratio of slowest to fastest second", min(rates) / max(rates), "")
         figures.add("max produce throughput, 64 KiB batches: max latency", result["latency"]["max_ns"] / MS, "ms")
-        amplification(figures, "max produce throughput, 64 KiB batches", before, broker.metrics())
+        figures.amplification("max produce throughput, 64 KiB batches", before, broker.metrics())
 
 
 def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -> None:
@@ -367,7 +368,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, recycling, cache, tls, million, tail, scrub, partitions, placement, transactions, console, kafka, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "zookeeper")]
 

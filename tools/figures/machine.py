@@ -145,6 +145,12 @@ class Broker(Served):
         self.process.wait()
         return self.launch()
 
+    def restart(self) -> float:
+        """Seconds from the new process' start until it is ready, after a clean shutdown of the old one."""
+        self.process.terminate()
+        self.process.wait()
+        return float(self.launch())
+
     def ask(self, path, body=None):
         """What the admin port answers below /v1/; with a body it is a POST."""
         data = None if body is None else json.dumps(body).encode()

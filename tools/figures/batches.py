@@ -1,0 +1,65 @@
+"""Full load with the batch size of the Java producer's defaults."""
+
+import argparse
+from contextlib import ExitStack
+from typing import Any
+
+from kafka import Kafka
+from machine import Broker, Machine, Served
+
+LOAD = ["--size", "1KiB", "--linger-ms", "5", "--partitions", "24", "--idempotent", "--consumers", "1"]
+DEFAULT_BATCHES = [*LOAD, "--batch-bytes", "16KiB"]
+WARMUP = ["--duration", "5s", "--warmup", "0s"]
+MEASURED = ["--duration", "8s", "--warmup", "0s"]
+# The JVM is warm when its CPU time per byte changes by less than this between two runs.
+STABLE = 0.1
+WARMUP_RUNS_MAX = 12
+
+
+def report(figures: Any, name: str, result: dict[str, Any]) -> None:
+    figures.throughput(name, result)
+    figures.add(f"{name}: p99", result["latency"]["p99_ns"] / 1e6, "ms")
+
+
+def warm_up(served: Served) -> None:
+    previous = 0.0
+    for _ in range(WARMUP_RUNS_MAX):
+        cost = served.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP)["cpu"]["broker"]["seconds_per_gb"]
+        if abs(cost - previous) < STABLE * cost:
+            return
+        previous = cost
+    raise RuntimeError("Kafka's CPU time does not stabilize")
+
+
+def full_load(broker: Broker, figures: Any, name: str, load: list[str]) -> float:
+    """Returns the throughput in bytes per second."""
+    before = broker.metrics()
+    result = broker.bench("produce", "--rate", "max", *load, *MEASURED)
+    report(figures, name, result)
+    figures.amplification(name, before, broker.metrics())
+    return float(result["payload_bytes_per_second"])
+
+
+def batches(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
+    """Maximum throughput with 16 KiB batches on 24 partitions, with and without the journal bypass. Includes Apache Kafka with --kafka-jars."""
+    sustained = None
+    if options.kafka_jars:
+        with Kafka(machine, options.kafka_jars) as kafka:
+            warm_up(kafka)
+            # Linux starts the writeback of a page after 30 s at the latest.
+            sustained = kafka.bench("produce", "--rate", "max", *DEFAULT_BATCHES, "--duration", "35s", "--warmup", "0s")
+            report(figures, "16 KiB batches: Apache Kafka", sustained)
+    with ExitStack() as stack:
+        # The brokers alternate, because the disk's speed drifts within a minute.
+        brokers = {mode: stack.enter_context(machine.broker("--memory", "1G", "--set", f"journal_bypass={mode}")) for mode in ("off", "always", "auto")}
+        for broker in brokers.values():
+            broker.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP)
+        large = full_load(brokers["off"], figures, "900 KiB batches", [*LOAD, "--batch-bytes", "900KiB"])
+        for producers in (1, 4):
+            for mode, broker in brokers.items():
+                name = f"16 KiB batches, producers: {producers}, journal_bypass={mode}"
+                rate = full_load(broker, figures, name, [*DEFAULT_BATCHES, "--producers", str(producers)])
+                figures.add(f"{name}, relative to 900 KiB batches", rate / large, "")
+        if sustained:
+            paced = brokers["auto"].bench("produce", "--rate", str(round(sustained["records_per_second"])), *DEFAULT_BATCHES, *MEASURED)
+            report(figures, "16 KiB batches at Kafka's rate, journal_bypass=auto", paced)

@@ -1,0 +1,59 @@
+"""Costs that grow with the number of shards. The shards share the broker's cores, so compare counts and CPU time."""
+
+import argparse
+from typing import Any
+
+from machine import Broker, Machine
+
+TOPIC_PARTITIONS = 10_000
+
+
+def broker_with(machine: Machine, shards: int, memory: str = "2G") -> Broker:
+    broker: Broker = machine.broker("--memory", memory, "--set", f"shards={shards}", "--set", "journal_file_bytes=16M")
+    return broker
+
+
+def resident_bytes(broker: Broker) -> int:
+    with open(f"/proc/{broker.process.pid}/status") as status:
+        return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmHWM"))
+
+
+def lagging_consumer(machine: Machine, figures: Any, shards: int) -> None:
+    with broker_with(machine, shards) as broker:
+        broker.bench("produce", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "16KiB", "--linger-ms", "5", "--partitions", "32", "--duration", "4s", "--warmup", "0s")
+        broker.restart()
+        read = broker.bench("consume", "--from", "beginning", "--fetch-max-bytes", "8000000")
+        metrics = broker.metrics()
+        figures.add(f"lagging consumer, shards: {shards}: disk reads per byte delivered", metrics["broker_cold_read_bytes_total"] / metrics["broker_log_bytes"], "")
+        figures.throughput(f"lagging consumer, shards: {shards}", read)
+
+
+def cpu_per_record(machine: Machine, shards: int) -> float:
+    """Each shard has one producer's worth of load and four partitions. Nanoseconds."""
+    with broker_with(machine, shards) as broker:
+        load = ["--rate", f"{10 * shards}k", "--size", "100", "--linger-ms", "5", "--partitions", str(4 * shards), "--producers", str(shards)]
+        return float(broker.bench("produce", *load, "--duration", "4s", "--warmup", "1s")["cpu"]["broker"]["ns_per_record"])
+
+
+def many_partitions(machine: Machine, figures: Any) -> None:
+    with broker_with(machine, 8, "1G") as broker:
+        start_seconds = {}
+        for topic in range(1, 11):
+            broker.ask("topics", {"name": f"t{topic}", "partitions": TOPIC_PARTITIONS})
+            if topic in (1, 10):
+                name = f"{topic * TOPIC_PARTITIONS:,} empty partitions on 8 shards"
+                figures.add(f"{name}: peak resident memory", resident_bytes(broker) / 1e6, "MB")
+                start_seconds[topic] = broker.restart()
+                figures.add(f"{name}: start time", start_seconds[topic], "s")
+        figures.add("start time of 100,000 partitions relative to 10,000", start_seconds[10] / start_seconds[1], "")
+
+
+def shards(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
+    """Disk reads of a lagging consumer, CPU time per record, and the cost of 100,000 partitions, with 1 to 8 shards."""
+    for count in (1, 2, 8):
+        lagging_consumer(machine, figures, count)
+    costs = {count: cpu_per_record(machine, count) for count in (1, 8)}
+    for count, cost in costs.items():
+        figures.add(f"CPU time per record, shards: {count}", cost / 1e3, "µs")
+    figures.add("CPU time per record on 8 shards relative to 1", costs[8] / costs[1], "")
+    many_partitions(machine, figures)
