@@ -8,6 +8,7 @@ use std::rc::Rc;
 use broker_engine::data::partitions::ByOwner;
 use broker_engine::data::read::{self, Minimum, PartitionRead, ReadLimits, ReadResult, ShardReads};
 use broker_runtime::budget::Permit;
+use broker_runtime::placement::ShardId;
 use futures::future::join_all;
 use protocol::wire::Few;
 
@@ -34,10 +35,7 @@ pub async fn read_shards(
             shard.mesh.note_local_call();
             Few::one(read::read_all(shard.clone(), reads_of(group), limits.clone()).await)
         }
-        [(owner, group)] => {
-            let (reads, limits) = (reads_of(group), limits.clone());
-            Few::one(shard.mesh.call(*owner, move |shard| read::read_all(shard.clone(), reads, limits)).await)
-        }
+        [(owner, group)] => Few::one(read_on(shard, *owner, group, limits.clone()).await),
         _ => read_several(shard, groups, limits).await,
     };
     let mut memory = Few::new();
@@ -76,20 +74,31 @@ async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -
         let due = due.filter(|((read, part), _)| read.is_none() || **part > 0);
         let calls = due.map(|((read, &max_bytes), (owner, group))| async move {
             let minimum = if max_bytes == 0 { Minimum::Nothing } else { limits.minimum };
-            let (reads, limits) = (reads_of(group), ReadLimits { max_bytes, minimum, ..limits.clone() });
             *read = Some(
-                shard.mesh.call(*owner, move |shard| read::read_all(shard.clone(), reads, limits)).await,
+                read_on(shard, *owner, group, ReadLimits { max_bytes, minimum, ..limits.clone() }).await,
             );
         });
         join_all(calls.collect::<Vec<_>>()).await;
-        // A part that has yielded nothing, such as that of a damaged partition, must not starve the other shards.
+        // A part that has yielded nothing, such as that of a damaged partition, must not starve the other shards. A read that timed out waiting for
+        // memory has no permit: its part is not passed on, because the waits would add up.
         let is_unused =
-            reads.iter().flatten().zip(&parts).any(|(read, part)| *part > 0 && bytes_of(read) == 0);
+            |(read, part): (&ShardReads, &usize)| *part > 0 && read.permit.is_some() && bytes_of(read) == 0;
+        let is_unused = reads.iter().flatten().zip(&parts).any(is_unused);
         demands.retain(|demand| parts[demand.group] == 0);
         if !is_unused || demands.is_empty() {
             return reads.into_iter().flatten().collect();
         }
     }
+}
+
+async fn read_on(
+    shard: &Shard,
+    owner: ShardId,
+    group: &[(usize, PartitionRead)],
+    limits: ReadLimits,
+) -> ShardReads {
+    let reads = reads_of(group);
+    shard.mesh.call(owner, move |shard| read::read_all(shard.clone(), reads, limits)).await
 }
 
 fn bytes_of(read: &ShardReads) -> usize {
