@@ -287,6 +287,10 @@ impl<D: Disk> LogInner<D> {
 
     /// Reserves space in the active segment for the next large batches. A disk without space is no error here: they go through the journal then.
     async fn reserve_ahead(&self) -> Result<(), StorageError> {
+        if self.shared.switches.closing.get() {
+            // The segment may have been trimmed for the shutdown already.
+            return Ok(());
+        }
         let (active, target) = {
             let state = self.state.borrow();
             let Some(active) = state.segments.last().copied() else { return Ok(()) };

@@ -85,7 +85,9 @@ async fn flush_group<D: Disk>(
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let (mut taken, mut busy, mut held) = (Vec::new(), Vec::new(), Vec::new());
     for log in group {
-        match log.try_writing() {
+        // Since the groups were formed, a commit may have begun to wait for it.
+        let is_awaited = log.state.borrow().has_pending_large_batch();
+        match if is_awaited { None } else { log.try_writing() } {
             None => busy.push(Rc::clone(log)),
             Some(writing) => {
                 held.push(writing);
