@@ -114,8 +114,13 @@ class Broker:
         return last_lines(self.log_path, lines)
 
     def panicked(self):
+        """Also prints the first panic, which may be from an earlier process and so is not among the last lines."""
         with open(self.log_path, errors="replace") as log:
-            return any("panicked at" in line for line in log)
+            lines = log.readlines()
+        first = next((number for number, line in enumerate(lines) if "panicked at" in line), None)
+        if first is not None:
+            print("".join(lines[max(0, first - 10):first + 40]), flush=True)
+        return first is not None
 
     def end(self):
         """Stops the process if it runs, whatever that takes."""
