@@ -24,7 +24,7 @@ mod sys;
 mod write_time;
 
 pub use direct::{DirectDisk, DirectFile, DiskObserver, WriteRing};
-pub use pool::{BufferPool, FrozenBuf, IoBuf};
+pub use pool::{BufferPool, FrozenBuf, IoBuf, PackedBuf};
 pub use sim::{SimDisk, SimFile};
 pub use sys::{FileSystemSpace, file_system_space};
 

@@ -5,8 +5,9 @@
 //! threads share (a mutex around a few vectors, taken once per buffer and not per slice).
 //!
 //! The memory is glommio's `DmaBuffer`, because only that type can be written through its ring. This module holds the storage crate's
-//! only `unsafe` code for two reasons: `DmaBuffer` is not `Send` although the kind used here (plain heap memory, not part of a
-//! ring's registered region) is free of thread affinity; and a `DmaBuffer` can only be written as a whole, while we write a prefix.
+//! `unsafe` buffer code for three reasons: `DmaBuffer` is not `Send` although the kind used here (plain heap memory, not part of a
+//! ring's registered region) is free of thread affinity; a `DmaBuffer` can only be written as a whole, while we write a prefix;
+//! and a [`PackedBuf`] is read at its front while it is filled at its back.
 
 use super::{BLOCK, block_align};
 use bytes::Bytes;
@@ -201,6 +202,63 @@ impl fmt::Debug for IoBuf {
     }
 }
 
+/// A buffer that is filled piece by piece. Each piece is frozen at once, and keeps the whole buffer in memory.
+pub struct PackedBuf {
+    /// Only keeps the memory alive: a reference to all of its bytes would overlap the piece that is being filled.
+    memory: Arc<Shared>,
+    free: *mut u8,
+    free_bytes: usize,
+}
+
+impl PackedBuf {
+    /// Takes over an unused buffer.
+    pub fn new(mut buffer: IoBuf) -> Self {
+        let (free_bytes, free) = (buffer.len(), buffer.as_mut_ptr());
+        Self { memory: Arc::new(buffer.shared), free, free_bytes }
+    }
+
+    /// The size of the largest piece that still fits.
+    pub fn free_bytes(&self) -> usize {
+        self.free_bytes
+    }
+
+    /// Adds a piece of `len` bytes, which `fill` overwrites.
+    ///
+    /// # Panics
+    /// If it does not fit.
+    pub fn add(&mut self, len: usize, fill: impl FnOnce(&mut [u8])) -> Bytes {
+        assert!(len <= self.free_bytes, "a piece of {len} bytes in {} free ones", self.free_bytes);
+        let start = self.free;
+        // SAFETY: `free` points to `free_bytes` initialised bytes of `memory` that no piece covers.
+        fill(unsafe { std::slice::from_raw_parts_mut(start, len) });
+        (self.free, self.free_bytes) = (start.wrapping_add(len), self.free_bytes - len);
+        Bytes::from_owner(Piece { _memory: Arc::clone(&self.memory), start, len })
+    }
+}
+
+impl fmt::Debug for PackedBuf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PackedBuf").field("free_bytes", &self.free_bytes).finish()
+    }
+}
+
+/// A frozen part of a [`PackedBuf`].
+struct Piece {
+    _memory: Arc<Shared>,
+    start: *const u8,
+    len: usize,
+}
+
+// SAFETY: `start` points into `_memory`, which is `Send`, at bytes that never change again.
+unsafe impl Send for Piece {}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: `_memory` keeps the bytes alive, and `PackedBuf` writes only behind them.
+        unsafe { std::slice::from_raw_parts(self.start, self.len) }
+    }
+}
+
 struct SliceOwner(Arc<Shared>);
 
 impl AsRef<[u8]> for SliceOwner {
@@ -287,6 +345,20 @@ impl Drop for DmaPrefix {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_packed_buffer_returns_to_the_pool_with_its_last_piece() {
+        let pool = BufferPool::new(1 << 20);
+        let mut packed = PackedBuf::new(pool.alloc(BLOCK));
+        let first = packed.add(3, |piece| piece.copy_from_slice(b"one"));
+        let second = packed.add(BLOCK - 3, |piece| piece.fill(7));
+        assert_eq!(packed.free_bytes(), 0);
+        drop(packed);
+        std::thread::spawn(move || assert_eq!(second, vec![7; BLOCK - 3])).join().unwrap();
+        assert_eq!((&first[..], pool.free_bytes()), (&b"one"[..], 0));
+        drop(first);
+        assert_eq!(pool.free_bytes(), BLOCK);
+    }
 
     #[test]
     fn size_classes_are_whole_blocks_and_waste_at_most_a_quarter_of_large_requests() {

@@ -14,7 +14,7 @@ use crate::{
         write::{Step, WRITE_BYTES, WriteMode},
     },
     store::{
-        cache::LargeBatchBuffer,
+        cache::{BypassedBatch, LargeBatchBuffer},
         shared::{Switches, add},
     },
     types::Offset,
@@ -29,7 +29,7 @@ pub(super) struct PlacedLargeBatch {
     pub added: AddedEntry,
     bypass: Bypass,
     end: Option<LargeBatchEnd>,
-    buffer: LargeBatchBuffer,
+    buffer: BypassedBatch,
 }
 
 /// The outcome of one step of a log's writer.
@@ -85,12 +85,7 @@ impl<D: Disk> LogInner<D> {
         };
         let (buffer, end) = match bypass {
             Bypass::Large => self.lay_out(state, planned, header, batch, patch),
-            Bypass::Grouped => {
-                let mut data = shared.disk.alloc(batch.len());
-                data[..batch.len()].copy_from_slice(batch);
-                patch(&mut data[..batch.len()]);
-                (LargeBatchBuffer { data: data.freeze(), lead: 0, bytes: batch.len(), position: None }, None)
-            }
+            Bypass::Grouped => (shared.large_batches.pack(&shared.disk, batch, patch), None),
         };
         if let Some(last) = state.tail.last().filter(|last| !last.has_own_buffer()) {
             // Its bytes can be written only when its commit has begun to be, so that must not be the one that waits for this batch.
@@ -121,7 +116,7 @@ impl<D: Disk> LogInner<D> {
         header: &EntryHeader,
         batch: &[u8],
         patch: impl FnOnce(&mut [u8]),
-    ) -> (LargeBatchBuffer, Option<LargeBatchEnd>) {
+    ) -> (BypassedBatch, Option<LargeBatchEnd>) {
         let before = state.block_before(planned);
         let lead = planned.lead();
         let end = lead + batch.len();
@@ -143,7 +138,7 @@ impl<D: Disk> LogInner<D> {
             block: buffer.slice(last_block..end).to_vec(),
         });
         let position = before.is_some().then_some(planned.position);
-        (LargeBatchBuffer { data: buffer, lead, bytes: batch.len(), position }, end)
+        (BypassedBatch::LaidOut(LargeBatchBuffer { data: buffer, lead, bytes: batch.len(), position }), end)
     }
 
     /// A large batch was appended to the log: keeps its bytes for readers, and has it written.

@@ -17,8 +17,8 @@ struct CachedCommit {
     seq: u64,
     /// `None` until the journal has frozen the buffer.
     data: Option<Bytes>,
-    /// Large batches, which the commit only names.
-    large_batches: Vec<LargeBatchBuffer>,
+    /// Batches that bypassed the journal: the commit only names them.
+    large_batches: Vec<BypassedBatch>,
     /// What keeping `data` and the others costs: the capacity of the whole buffers.
     retained_bytes: usize,
     /// Logs with a batch in this commit, each once.
@@ -42,6 +42,37 @@ impl LargeBatchBuffer {
     /// The batch itself.
     pub fn batch(&self) -> Bytes {
         self.data.slice(self.lead..self.lead + self.bytes)
+    }
+}
+
+/// The bytes of a batch that bypassed the journal.
+#[derive(Debug)]
+pub enum BypassedBatch {
+    /// In a buffer of its own.
+    LaidOut(LargeBatchBuffer),
+    /// In a buffer that it shares with the batches appended before and after it.
+    Packed {
+        /// The batch.
+        batch: Bytes,
+        /// What was left unused in the previous buffer because the batch did not fit. Bytes.
+        skipped_bytes: usize,
+    },
+}
+
+impl BypassedBatch {
+    /// The batch itself.
+    pub fn batch(&self) -> Bytes {
+        match self {
+            Self::LaidOut(buffer) => buffer.batch(),
+            Self::Packed { batch, .. } => batch.clone(),
+        }
+    }
+
+    fn retained_bytes(&self) -> usize {
+        match self {
+            Self::LaidOut(buffer) => buffer.data.capacity(),
+            Self::Packed { batch, skipped_bytes } => batch.len() + skipped_bytes,
+        }
     }
 }
 
@@ -99,24 +130,32 @@ impl CommitCache {
     }
 
     /// Keeps a large batch that commit `seq` names; the log was noted before.
-    pub fn put_large_batch(&mut self, seq: u64, buffer: LargeBatchBuffer) {
+    pub fn put_large_batch(&mut self, seq: u64, batch: BypassedBatch) {
         let i = self.find(seq).expect("a log was touched by the commit");
-        self.commits[i].retained_bytes += buffer.data.capacity();
-        self.retained_bytes += buffer.data.capacity();
-        self.pinned_bytes += buffer.data.capacity();
-        self.commits[i].large_batches.push(buffer);
+        let bytes = batch.retained_bytes();
+        self.commits[i].retained_bytes += bytes;
+        self.retained_bytes += bytes;
+        self.pinned_bytes += bytes;
+        self.commits[i].large_batches.push(batch);
     }
 
-    /// The large batch at this place of commit `seq`, if it is one.
-    pub fn large_batch(&self, seq: u64, at: u32) -> Option<&LargeBatchBuffer> {
+    fn bypassed_batch(&self, seq: u64, at: u32) -> Option<&BypassedBatch> {
         let number = own_buffer_number(at)?;
         self.commits[self.find(seq)?].large_batches.get(number)
+    }
+
+    /// The batch at this place of commit `seq`, if it has a buffer of its own.
+    pub fn large_batch(&self, seq: u64, at: u32) -> Option<&LargeBatchBuffer> {
+        match self.bypassed_batch(seq, at)? {
+            BypassedBatch::LaidOut(buffer) => Some(buffer),
+            BypassedBatch::Packed { .. } => None,
+        }
     }
 
     /// Part of commit `seq`, if it is frozen and still in memory; or a large batch.
     pub fn slice(&self, seq: u64, at: u32, len: u32) -> Option<Bytes> {
         if own_buffer_number(at).is_some() {
-            return self.large_batch(seq, at).map(LargeBatchBuffer::batch);
+            return self.bypassed_batch(seq, at).map(BypassedBatch::batch);
         }
         let data = self.commits[self.find(seq)?].data.as_ref()?;
         Some(data.slice(at as usize..at as usize + len as usize))

@@ -25,9 +25,13 @@
 //! and ordinary writes with a sync of their own instead of O_DSYNC.
 
 use crate::{
-    disk::Disk,
+    disk::{Disk, PackedBuf},
     error::StorageError,
-    store::{StoreConfig, cache::LogIndex, shared::Shared},
+    store::{
+        StoreConfig,
+        cache::{BypassedBatch, LogIndex},
+        shared::Shared,
+    },
     wake::{ByteGate, Notify},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -45,6 +49,11 @@ const DURABLE_BYTES_IN_FLIGHT: usize = 8 << 20;
 /// Logs that are written at once.
 const WRITERS_MAX: usize = 64;
 
+/// The size of a buffer that the small batches of busy logs share, if the cache holds at least [`PACKS_PER_CACHE_MIN`] of them. A buffer for each
+/// batch would fragment the heap.
+const PACK_BYTES: usize = 1 << 20;
+const PACKS_PER_CACHE_MIN: usize = 32;
+
 /// Logs that somebody has to write for.
 #[derive(Debug)]
 pub(crate) struct LargeBatchQueue {
@@ -56,6 +65,8 @@ pub(crate) struct LargeBatchQueue {
     pub gate: ByteGate,
     /// Bounds the logs that are written at once, and so their open files.
     pub writers: ByteGate,
+    pack: RefCell<Option<PackedBuf>>,
+    pack_bytes: usize,
 }
 
 impl LargeBatchQueue {
@@ -66,7 +77,21 @@ impl LargeBatchQueue {
             awaiting_space: Cell::default(),
             gate: ByteGate::new(DURABLE_BYTES_IN_FLIGHT),
             writers: ByteGate::new(config.logs_at_once(WRITERS_MAX)),
+            pack: RefCell::default(),
+            pack_bytes: PACK_BYTES.min(config.cache_bytes / PACKS_PER_CACHE_MIN),
         }
+    }
+
+    /// Copies a small batch behind the previous one. `patch` edits the copy.
+    pub fn pack(&self, disk: &impl Disk, batch: &[u8], patch: impl FnOnce(&mut [u8])) -> BypassedBatch {
+        let mut pack = self.pack.borrow_mut();
+        let full = pack.take_if(|pack| pack.free_bytes() < batch.len());
+        let pack = pack.get_or_insert_with(|| PackedBuf::new(disk.alloc(self.pack_bytes.max(batch.len()))));
+        let batch = pack.add(batch.len(), |copy| {
+            copy.copy_from_slice(batch);
+            patch(copy);
+        });
+        BypassedBatch::Packed { batch, skipped_bytes: full.map_or(0, |full| full.free_bytes()) }
     }
 
     /// Has the large batches of a log written.
