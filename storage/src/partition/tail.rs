@@ -85,6 +85,11 @@ impl Tail {
         self.batches.range(self.count_earlier(|batch| batch.last_offset() < offset)..)
     }
 
+    /// The batches that lie wholly below `offset`, newest first.
+    pub fn before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
+        self.batches.range(..self.count_earlier(|batch| batch.last_offset() < offset)).rev()
+    }
+
     /// How many batches lie before a place. Most places are near the end, and a search through a million batches touches memory that is in no cache.
     fn count_earlier(&self, is_earlier: impl Fn(&TailBatch) -> bool) -> usize {
         const NEAR_END: usize = 64;

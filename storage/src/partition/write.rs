@@ -219,9 +219,8 @@ impl<D: Disk> LogInner<D> {
         let bytes: usize = batches.iter().map(|(b, _)| b.size as usize).sum();
         let partial = (active.size % BLOCK as u64) as usize;
         let start = active.size - partial as u64;
-        let last_block = match last_block {
+        let last_block = match last_block.or_else(|| self.cached_end(&active, partial)) {
             Some(block) => block,
-            None if partial == 0 => Bytes::new(),
             None => file.read_at(start, partial).await?,
         };
         if last_block.len() != partial {
@@ -245,6 +244,22 @@ impl<D: Disk> LogInner<D> {
         self.written(batches, start + len as u64, len);
         // A copy: a slice would keep the whole buffer from its pool.
         Ok(Bytes::copy_from_slice(&buffer.slice(at - at % BLOCK..at)))
+    }
+
+    /// The last `len` bytes of the active segment, if the cache still has them.
+    fn cached_end(&self, active: &SegmentMeta, len: usize) -> Option<Bytes> {
+        let (state, cache) = (self.state.borrow(), self.shared.cache.borrow());
+        let mut batches = state.tail.before(state.written_end);
+        let (mut bytes, mut missing, mut end) = (vec![0; len], len, state.written_end);
+        while missing > 0 {
+            let batch =
+                batches.next().filter(|batch| batch.end_offset() == end && end > active.base_offset)?;
+            let cached = cache.slice(batch.commit, batch.at, batch.size)?;
+            let taken = missing.min(cached.len());
+            bytes[missing - taken..missing].copy_from_slice(&cached[cached.len() - taken..]);
+            (missing, end) = (missing - taken, batch.base_offset);
+        }
+        Some(bytes.into())
     }
 
     /// Writes a large batch at the active segment's end, out of the buffer that readers have it from. Answers as `write`.
