@@ -72,6 +72,8 @@ pub struct StoreConfig {
     pub recycle_from_bytes: u64,
     /// From so many logs in a round on the flusher has the file system synced as a whole, where that can be, and not each log's segment.
     pub sync_together_from: usize,
+    /// The most logs that a round of the flusher takes.
+    pub round_logs: usize,
     /// Open segment files kept. Those who write, and who recover logs, have at most as many again open for a moment.
     pub max_open_files: usize,
     /// Loaded indexes of closed segments kept. Bytes.
@@ -114,6 +116,7 @@ impl StoreConfig {
             recycle_ms: 300_000,
             recycle_from_bytes: 16 << 20,
             sync_together_from: 64,
+            round_logs: 512,
             max_open_files: 512,
             index_cache_bytes: 32 << 20,
             read_ahead_bytes: 16 << 20,

@@ -2,9 +2,13 @@
 //!
 //! One round takes what is durable at its start, or the older part of that if there is much: writes and syncs the segments of the partitions concerned (a bounded number at once),
 //! makes the checkpoint durable, and only then releases the journal and unpins the cache. Rounds run when the ring or the cache fills up, or when
-//! data has waited for long; so thousands of partitions with little data each are synced once per ring, not once per second.
+//! data has waited for long.
+//!
+//! With thousands of logs, a round takes only those with the oldest changes, and releases the commits that no other log needs. The rounds thus go
+//! through the logs in turn, no faster than the room is needed, and a small batch waits in the journal until others of its log have joined it.
 
 use crate::{
+    clock::MonotonicMs,
     disk::Disk,
     error::StorageError,
     journal::CommitSeq,
@@ -13,6 +17,7 @@ use crate::{
         cache::LogIndex,
         checkpoint::{PartitionCheckpoint, RecordBuilder},
         checkpoint_log::CheckpointLog,
+        dirty::DirtyLog,
         shared::{Shared, add},
         together,
     },
@@ -22,6 +27,12 @@ use std::rc::Rc;
 
 /// A round takes at least so many bytes for each log that it has to sync.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
+/// With more logs than a round takes, rounds begin at this share of the room.
+const MANY_LOGS_FROM: f64 = 1.0 / 3.0;
+/// The same for logs that have no files yet: creating them takes longer than a flush.
+const NEW_LOGS_FROM: f64 = 0.05;
+/// A log without files counts as this many in a round: a commit waits behind the sync of all its new inodes.
+const NEW_LOG_WEIGHT: usize = 4;
 /// Partitions that are written and synced at the same time.
 pub(super) const PARTITIONS_AT_ONCE: usize = 32;
 
@@ -37,7 +48,7 @@ pub(crate) async fn run<D: Disk>(
         if shared.switches.closing.get() {
             return Ok(());
         }
-        match flush_round(&shared, &checkpoints, shared.next_round_end()).await {
+        match flush_round(&shared, &checkpoints, shared.next_round_end(), shared.next_round_logs()).await {
             Ok(()) => shared.switches.is_out_of_space.set(false),
             Err(StorageError::Disk(error)) if error.is_out_of_space() => {
                 shared.note_out_of_space(&error.into());
@@ -48,6 +59,34 @@ pub(crate) async fn run<D: Disk>(
 }
 
 impl<D: Disk> Shared<D> {
+    /// Whether the flusher should run although nobody is waiting for room yet.
+    pub fn needs_flush(&self) -> bool {
+        if self.durable.get() <= self.released.get() || self.switches.flush_blocked.get() {
+            return false;
+        }
+        let is_old = self
+            .dirty_since_ms
+            .get()
+            .is_some_and(|since| self.now_ms.get() - since >= self.config.idle_flush_ms);
+        is_old || self.switches.is_out_of_space.get() || self.is_filling_up()
+    }
+
+    fn is_filling_up(&self) -> bool {
+        let dirty = self.dirty.borrow();
+        let Some(oldest) = dirty.oldest().filter(|_| dirty.len() > self.config.round_logs) else {
+            return self.journal.pressure().fullness() > 0.5
+                || self.cache.borrow().pinned_bytes() > self.config.cache_bytes / 4;
+        };
+        // Letting the ring grow costs less than writing to all these files more often.
+        self.room_used() >= if oldest.is_new { NEW_LOGS_FROM } else { MANY_LOGS_FROM }
+    }
+
+    fn next_round_logs(&self) -> usize {
+        let (dirty, round_logs) = (self.dirty.borrow(), self.config.round_logs);
+        let creates_many = dirty.len() > round_logs && dirty.oldest().is_some_and(|log| log.is_new);
+        if creates_many { round_logs.div_ceil(NEW_LOG_WEIGHT) } else { round_logs }
+    }
+
     /// Up to where the flusher's next round goes: about a journal file's worth, so that room is given back every now and then and not all at once; but
     /// more where many logs share it, because each has to be synced.
     fn next_round_end(&self) -> u64 {
@@ -57,30 +96,34 @@ impl<D: Disk> Shared<D> {
     }
 }
 
-/// Brings what is durable of commits up to `up_to` into synced segments and releases it.
+/// Brings what is durable of commits up to `up_to` into the synced segments of at most `logs_max` logs, and releases the commits that no other log needs.
 pub(crate) async fn flush_round<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &CheckpointLog<D>,
     up_to: u64,
+    logs_max: usize,
 ) -> Result<(), StorageError> {
     let _lock = shared.maintenance.lock().await;
     shared.check_healthy()?;
     let up_to = up_to.min(shared.durable.get());
-    let dirty = shared.dirty.take();
+    let taken = shared.dirty.borrow_mut().take_oldest(logs_max);
+    let unneeded = shared.dirty.borrow().unneeded_up_to(up_to);
+    let releases = Some(unneeded).filter(|unneeded| *unneeded > shared.released.get());
+    let began_ms = shared.now_ms.get();
     shared.dirty_since_ms.set(None);
     let flushed = async {
-        flush_log_set(shared, &dirty, up_to).await?;
-        let covers = Some(up_to).filter(|up_to| *up_to > shared.released.get());
-        checkpoints.write(shared, checkpoint_of(shared, &dirty), covers).await
+        let logs: Vec<LogIndex> = taken.iter().map(|log| log.index).collect();
+        flush_log_set(shared, &logs, up_to).await?;
+        checkpoints.write(shared, checkpoint_of(shared, &logs), releases).await
     };
     let flushed = flushed.await.inspect_err(|error| shared.note_flush_error(error));
-    keep_dirty(shared, &dirty, flushed.is_ok().then_some(up_to));
+    keep_dirty(shared, taken, flushed.is_ok().then_some(up_to), began_ms);
     flushed?;
 
-    if up_to > shared.released.get() {
-        shared.journal.release(CommitSeq(up_to));
-        shared.released.set(up_to);
-        shared.cache.borrow_mut().release(up_to);
+    if let Some(released) = releases {
+        shared.journal.release(CommitSeq(released));
+        shared.released.set(released);
+        shared.cache.borrow_mut().release(released);
     }
     shared.evict();
     add(&shared.counters.flush_rounds, 1);
@@ -159,17 +202,26 @@ fn checkpoint_of<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilde
 
 /// Logs that have changed in commits after those that the round has finished stay in the list: the checkpoint does not know of that, also if
 /// it is only a new log start, or if somebody else has written the batches to the segment.
-fn keep_dirty<D: Disk>(shared: &Shared<D>, dirty: &[LogIndex], finished: Option<u64>) {
-    for &index in dirty {
-        let Some(log) = shared.log(index) else { continue };
+fn keep_dirty<D: Disk>(
+    shared: &Shared<D>,
+    taken: Vec<DirtyLog>,
+    finished: Option<u64>,
+    began_ms: MonotonicMs,
+) {
+    let kept = taken.into_iter().filter_map(|dirty| {
+        let log = shared.log(dirty.index)?;
         let mut state = log.state.borrow_mut();
-        if finished.is_some_and(|up_to| state.last_commit <= up_to) {
+        let Some(up_to) = finished else { return Some(dirty) };
+        if state.last_commit <= up_to {
             state.flushed();
-        } else {
-            shared.dirty.borrow_mut().push(index);
+            return None;
         }
-    }
-    if !shared.dirty.borrow().is_empty() && shared.dirty_since_ms.get().is_none() {
-        shared.dirty_since_ms.set(Some(shared.now_ms.get()));
-    }
+        let from_commit = dirty.from_commit.max(up_to + 1);
+        Some(DirtyLog { from_commit, since_ms: began_ms, is_new: !state.has_directory, ..dirty })
+    });
+    let mut dirty = shared.dirty.borrow_mut();
+    dirty.insert_all(kept);
+    let since_ms =
+        dirty.oldest().map(|log| log.since_ms).into_iter().chain(shared.dirty_since_ms.get()).min();
+    shared.dirty_since_ms.set(since_ms);
 }

@@ -9,7 +9,7 @@
 //! | [`cache`] | the tail cache over the journal's commit buffers |
 //! | `segment_files` | open segment files and loaded indexes |
 //! | `read_ahead` | what readers of cold data will want next |
-//! | `flusher`, `together` | rounds of flushing; many logs synced with the file system as a whole |
+//! | `flusher`, `dirty`, `together` | rounds of flushing; which logs are next; many logs synced with the file system as a whole |
 //! | `large_batches`, `bypass` | batches that are written straight to segments; whether those of busy logs are |
 //! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
 //! | `recovery`, `journal_summary` | from checkpoints, segments and journal to logs that can be served |
@@ -30,6 +30,7 @@ mod checkpoint_log;
 mod commits;
 mod compaction;
 pub(crate) mod config;
+mod dirty;
 pub(crate) mod disk_gates;
 pub(crate) mod flusher;
 mod format;

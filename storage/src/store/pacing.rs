@@ -18,13 +18,15 @@ const GAIN_AT_FIRST: f64 = 2.0;
 pub(crate) struct Throttle {
     /// Bytes that may be appended although there is little room. Negative: the last append took more than there was.
     credit: Cell<i64>,
+    burst_credit: i64,
     most_credit: i64,
 }
 
 impl Throttle {
-    /// With room for bursts of `most_credit` bytes.
-    pub fn new(most_credit: usize) -> Self {
-        Self { credit: Cell::new(most_credit as i64), most_credit: most_credit as i64 }
+    /// With room for bursts of `burst_bytes`. Up to `saved_bytes` of unused credit bridge the time in which the flusher creates or syncs files.
+    pub fn new(burst_bytes: usize, saved_bytes: usize) -> Self {
+        let (burst_credit, most_credit) = (burst_bytes as i64, burst_bytes.max(saved_bytes) as i64);
+        Self { credit: Cell::new(burst_credit), burst_credit, most_credit }
     }
 
     /// Whether an append may go on now that this share of the room is used.
@@ -48,7 +50,7 @@ impl Throttle {
 
     /// The flusher has nothing more to do: what it cannot earn is granted.
     pub fn refill(&self) {
-        self.credit.set(self.most_credit);
+        self.credit.set(self.credit.get().max(self.burst_credit));
     }
 }
 
@@ -58,7 +60,7 @@ mod tests {
 
     #[test]
     fn with_much_room_nothing_is_held_back() {
-        let throttle = Throttle::new(100);
+        let throttle = Throttle::new(100, 0);
         for _ in 0..1000 {
             assert!(throttle.admits(SLOW_FROM - 0.01));
             throttle.note_appended(1000, SLOW_FROM - 0.01);
@@ -70,7 +72,7 @@ mod tests {
     fn a_producer_that_is_too_fast_is_slowed_down_to_the_flushers_pace_and_never_stopped() {
         const ROOM: usize = 1000 << 10;
         const PIECE: usize = 4 << 10;
-        let throttle = Throttle::new(8 << 10);
+        let throttle = Throttle::new(8 << 10, ROOM / 8);
         let (mut waiting, mut admitted, mut longest_pause, mut pause) = (0usize, Vec::new(), 0, 0);
         for _ in 0..5000 {
             let used = |waiting: usize| waiting as f64 / ROOM as f64;

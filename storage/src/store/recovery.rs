@@ -285,7 +285,7 @@ impl<'a, D: Disk> Replay<'a, D> {
                 if let Some(log) = self.contradicted_by(&entry) {
                     // Its other entries are skipped from now on.
                     log.start_over("the checkpoints have lost a truncation of the log").await?;
-                    self.shared.dirty.borrow_mut().retain(|index| *index != log.index);
+                    self.shared.dirty.borrow_mut().remove(log.index);
                     self.salvage.remove(&log.index);
                 }
                 self.apply_entry(entry)?;
@@ -383,11 +383,12 @@ impl<'a, D: Disk> Replay<'a, D> {
         // Every start takes a new file: a broker that is killed again and again must not let the ring grow for ever.
         let is_short = self.shared.journal.pressure().used_files <= journal.max_files / 2;
         let is_sound = !self.is_damaged && self.faults.is_empty() && self.salvage.is_empty();
-        is_short && is_sound && !self.report.is_migrating && !self.shared.dirty.borrow().is_empty()
+        is_short && is_sound && !self.report.is_migrating && self.shared.dirty.borrow().oldest().is_some()
     }
 
     async fn flush(&mut self) -> Result<(), StorageError> {
-        let dirty = self.shared.dirty.take();
+        let dirty = self.shared.dirty.borrow_mut().take_oldest(usize::MAX);
+        let dirty: Vec<LogIndex> = dirty.iter().map(|log| log.index).collect();
         flush_log_set(self.shared, &dirty, self.sequence).await?;
         for log in dirty.iter().filter_map(|index| self.shared.log(*index)) {
             let mut state = log.state.borrow_mut();

@@ -424,7 +424,7 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// As the flusher's: final.
     pub async fn flush(&self) -> Result<(), StorageError> {
-        flusher::flush_round(&self.shared, &self.checkpoints, u64::MAX).await
+        flusher::flush_round(&self.shared, &self.checkpoints, u64::MAX, usize::MAX).await
     }
 
     /// Takes no more data, waits until all is durable, flushes it, writes indexes and the mark that makes the next start quick. The loops of

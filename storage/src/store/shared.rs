@@ -11,6 +11,7 @@ use crate::{
         bypass::{BypassChoice, WriteCounters},
         cache::{CommitCache, LogIndex},
         config::{CommitEvent, StoreConfig},
+        dirty::{DirtyLog, DirtyLogs},
         disk_gates::DiskGates,
         large_batches::LargeBatchQueue,
         pacing::{PRESSED_FROM, Throttle},
@@ -111,7 +112,7 @@ pub(crate) struct Shared<D: Disk> {
     pub logs: RefCell<Vec<Option<Rc<LogInner<D>>>>>,
     pub by_id: RefCell<AHashMap<TopicIdPartition, LogIndex>>,
     /// Logs with batches that are not in segments, each once.
-    pub dirty: RefCell<Vec<LogIndex>>,
+    pub dirty: RefCell<DirtyLogs>,
     /// The newest commit whose bytes are final: its batches can be read.
     pub frozen_commit: Cell<u64>,
     /// The newest commit that is durable.
@@ -159,7 +160,7 @@ pub(crate) struct Shared<D: Disk> {
 
 impl<D: Disk> Shared<D> {
     pub fn new(disk: D, config: StoreConfig, journal: Journal<D>, now_ms: MonotonicMs) -> Rc<Self> {
-        let throttle = Throttle::new(2 * config.journal.max_commit_bytes);
+        let throttle = Throttle::new(2 * config.journal.max_commit_bytes, config.cache_bytes / 10);
         Rc::new(Self {
             files: FileCache::new(config.max_open_files, config.index_cache_bytes),
             read_ahead: RefCell::new(ReadAhead::new(config.read_ahead_bytes)),
@@ -295,11 +296,6 @@ impl<D: Disk> Shared<D> {
         waiting.saturating_add(RESERVE_SPARE_BYTES).min(self.config.low_space_bytes / 2)
     }
 
-    /// Bytes of pinned commits from which on the flusher runs at once.
-    pub fn pinned_flush_threshold(&self) -> usize {
-        self.config.cache_bytes / 4
-    }
-
     /// Whether cache and journal have room for a little more than what is under way.
     pub fn has_room(&self) -> bool {
         let pressure = self.journal.pressure();
@@ -352,22 +348,6 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Whether the flusher should run although nobody is waiting for room yet.
-    pub fn needs_flush(&self) -> bool {
-        if self.durable.get() <= self.released.get() || self.switches.flush_blocked.get() {
-            return false;
-        }
-        let pressure = self.journal.pressure();
-        let is_old = self
-            .dirty_since_ms
-            .get()
-            .is_some_and(|since| self.now_ms.get() - since >= self.config.idle_flush_ms);
-        is_old
-            || self.switches.is_out_of_space.get()
-            || pressure.fullness() > 0.5
-            || self.cache.borrow().pinned_bytes() > self.pinned_flush_threshold()
-    }
-
     /// Whether appends will soon have to wait for the flusher.
     pub fn is_pressed(&self) -> bool {
         self.room_used() >= PRESSED_FROM
@@ -400,7 +380,8 @@ impl<D: Disk> Shared<D> {
             self.cache.borrow_mut().touch(commit.0, index);
         }
         if changed.is_first_since_flush {
-            self.dirty.borrow_mut().push(index);
+            let (since_ms, is_new) = (self.now_ms.get(), !state.has_directory);
+            self.dirty.borrow_mut().insert(DirtyLog { index, from_commit: commit.0, since_ms, is_new });
         }
     }
 }

@@ -7,9 +7,6 @@
 //! Logs go in groups. A group's logs are taken for writing all at once or not at all, without waiting: a large batch of one may be what a commit waits for
 //! ([`large_batches`](super::large_batches)), and what another waits for may be behind that commit. They are given back when all is durable, because whoever writes to a log next
 //! takes everything below the end of its segment for durable.
-//!
-//! What remains are the writes: a round is as large as the memory allows, and writes to all files. With 10,000
-//! partitions at 100,000 records/s, 4 GB of `memory` instead of 1 GB take the 99th percentile from 5.6 to 0.8 s.
 
 use crate::{
     disk::{Disk, DiskFile, NameStep},

@@ -236,6 +236,22 @@ fn together_config() -> StoreConfig {
     StoreConfig { sync_together_from: 1, ..small_store_config(0, 1) }
 }
 
+/// A round takes one log, and releases only the commits that the others do not need.
+fn partial_rounds_config() -> StoreConfig {
+    StoreConfig { round_logs: 1, ..together_config() }
+}
+
+#[test]
+fn nothing_is_lost_between_partial_rounds_wherever_the_power_fails() {
+    for at in 1..=lives_with(partial_rounds_config, 1, |_| None, 1, Survival::AnySubset) {
+        lives_with(partial_rounds_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    }
+    for seed in 500..530 {
+        let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
+        lives_with(partial_rounds_config, seed, crash_at, 6, Survival::AnySubset);
+    }
+}
+
 #[test]
 fn nothing_that_is_synced_together_is_lost_wherever_the_power_fails() {
     for survival in [Survival::AnySubset, Survival::Nothing] {
