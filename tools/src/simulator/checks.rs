@@ -58,6 +58,19 @@ impl World {
         Some((Some(id), format!("{text}: {state:?} with logs {logs:?}")))
     }
 
+    /// The health check has passed, so every partition that is not being reassigned has a leader and a full ISR.
+    pub(super) fn check_health_is_true(&mut self) {
+        let degraded = self.partitions().find(|(_, state)| {
+            !state.is_reassigning()
+                && (!state.leader.is_some() || state.in_sync_replicas.len() < state.replicas.len())
+        });
+        if let Some((id, text)) =
+            degraded.map(|(id, state)| (id, format!("the health check passes despite {state:?}")))
+        {
+            self.oracle.fail(Some(id), text);
+        }
+    }
+
     /// A change that no health check can see yet.
     pub(super) fn unseen_change(&self) -> Option<(Option<TopicIdPartition>, String)> {
         let active = self.nodes[self.active_controller()?].shard.shard();

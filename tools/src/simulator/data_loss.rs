@@ -94,10 +94,11 @@ impl World {
         let mut damaged = Vec::new();
         for node in nodes.into_iter().take(if on_all { usize::MAX } else { 1 }) {
             let end = self.oracle.history(*id).map(|history| history.end()).unwrap_or_default();
-            if let Some(offset) = self.nodes[node].shard.flip_in_batch(*id, end, &damaged, &mut self.random) {
+            if let Some(offsets) = self.nodes[node].shard.flip_in_batch(*id, end, &damaged, &mut self.random)
+            {
                 self.trace
-                    .note_partition(*id, || format!("broker {node} {id}: a byte flips at offset {offset}"));
-                damaged.push(offset);
+                    .note_partition(*id, || format!("broker {node} {id}: a byte flips within {offsets:?}"));
+                damaged.push(offsets);
             }
         }
         self.oracle.count("flipped bytes", damaged.len() as u64);

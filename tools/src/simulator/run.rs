@@ -76,6 +76,9 @@ impl World {
         let amiss = |world: &World| world.unhealthy().or_else(|| world.unseen_change());
         self.run_until(from_us, 10_000, "after all faults have ended", amiss);
         if self.oracle.violation.is_none() {
+            self.check_health_is_true();
+        }
+        if self.oracle.violation.is_none() {
             let node = self.random.below(self.nodes.len() as u64) as usize;
             self.trace.note(|| format!("the cluster is healthy, so broker {node} can be stopped"));
             self.crash(node);

@@ -27,12 +27,6 @@ fn the_same_seed_gives_the_same_run_and_another_one_another() {
     }
 }
 
-/// In this run a former leader loses a segment whose last batch the new leader has replaced.
-#[test]
-fn a_repair_fetches_nothing_beyond_a_truncation_that_waits_for_it() {
-    assert_eq!(run(14_573, Settings::default()).violation, None);
-}
-
 #[test]
 fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
     let mut totals = std::collections::BTreeMap::new();

@@ -1,6 +1,7 @@
 //! What outlives a broker's processes: its disks, and what the store has said of its logs.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use broker_engine::controller::ControllerConfig;
@@ -115,6 +116,7 @@ impl Logs {
                 [JournalBypass::Always, JournalBypass::Auto][(disk_seed >> 2) as usize % 2];
             config.large_batch_bytes = [600, 256 << 10][(disk_seed >> 3) as usize % 2];
         }
+        config.round_logs = [1, 2, 512, 512][(disk_seed >> 4) as usize % 4];
         Logs {
             disk: SimDisk::new(disk_seed),
             metadata: MetadataStorage::new(random.bits()),
@@ -382,21 +384,28 @@ impl Logs {
         damage::damage_file(&self.disk, is_relied_on, random)
     }
 
-    /// Flips a bit of a batch below `end`, other than those at the offsets `except`. Returns its offset.
+    /// Flips a bit of a batch below `end`. Returns the offsets that the replica cannot vouch for afterwards: those between the batch's neighbors.
+    /// None of them is in `except`.
     pub fn flip_in_batch(
         &mut self,
         id: TopicIdPartition,
         end: Offset,
-        except: &[Offset],
+        except: &[Range<Offset>],
         random: &mut Random,
-    ) -> Option<Offset> {
+    ) -> Option<Range<Offset>> {
         let (is_compacted, content) = (self.log(id)?.config().cleanup_compact, self.durable(id)?);
         let batches = content.from(content.start());
-        let batch = random.pick(&batches[..batches.partition_point(|batch| batch.span.end_offset <= end)])?;
-        let offset = Some(batch.span.base_offset).filter(|offset| !except.contains(offset))?;
-        damage::flip_in_batch(&self.disk, batch, is_compacted, random).then(|| {
+        let committed: Vec<usize> =
+            (0..batches.partition_point(|batch| batch.span.end_offset <= end)).collect();
+        let chosen = *random.pick(&committed)?;
+        let from = batches[..chosen].last().map_or(content.start(), |before| before.span.end_offset);
+        let to = batches.get(chosen + 1).map_or(content.end(), |after| after.span.base_offset);
+        if except.iter().any(|other| other.start < to && from < other.end) {
+            return None;
+        }
+        damage::flip_in_batch(&self.disk, &batches[chosen], is_compacted, random).then(|| {
             self.damages.set(self.damages.get() + 1);
-            offset
+            from..to
         })
     }
 }
