@@ -333,3 +333,20 @@ fn groups_go_on_from_their_offsets_when_their_coordinator_is_killed() {
         wait_until(|| committed(&cluster, group) == Some(20 + number as i64));
     }
 }
+
+#[test]
+fn followers_report_no_leader_between_its_exit_and_its_fencing() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    create_topic(cluster.node(1));
+    wait_until_all_in_sync(&cluster, &[1, 2, 3]);
+    cluster.kill(3);
+    wait_until_all_in_sync(&cluster, &[1, 2]);
+    let leader = partitions(cluster.node(1))[&0].0;
+    let follower = 3 - leader as usize;
+
+    // Without a majority nobody is fenced.
+    cluster.kill(leader as usize);
+    wait_until(|| partitions(cluster.node(follower))[&0] == (-1, vec![1, 2]));
+    // The suspicion expires: the leader might be unreachable only from here.
+    wait_until(|| partitions(cluster.node(follower))[&0].0 == leader);
+}

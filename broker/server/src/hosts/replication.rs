@@ -28,7 +28,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use storage::disk::DirectDisk;
 use storage::{MonotonicMs, TopicIdPartition, WallClockMs};
 
-use crate::shard::Shard;
+use crate::shard::{Shard, lost_leaders};
 
 const LOGGER: &str = "broker::shard::replication";
 
@@ -191,7 +191,11 @@ pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig 
 /// Takes a link that a leader's shard has opened.
 fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
     let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
-    runtime::spawn(links::take_in(shard, link, number));
+    runtime::spawn(async move {
+        let leader = link.peer();
+        links::take_in(Rc::clone(&shard), link, number).await;
+        lost_leaders::probe(&shard, leader).await;
+    });
 }
 
 /// Does something with a link on the shard that has taken it, if it is still there.

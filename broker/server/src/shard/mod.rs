@@ -1,6 +1,6 @@
 //! The state of one shard. It is not shared with other shards.
 //!
-//! - `state`: [`Shard`] itself; `quotas`, `relays`, `replication`: parts of it;
+//! - `state`: [`Shard`] itself; `lost_leaders`, `quotas`, `relays`, `replication`: parts of it;
 //! - `live`: applies dynamic configuration changes;
 //! - `peers`: requests to other nodes over console links;
 //! - `event`: what a shard reports to the main thread; `figures`: its contribution to a metrics scrape.
@@ -8,6 +8,7 @@
 pub mod event;
 pub mod figures;
 pub(crate) mod live;
+pub(crate) mod lost_leaders;
 pub mod peers;
 pub mod quotas;
 pub(crate) mod relays;

@@ -7,12 +7,16 @@ use broker_engine::replication::{FrameSizes, Replicas};
 use broker_transport::cluster::Link;
 use storage::disk::DirectDisk;
 
+use super::lost_leaders::LostLeaders;
+
 /// A shard's part in replication.
 pub struct Replication {
     /// Its replicas.
     pub replicas: Replicas<DirectDisk>,
     /// Links of leaders that this shard has taken.
     pub(crate) inbound: InboundLinks<Link>,
+    /// Leaders that Metadata responses leave out.
+    pub(crate) lost_leaders: LostLeaders,
 }
 
 impl Replication {
@@ -21,6 +25,7 @@ impl Replication {
         Replication {
             replicas: Replicas::new(catch_up_bytes_per_second, FrameSizes::default()),
             inbound: RefCell::default(),
+            lost_leaders: LostLeaders::default(),
         }
     }
 }

@@ -248,7 +248,7 @@ impl<'a> Asked<'a> {
             .map(|(index, partition)| MetadataResponsePartition {
                 error_code: self.partition_error(partition).code(),
                 partition_index: index.0,
-                leader_id: partition.leader.0,
+                leader_id: if self.has_lost_leader(partition) { -1 } else { partition.leader.0 },
                 leader_epoch: partition.leader_epoch.0,
                 replica_nodes: partition.replicas.iter().map(|id| id.0).collect(),
                 isr_nodes: partition.in_sync_replicas.iter().map(|id| id.0).collect(),
@@ -266,8 +266,16 @@ impl<'a> Asked<'a> {
         }
     }
 
+    fn has_lost_leader(&self, partition: &PartitionImage) -> bool {
+        self.call.shard.replication.lost_leaders.contains(partition.leader)
+    }
+
     fn partition_error(&self, partition: &PartitionImage) -> ErrorCode {
-        match self.image.broker(partition.leader).filter(|broker| !broker.fenced) {
+        match self
+            .image
+            .broker(partition.leader)
+            .filter(|broker| !broker.fenced && !self.has_lost_leader(partition))
+        {
             None => ErrorCode::LEADER_NOT_AVAILABLE,
             Some(broker) if broker.endpoint(self.call.listener()).is_some() => ErrorCode::NONE,
             Some(_) if self.call.version <= 5 => ErrorCode::LEADER_NOT_AVAILABLE,
