@@ -2,7 +2,8 @@
 idempotent Java producer; replication factor 3, min.insync.replicas 2.
 
 After each kill producing goes on, and when the killed broker is back and in sync again: every record that was acknowledged, or that a reader has seen before, is
-where it was; each producer's records are in every partition once and in order. How long the partitions of the killed broker acknowledged nothing is reported.
+where it was; each producer's records are in every partition once and in order. How long the partitions of the killed broker acknowledged nothing is reported
+for each client. Both use their default backoff.
 usage: failover.py --kills N [--seed S]
 """
 
@@ -40,34 +41,37 @@ class Watch:
     """When partitions were acknowledged last, by the growth of the producers' logs."""
 
     def __init__(self, logs):
-        self.paths = [log.path for log in logs.values()]
-        self.read = dict.fromkeys(self.paths, 0)
+        self.paths = {client: log.path for client, log in logs.items()}
+        self.read = dict.fromkeys(self.paths.values(), 0)
         self.partitions()
 
     def partitions(self):
-        """Those with acknowledgements since the last call."""
+        """The pairs of client and partition with acknowledgements since the last call."""
         found = set()
-        for path in self.paths:
+        for client, path in self.paths.items():
             with open(path) as file:
                 file.seek(self.read[path])
                 text = file.read()
             text = text[:text.rfind("\n") + 1]
             self.read[path] += len(text)
-            found.update(int(line.split(" ", 1)[0]) for line in text.splitlines())
+            found.update((client, int(line.split(" ", 1)[0])) for line in text.splitlines())
         return found
 
 
 def silence(watch, partitions, since):
-    """Seconds from the kill until all of these partitions were acknowledged again; what was on its way to a producer then does not count."""
+    """By client, the seconds from the kill until all of these partitions were acknowledged again; what was on its way to a producer then does not count."""
     time.sleep(0.05)
     watch.partitions()
-    waiting = set(partitions)
+    waiting = {(client, partition) for client in watch.paths for partition in partitions}
+    seconds = {}
     while waiting:
         if time.monotonic() - since > PATIENCE_SECONDS:
             raise RuntimeError(f"partitions {sorted(waiting)} acknowledge nothing {PATIENCE_SECONDS} s after the kill")
-        waiting -= watch.partitions()
+        served = waiting & watch.partitions()
+        seconds.update((client, time.monotonic() - since) for client, _ in served)
+        waiting -= served
         time.sleep(0.005)
-    return time.monotonic() - since
+    return seconds
 
 
 def main():
@@ -80,7 +84,7 @@ def main():
     report.say(f"{options.kills} kills, seed {options.seed}")
     cluster = Cluster(3)
     cluster.start()
-    os.environ["BOOTSTRAP"] = cluster.bootstrap
+    os.environ.update(BOOTSTRAP=cluster.bootstrap, LOAD_DEFAULT_BACKOFF="1")
     admin = quiet(AdminClient, {"bootstrap.servers": cluster.bootstrap, "topic.metadata.refresh.interval.ms": 1000})
     wait_until("three brokers in the metadata", lambda: len(admin.list_topics(timeout=10).brokers) == 3)
     topic = NewTopic(TOPIC, PARTITIONS, REPLICAS, config={"min.insync.replicas": "2"})
@@ -111,9 +115,9 @@ def main():
     finally:
         end_load(producers)
     conclude(report, producers, reader, logs, acknowledged)
-    ordered = sorted(silences)
-    if ordered:
-        report.say(f"partitions without a leader acknowledged nothing for: median {ordered[len(ordered) // 2]:.2f} s, longest {ordered[-1]:.2f} s, of {len(ordered)}")
+    for client in logs if silences else ():
+        ordered = sorted(seconds[client] for seconds in silences)
+        report.say(f"{client}: partitions without a leader acknowledged nothing for: median {ordered[len(ordered) // 2]:.2f} s, longest {ordered[-1]:.2f} s, of {len(ordered)}")
     return report.close(cluster)
 
 

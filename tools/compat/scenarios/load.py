@@ -2,7 +2,8 @@
 
 usage: load.py NAME TOPIC PARTITIONS RATE ACKLOG
 
-LOAD_DEBUG  what librdkafka is to say on standard error (its `debug`)
+LOAD_DEBUG            what librdkafka is to say on standard error (its `debug`)
+LOAD_DEFAULT_BACKOFF  when set, reconnects and retries use the client's default backoff
 
 Record values are `NAME partition sequence padding`; a line of ACKLOG is `partition sequence offset`. The offset is -1 if
 the client does not know it: librdkafka reports a batch that got an error as delivered once the next one is acknowledged.
@@ -26,9 +27,9 @@ def main(name, topic, partitions, rate, path):
     failed = []
     with open(path, "w", buffering=1) as log:
         debug = {"debug": os.environ["LOAD_DEBUG"]} if "LOAD_DEBUG" in os.environ else {}
-        producer = quiet(Producer, debug | {"bootstrap.servers": os.environ["BOOTSTRAP"], **LIBRDKAFKA, "enable.idempotence": True, "acks": "all", "linger.ms": 2,
-                             "delivery.timeout.ms": 2_000_000, "message.timeout.ms": 2_000_000, "reconnect.backoff.ms": 20,
-                             "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20})
+        backoff = {} if "LOAD_DEFAULT_BACKOFF" in os.environ else {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20}
+        producer = quiet(Producer, debug | backoff | {"bootstrap.servers": os.environ["BOOTSTRAP"], **LIBRDKAFKA, "enable.idempotence": True, "acks": "all", "linger.ms": 2,
+                             "delivery.timeout.ms": 2_000_000, "message.timeout.ms": 2_000_000})
         stop = threading.Event()
         threading.Thread(target=lambda: (sys.stdin.read(), stop.set()), daemon=True).start()
 

@@ -30,9 +30,11 @@ public final class Load {
         properties.put("delivery.timeout.ms", "2000000");
         properties.put("request.timeout.ms", "10000");
         properties.put("max.block.ms", "600000");
-        properties.put("reconnect.backoff.ms", "20");
-        properties.put("reconnect.backoff.max.ms", "200");
-        properties.put("retry.backoff.ms", "20");
+        if (System.getenv("LOAD_DEFAULT_BACKOFF") == null) {
+            properties.put("reconnect.backoff.ms", "20");
+            properties.put("reconnect.backoff.max.ms", "200");
+            properties.put("retry.backoff.ms", "20");
+        }
         AtomicBoolean stop = StandardInput.closed();
         AtomicLong failed = new AtomicLong();
         String padding = "x".repeat(100);
