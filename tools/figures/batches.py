@@ -1,6 +1,7 @@
 """Full load with the batch size of the Java producer's defaults."""
 
 import argparse
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Any
 
@@ -13,7 +14,7 @@ WARMUP = ["--duration", "5s", "--warmup", "0s"]
 MEASURED = ["--duration", "8s", "--warmup", "0s"]
 # The JVM is warm when its CPU time per byte changes by less than this between two runs.
 STABLE = 0.1
-WARMUP_RUNS_MAX = 12
+WARMUP_RUNS_MAX = 24
 
 
 def report(figures: Any, name: str, result: dict[str, Any]) -> None:
@@ -21,14 +22,15 @@ def report(figures: Any, name: str, result: dict[str, Any]) -> None:
     figures.add(f"{name}: p99", result["latency"]["p99_ns"] / 1e6, "ms")
 
 
-def warm_up(served: Served) -> None:
+def warm_up(nodes: Sequence[Served]) -> None:
     previous = 0.0
+    others = [part for node in nodes[1:] for part in ("--broker-pid", str(node.process.pid))]
     for _ in range(WARMUP_RUNS_MAX):
-        cost = served.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP)["cpu"]["broker"]["seconds_per_gb"]
+        cost = nodes[0].bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP, *others)["cpu"]["broker"]["seconds_per_gb"]
         if abs(cost - previous) < STABLE * cost:
             return
         previous = cost
-    raise RuntimeError("Kafka's CPU time does not stabilize")
+    raise RuntimeError("the brokers' CPU time does not stabilize")
 
 
 def full_load(broker: Broker, figures: Any, name: str, load: list[str]) -> float:
@@ -45,7 +47,7 @@ def batches(machine: Machine, figures: Any, options: argparse.Namespace) -> None
     sustained = None
     if options.kafka_jars:
         with Kafka(machine, options.kafka_jars) as kafka:
-            warm_up(kafka)
+            warm_up([kafka])
             # Linux starts the writeback of a page after 30 s at the latest.
             sustained = kafka.bench("produce", "--rate", "max", *DEFAULT_BATCHES, "--duration", "35s", "--warmup", "0s")
             report(figures, "16 KiB batches: Apache Kafka", sustained)

@@ -23,22 +23,28 @@ def free_ports(count):
     return ports
 
 
-class Kafka(Served):
-    """A broker and controller with an empty data directory, which goes with it."""
+def voters(ports: list[int]) -> str:
+    return ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(ports, 1))
 
-    def __init__(self, machine, jars, certificates=None):
+
+class Kafka(Served):
+    """A broker and controller with an empty data directory, which goes with it. With `voter_ports` it is node `node` of a cluster that replicates to all nodes."""
+
+    def __init__(self, machine, jars, certificates=None, node=1, voter_ports=None):
         if not jars or not glob.glob(os.path.join(jars, "kafka_*.jar")):
             raise RuntimeError("Apache Kafka jars not found: use tools/figures/run, which requires java and mvn")
         self.folder = tempfile.mkdtemp(prefix="kafka.", dir=machine.folder)
         client_port, controller_port = free_ports(2)
+        voter_ports = voter_ports or [controller_port]
         protocol = "SSL" if certificates else "PLAINTEXT"
         properties = os.path.join(self.folder, "server.properties")
         with open(properties, "w") as file:
             file.write(
-                "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
-                f"listeners={protocol}://127.0.0.1:{client_port},CONTROLLER://127.0.0.1:{controller_port}\n"
-                f"controller.quorum.voters=1@127.0.0.1:{controller_port}\n"
-                f"log.dirs={os.path.join(self.folder, 'data')}\noffsets.topic.replication.factor=1\n"
+                f"process.roles=broker,controller\nnode.id={node}\ncontroller.listener.names=CONTROLLER\n"
+                f"listeners={protocol}://127.0.0.1:{client_port},CONTROLLER://127.0.0.1:{voter_ports[node - 1]}\n"
+                f"controller.quorum.voters={voters(voter_ports)}\n"
+                f"default.replication.factor={len(voter_ports)}\nmin.insync.replicas={min(2, len(voter_ports))}\n"
+                f"log.dirs={os.path.join(self.folder, 'data')}\noffsets.topic.replication.factor={len(voter_ports)}\n"
                 "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n"
                 # With its default of 50, some of a thousand clients that connect at once are never answered.
                 "socket.listen.backlog.size=4096\n"
