@@ -35,7 +35,10 @@ impl<H: AppendHost> AppendQueue<H> {
             return job(host);
         }
         waiting.push_back(Box::new(job));
-        if waiting.len() == 1 {
+        let is_first = waiting.len() == 1;
+        // A spawned task is polled at once, and `drain` does not wait if the store is closing or full.
+        drop(waiting);
+        if is_first {
             host.spawn(drain(Rc::clone(host)).boxed_local());
         }
     }

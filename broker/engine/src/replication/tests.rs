@@ -36,7 +36,9 @@ use super::hosted::CommitOutcome;
 use super::message::{PartitionReply, Replies, decode_appends, decode_replies, encode_replies};
 use super::throttle::Ends;
 use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
+use crate::data::append_queue::AppendQueue;
 
+mod append_queue;
 mod aside;
 mod large;
 mod low_space;
@@ -68,6 +70,9 @@ struct TestHost {
     rates: Cell<Ends<u64>>,
     /// The test has stopped its disk.
     may_fail: Cell<bool>,
+    append_queue: AppendQueue<TestHost>,
+    /// A task is polled within `spawn`, as on a shard.
+    polls_at_once: Cell<bool>,
 }
 
 impl Host for TestHost {
@@ -89,7 +94,10 @@ impl Host for TestHost {
         WallClockMs(NOW_MS + self.now_ms.get())
     }
 
-    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+    fn spawn(&self, mut task: LocalBoxFuture<'static, ()>) {
+        if self.polls_at_once.get() && (&mut task).now_or_never().is_some() {
+            return;
+        }
         self.spawner.spawn_local(task).unwrap();
     }
 
@@ -308,6 +316,8 @@ impl Cluster {
             throttled: Cell::default(),
             rates: Cell::default(),
             may_fail: Cell::default(),
+            append_queue: AppendQueue::default(),
+            polls_at_once: Cell::default(),
         });
         let weak = Rc::downgrade(&host);
         host.store.observe_commits(move |event| {
