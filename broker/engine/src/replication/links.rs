@@ -90,6 +90,7 @@ pub struct Inbound<L> {
     /// So many bytes that are stored the leader hears of by themselves; fewer go along with what is told of the next commit.
     stored_bytes_alone: u64,
     signal: Rc<WakeSignal>,
+    is_closed_here: Cell<bool>,
 }
 
 impl<L: ReplicaLink> Inbound<L> {
@@ -116,6 +117,7 @@ impl<L: ReplicaLink> Inbound<L> {
 
     /// Ends the link.
     pub fn close(&self) {
+        self.is_closed_here.set(true);
         self.link.close();
     }
 
@@ -137,7 +139,8 @@ impl<L: ReplicaLink> Inbound<L> {
 }
 
 /// Takes a leader's link: what it brings goes to the shards that own the partitions. `number` is higher than that of any link that this node has taken before.
-pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64) {
+/// Returns whether it was the leader that ended the link.
+pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64) -> bool {
     let inbound = Rc::new(Inbound {
         link: Rc::clone(&link),
         replies: RefCell::default(),
@@ -145,6 +148,7 @@ pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64)
         // A small part of what may be under way.
         stored_bytes_alone: host.replicas().sizes.in_flight as u64 / 16,
         signal: WakeSignal::new(),
+        is_closed_here: Cell::new(false),
     });
     host.inbound().borrow_mut().insert(number, Rc::clone(&inbound));
     let route = Route { leader: link.peer(), home: host.shard(), link: number };
@@ -152,6 +156,7 @@ pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64)
     link.close();
     host.inbound().borrow_mut().remove(&number);
     broker_log::info!(shard = route.home, leader = route.leader.0, %error, "link from leader closed");
+    !inbound.is_closed_here.get() && matches!(error, LinkError::Closed | LinkError::Io(_))
 }
 
 async fn listen<H: LinkedHost>(host: &Rc<H>, inbound: &Rc<Inbound<H::Link>>, route: Route) -> LinkError {

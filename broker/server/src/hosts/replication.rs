@@ -193,8 +193,9 @@ fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
     let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
     runtime::spawn(async move {
         let leader = link.peer();
-        links::take_in(Rc::clone(&shard), link, number).await;
-        lost_leaders::probe(&shard, leader).await;
+        if links::take_in(Rc::clone(&shard), link, number).await {
+            lost_leaders::probe(&shard, leader).await;
+        }
     });
 }
 

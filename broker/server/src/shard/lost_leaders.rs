@@ -38,7 +38,7 @@ impl LostLeaders {
     }
 }
 
-/// A replication link from `leader` has ended. All shards count the leader as lost for as long as it refuses connections.
+/// `leader` has ended a replication link. All shards count the leader as lost for as long as it refuses connections.
 pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
     let is_open_question = || !shard.is_closing.get() && shard.image().is_active(leader);
     if !is_open_question() || shard.replication.lost_leaders.contains(leader) {

@@ -189,7 +189,8 @@ impl Shard {
     pub fn received(self: &Rc<Self>, from: BrokerId, message: LinkMessage) {
         let Some((link, purpose, number)) = self.links.received(from, message) else { return };
         if purpose == Purpose::Replication {
-            return self.spawn(Box::pin(links::take_in(Rc::clone(self), link, number)));
+            let served = links::take_in(Rc::clone(self), link, number);
+            return self.spawn(Box::pin(async move { _ = served.await }));
         }
         let handlers = self.link_handlers.borrow();
         match handlers.iter().find(|(served, _)| *served == purpose) {
