@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use crate::cgroup::GroupLimits;
 
-/// How often it is looked whether the process takes too much memory, and how seldom when nothing can be done about it.
+/// How often the resident set is checked: far from the limit, near it, and at the least when nothing can be given back. Under load it grows by tens of
+/// megabytes within the first interval.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(25);
 const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Giving back is of use if that was at least this part of the memory allowed.
 const USEFUL_SHARE: u64 = 32;
@@ -27,17 +29,17 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
         let mut pause = WATCH_INTERVAL;
         loop {
             std::thread::sleep(pause);
-            if resident_bytes() <= memory_bytes {
-                pause = WATCH_INTERVAL;
+            let before = resident_bytes();
+            if before <= memory_bytes {
+                pause = if before > memory_bytes / 8 * 7 { WATCH_INTERVAL_MIN } else { WATCH_INTERVAL };
                 continue;
             }
-            let before = resident_bytes();
             crate::allocator::give_back();
             // SAFETY: a plain call, allowed at any time from any thread.
             unsafe { libc::malloc_trim(0) };
             // While it is of no use it is tried less and less often.
             let is_of_use = before.saturating_sub(resident_bytes()) >= memory_bytes / USEFUL_SHARE;
-            pause = if is_of_use { WATCH_INTERVAL } else { (pause * 2).min(WATCH_INTERVAL_MAX) };
+            pause = if is_of_use { WATCH_INTERVAL_MIN } else { (pause * 2).min(WATCH_INTERVAL_MAX) };
         }
     };
     std::thread::Builder::new().name("memory".into()).spawn(watch)?;

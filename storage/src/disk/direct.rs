@@ -386,6 +386,10 @@ impl Disk for DirectDisk {
     fn write_time(&self) -> Duration {
         self.write_time.total()
     }
+
+    fn used_buffer_bytes(&self) -> usize {
+        self.pool.used_bytes()
+    }
 }
 
 /// An open file of [`DirectDisk`].

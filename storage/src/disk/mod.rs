@@ -163,6 +163,11 @@ pub trait Disk: Clone + 'static {
     async fn free_space(&self, path: &Path) -> DiskResult<u64>;
     /// The total time during which at least one write or sync of a file was in flight.
     fn write_time(&self) -> Duration;
+
+    /// Bytes of buffers from [`Disk::alloc`] that are still referenced. 0 if the disk does not count them.
+    fn used_buffer_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// An open file. All methods take `&self`: wrap it in an `Rc` to share it.

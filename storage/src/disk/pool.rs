@@ -40,6 +40,8 @@ struct Home {
 struct FreeList {
     by_capacity: BTreeMap<usize, Vec<HeapBuffer>>,
     free_bytes: usize,
+    /// Of buffers that were handed out and have not come back.
+    used_bytes: usize,
 }
 
 /// A `DmaBuffer` that is known to be plain heap memory.
@@ -72,9 +74,19 @@ impl BufferPool {
     /// A buffer of at least `len` bytes, with unspecified content. It may be larger than its `size_class`: a new one would have to be cleared.
     pub fn alloc(&self, len: usize) -> IoBuf {
         let capacity = size_class(len);
-        let reused = self.home.lock().take_fitting(capacity);
+        let reused = {
+            let mut free = self.home.lock();
+            let reused = free.take_fitting(capacity);
+            free.used_bytes += reused.as_ref().map_or(capacity, |buffer| buffer.0.len());
+            reused
+        };
         let buffer = reused.unwrap_or_else(|| HeapBuffer::new(capacity));
         IoBuf { shared: Shared { buffer: ManuallyDrop::new(buffer), home: self.home.clone() } }
+    }
+
+    /// Bytes in buffers that somebody holds, as a whole or by a slice.
+    pub fn used_bytes(&self) -> usize {
+        self.home.lock().used_bytes
     }
 
     /// Bytes in unused buffers that wait for their next user.
@@ -134,6 +146,7 @@ impl FreeList {
 
     fn put(&mut self, buffer: HeapBuffer) {
         let capacity = buffer.0.len();
+        self.used_bytes -= capacity;
         self.free_bytes += capacity;
         self.by_capacity.entry(capacity).or_default().push(buffer);
     }
@@ -355,9 +368,9 @@ mod tests {
         assert_eq!(packed.free_bytes(), 0);
         drop(packed);
         std::thread::spawn(move || assert_eq!(second, vec![7; BLOCK - 3])).join().unwrap();
-        assert_eq!((&first[..], pool.free_bytes()), (&b"one"[..], 0));
+        assert_eq!((&first[..], pool.used_bytes(), pool.free_bytes()), (&b"one"[..], BLOCK, 0));
         drop(first);
-        assert_eq!(pool.free_bytes(), BLOCK);
+        assert_eq!((pool.used_bytes(), pool.free_bytes()), (0, BLOCK));
     }
 
     #[test]

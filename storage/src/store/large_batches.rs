@@ -51,7 +51,7 @@ const WRITERS_MAX: usize = 64;
 
 /// The size of a buffer that the small batches of busy logs share, if the cache holds at least [`PACKS_PER_CACHE_MIN`] of them. A buffer for each
 /// batch would fragment the heap.
-const PACK_BYTES: usize = 1 << 20;
+const PACK_BYTES: usize = 512 << 10;
 const PACKS_PER_CACHE_MIN: usize = 32;
 
 /// Logs that somebody has to write for.

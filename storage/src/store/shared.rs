@@ -360,11 +360,16 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Drops released commits beyond the cache's bound, of which what waits to be written, producer state and external memory take their parts.
+    /// Drops released commits beyond the cache's bound, of which what waits to be written, other disk buffers, producer state and external memory take
+    /// their parts.
     pub fn evict(&self) {
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
-        let taken = waiting + state.min(self.config.cache_bytes / 4 * 3);
+        // Segment writes in flight, and evicted buffers of which an unsent response still holds a slice.
+        let cached = self.cache.borrow().retained_bytes();
+        let others =
+            self.disk.used_buffer_bytes().saturating_sub(cached + waiting).min(self.config.cache_bytes / 2);
+        let taken = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
         let evicted = self.cache.borrow_mut().evict(self.config.cache_bytes.saturating_sub(taken));
         for e in evicted {
             if let Some(log) = self.log(e.log) {

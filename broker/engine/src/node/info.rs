@@ -16,8 +16,8 @@ use crate::metrics::history::History;
 
 /// With less the cache of a shard cannot hold what is on its way to the disk.
 pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
-/// What the process and its allocator take on top of data is an eighth of a shard's memory, at most so much.
-const OVERHEAD_BYTES_MAX: u64 = 32 << 20;
+/// What the process and its allocator take on top of data is a fifth of a shard's memory, at most so much.
+const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
 /// What a shard keeps besides is a sixth of its memory, between these bounds.
 const SPARE_BYTES_MIN: u64 = 5 << 20;
 const SPARE_BYTES_MAX: u64 = 80 << 20;
@@ -133,7 +133,7 @@ impl BrokerInfo {
 }
 
 fn data_bytes(memory_bytes: u64, needed_bytes: u64) -> u64 {
-    let overhead = (memory_bytes / 8).min(OVERHEAD_BYTES_MAX);
+    let overhead = (memory_bytes / 5).min(OVERHEAD_BYTES_MAX);
     (memory_bytes - overhead).max(needed_bytes.min(memory_bytes))
 }
 
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn the_process_has_its_part_of_the_memory_as_far_as_the_least_for_data_is_left() {
         const MIB: u64 = 1 << 20;
-        assert_eq!(data_bytes(256 * MIB, 116 * MIB), 224 * MIB);
+        assert_eq!(data_bytes(256 * MIB, 116 * MIB), 208 * MIB);
         assert_eq!(data_bytes(120 * MIB, 116 * MIB), 116 * MIB);
         assert_eq!(data_bytes(64 << 30, 116 * MIB), (64 << 30) - OVERHEAD_BYTES_MAX);
     }
