@@ -29,9 +29,9 @@ def lagging_consumer(machine: Machine, figures: Any, shards: int) -> None:
 
 
 def cpu_per_record(machine: Machine, shards: int) -> float:
-    """Each shard has one producer's worth of load and four partitions. Nanoseconds."""
+    """Each shard gets the same number of requests, batches and records: one producer's. Nanoseconds."""
     with broker_with(machine, shards) as broker:
-        load = ["--rate", f"{10 * shards}k", "--size", "100", "--linger-ms", "5", "--partitions", str(4 * shards), "--producers", str(shards)]
+        load = ["--rate", f"{10 * shards}k", "--size", "100", "--linger-ms", "5", "--partitions", "32", "--producers", str(shards)]
         return float(broker.bench("produce", *load, "--duration", "4s", "--warmup", "1s")["cpu"]["broker"]["ns_per_record"])
 
 
