@@ -132,13 +132,14 @@ fn what_was_read_ahead_of_a_reader_that_stopped_is_given_up_and_counted() {
 fn a_read_that_is_given_up_half_way_does_not_hold_up_others() {
     let (mut run, log, expected) = cold_log(1 << 20);
     let end = log.offsets().high_watermark;
+    let mut given_up = 0;
     for n in 0..200 {
         // Polled once or twice, then dropped, as when a client goes away.
         let mut read = Box::pin(log.read(Offset(n % end.0), end, 1 << 20, true));
-        for _ in 0..n % 3 {
-            let _ = run.pool.run_until(async { futures::poll!(&mut read).is_ready() });
-        }
+        let is_done = (0..=n % 2).any(|_| run.pool.run_until(async { futures::poll!(&mut read).is_ready() }));
+        given_up += u32::from(!is_done);
     }
+    assert!(given_up > 0);
     assert!(run.read_all(&log, Offset(0), 50_000) == expected);
 }
 
