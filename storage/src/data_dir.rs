@@ -37,7 +37,8 @@ impl fmt::Display for FormatVersion {
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
 /// What holds credentials or clients' data. Older releases left it readable by all users.
-const PRIVATE_ENTRIES: [&str; 5] = ["metadata.log", "metadata.log.new", "shards", "strays", "topics"];
+const PRIVATE_ENTRIES: [&str; 6] =
+    ["metadata.log", "metadata.log.new", "moves", "shards", "strays", "topics"];
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;
 
@@ -202,7 +203,11 @@ fn write_format(path: &Path, version: FormatVersion) -> io::Result<()> {
     write_file(path, FORMAT_FILE, &format!("version: {version}\n"))
 }
 
-fn write_file(path: &Path, name: &str, text: &str) -> io::Result<()> {
+/// Replaces the file `name` in the directory `path`, atomically and durably.
+///
+/// # Errors
+/// It cannot be written.
+pub fn write_file(path: &Path, name: &str, text: &str) -> io::Result<()> {
     let temporary = path.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
     file.write_all(text.as_bytes())?;

@@ -171,6 +171,16 @@ impl StorageError {
     pub fn is_out_of_space(&self) -> bool {
         matches!(self, StorageError::Disk(error) if error.is_out_of_space())
     }
+
+    /// Whether the disk is to blame, and not a limit of the process or of the file system.
+    pub fn is_disk_failure(&self) -> bool {
+        let (StorageError::Disk(error) | StorageError::Journal(JournalError::Failed(error))) = self else {
+            return false;
+        };
+        let limits =
+            [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN, libc::ENOSPC, libc::EDQUOT, libc::EFBIG];
+        error.source.raw_os_error().is_some_and(|code| !limits.contains(&code))
+    }
 }
 
 #[cfg(test)]

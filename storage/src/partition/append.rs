@@ -357,6 +357,7 @@ impl LogState {
     /// Whether anything may be appended.
     pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
         match &self.availability {
+            Availability::Online if self.is_sealed => Err(AppendError::Deleted),
             Availability::Online if self.is_truncating => Err(AppendError::BeingTruncated),
             Availability::Online => Ok(()),
             Availability::Offline(why) => Err(AppendError::Offline(why.clone())),

@@ -24,6 +24,9 @@ impl<D: Disk> PartitionLog<D> {
         let (commit, log_start) = {
             let mut state = self.inner.state.borrow_mut();
             state.check_available()?;
+            if state.is_sealed {
+                return Err(ReadError::Deleted);
+            }
             let before = if before.0 == -1 { state.high_watermark } else { before };
             if before > state.high_watermark || before.0 < 0 {
                 return Err(ReadError::OffsetOutOfRange {

@@ -134,6 +134,8 @@ pub(crate) struct LogFields {
     pub has_gaps: bool,
     /// The log is being truncated: nothing is appended meanwhile.
     pub is_truncating: bool,
+    /// It is about to be handed over to another directory, and takes no more changes.
+    pub is_sealed: bool,
     /// Directory and metadata file exist.
     pub has_directory: bool,
     /// It waits in the shard's list of logs to be flushed.

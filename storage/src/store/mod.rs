@@ -21,6 +21,7 @@
 //! | `pacing` | how fast appends go on when there is little room |
 //! | `format` | the format version; keeping older releases out |
 //! | `layout` | generations of shards |
+//! | `move_out`, `move_in` | copying a log to another data directory, and taking it over there |
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted ones |
 
 mod bypass;
@@ -37,6 +38,8 @@ mod format;
 mod journal_summary;
 pub(crate) mod large_batches;
 pub(crate) mod layout;
+mod move_in;
+mod move_out;
 mod moved;
 mod pacing;
 mod producers;
@@ -55,6 +58,8 @@ pub use bypass::JournalBypass;
 pub use config::{
     CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
+pub use move_in::{StagedLog, remove_staged, staged_logs};
+pub use move_out::{LogMove, MoveError};
 pub use producers::PRODUCER_STATE_BYTES;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;

@@ -576,11 +576,8 @@ async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
 
 /// Puts an empty log into the table.
 fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogInner<D>> {
-    let mut logs = shared.logs.borrow_mut();
-    let index = u32::try_from(logs.len()).expect("fewer than 2^32 partitions in the life of a process");
-    let log = Rc::new(LogInner::new(shared, spec, index));
-    logs.push(Some(log.clone()));
-    shared.by_id.borrow_mut().insert(spec.id(), index);
+    let log = Rc::new(LogInner::new(shared, spec, shared.reserve_log_index()));
+    shared.publish_log(&log);
     log
 }
 

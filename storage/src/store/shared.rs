@@ -218,6 +218,19 @@ impl<D: Disk> Shared<D> {
         self.log(index)
     }
 
+    /// A place in the table for a new log.
+    pub fn reserve_log_index(&self) -> LogIndex {
+        let mut logs = self.logs.borrow_mut();
+        logs.push(None);
+        u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the life of a process")
+    }
+
+    /// Puts a log in the place that was reserved for it.
+    pub fn publish_log(&self, log: &Rc<LogInner<D>>) {
+        self.logs.borrow_mut()[log.index as usize] = Some(log.clone());
+        self.by_id.borrow_mut().insert(log.id, log.index);
+    }
+
     pub fn topics_dir(&self) -> PathBuf {
         self.config.data_dir.join("topics")
     }

@@ -21,6 +21,7 @@ mod keyed;
 mod large;
 mod linked_backup;
 mod moved;
+mod moves;
 mod producer_limit;
 mod recreated;
 mod recycled;

@@ -23,6 +23,11 @@ impl LogState {
         self.log.aside = aside;
     }
 
+    /// The log is sealed, or takes changes again.
+    pub fn seal_changed(&mut self, is_sealed: bool) {
+        self.log.is_sealed = is_sealed;
+    }
+
     /// Nothing is appended from now on, until the log is truncated.
     pub fn truncation_began(&mut self) {
         self.log.is_truncating = true;

@@ -1,0 +1,171 @@
+//! A store takes over a log that was [copied](super::move_out) from another data directory.
+//!
+//! The copy waits in `moves/<topic id>-<partition>`, whose name ends with `.partial` until it is complete and synced. The store first writes the
+//! log's checkpoint, and then renames the copy into `topics/`. A crash before the rename repeats both steps.
+
+use crate::{
+    disk::{Disk, DiskFile, OpenMode},
+    error::StorageError,
+    partition::{
+        directory::{or_gone, remove_directory},
+        log::{LogInner, PartitionLog},
+        recover::LogFault,
+    },
+    record_log::decode_file,
+    store::{
+        ShardStore,
+        checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
+        config::PartitionSpec,
+        layout::remove_tree,
+    },
+    types::{PartitionId, TopicIdPartition},
+};
+use std::{
+    path::{Path, PathBuf},
+    rc::Rc,
+};
+use uuid::Uuid;
+
+const MOVES: &str = "moves";
+const PARTIAL_ENDING: &str = ".partial";
+/// A record log with the checkpoint entry of the copied log.
+pub(super) const HANDOVER_FILE: &str = "checkpoint";
+
+/// A copy in `moves/`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StagedLog {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// Whether it had all of the log when it was finished. Only the metadata says whether it counts.
+    pub is_complete: bool,
+}
+
+impl StagedLog {
+    pub(super) fn path(&self, data_dir: &Path) -> PathBuf {
+        let ending = if self.is_complete { "" } else { PARTIAL_ENDING };
+        data_dir.join(MOVES).join(format!("{}-{}{ending}", self.id.topic_id.simple(), self.id.partition))
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let partial = name.strip_suffix(PARTIAL_ENDING);
+        let (topic_id, partition) = partial.unwrap_or(name).split_once('-')?;
+        let id = TopicIdPartition::new(Uuid::try_parse(topic_id).ok()?, PartitionId(partition.parse().ok()?));
+        Some(StagedLog { id, is_complete: partial.is_none() })
+    }
+}
+
+/// The copies in a data directory.
+///
+/// # Errors
+/// [`StorageError::Disk`].
+pub async fn staged_logs<D: Disk>(disk: &D, data_dir: &Path) -> Result<Vec<StagedLog>, StorageError> {
+    match disk.list(&data_dir.join(MOVES)).await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        entries => Ok(entries?.iter().filter_map(|entry| StagedLog::parse(&entry.name)).collect()),
+    }
+}
+
+/// Removes the copy of a partition, if there is one, durably.
+///
+/// # Errors
+/// [`StorageError::Disk`].
+pub async fn remove_staged<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    id: TopicIdPartition,
+) -> Result<(), StorageError> {
+    let partial = StagedLog { id, is_complete: false }.path(data_dir);
+    let mut staged = staged_logs(disk, data_dir).await?;
+    staged.sort_by_key(|staged| staged.is_complete);
+    for staged in staged.iter().filter(|staged| staged.id == id) {
+        // A copy that has lost files must not look complete.
+        if staged.is_complete {
+            disk.rename(&staged.path(data_dir), &partial).await?;
+            disk.sync_dir(&data_dir.join(MOVES)).await?;
+        }
+        remove_tree(disk, &partial).await?;
+        disk.sync_dir(&data_dir.join(MOVES)).await?;
+    }
+    Ok(())
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// The disk of the store.
+    pub fn disk(&self) -> &D {
+        &self.shared.disk
+    }
+
+    /// Takes over the complete copy of a partition that this store does not have; `None` if there is no such copy. The loops of
+    /// [`run`](Self::run) are running, and a change of the number of shards is [finished](Self::finish_migration).
+    ///
+    /// # Errors
+    /// A failing disk. Nothing is lost, and the next start tries again.
+    pub async fn adopt_staged(&self, spec: &PartitionSpec) -> Result<Option<PartitionLog<D>>, StorageError> {
+        let (shared, id) = (&self.shared, spec.id());
+        let staged = StagedLog { id, is_complete: true }.path(&shared.config.data_dir);
+        match shared.disk.list(&staged).await {
+            Err(error) if error.is_not_found() => return Ok(None),
+            listed => drop(listed?),
+        }
+        assert!(self.partition(&id).is_none() && !shared.switches.migrating.get(), "{id} cannot be adopted");
+        self.all_durable().await?;
+        // No checkpoint may be rewritten until the log is in the table.
+        let _lock = shared.maintenance.lock().await;
+        let index = shared.reserve_log_index();
+        let log = Rc::new(LogInner::new(shared, spec, index));
+        // What the journal holds of an earlier stay of the partition in this directory must not be replayed.
+        let journal_from = shared.durable.get();
+        let checkpoint = read_handover(&shared.disk, &staged, &id).await?;
+        let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });
+        remove_directory(&shared.disk, &log.directory(), id.topic_id).await?;
+        if let Some(checkpoint) = &checkpoint {
+            let mut record = RecordBuilder::new();
+            record.put(&id, checkpoint);
+            self.checkpoints.write_only(record).await?;
+        }
+        shared.disk.rename(&staged, &log.directory()).await?;
+        shared.disk.sync_dir(&shared.topics_dir()).await?;
+        shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
+        or_gone(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
+
+        match log.recover(checkpoint.as_ref(), Some(log.survey().await?), None, true).await {
+            Ok(_) => {
+                log.sync_findings().await?;
+                log.trim_findings().await?;
+            }
+            Err(LogFault::Storage(error)) => return Err(error),
+            Err(LogFault::Damaged(why)) => {
+                log.state.borrow_mut().last_known(checkpoint.clone());
+                log.take_offline(why);
+            }
+        }
+        log.findings.take();
+        log.state.borrow_mut().recreated_after(journal_from);
+        log.state.borrow_mut().opened(journal_from);
+        shared.publish_log(&log);
+        if checkpoint.is_none() && log.state.borrow().is_online() {
+            log.mark_incomplete("the checkpoint of the moved log is corrupt");
+            self.checkpoints.rewrite(shared, false).await?;
+        }
+        Ok(Some(PartitionLog { inner: log }))
+    }
+}
+
+/// `None` if the file is missing or corrupt.
+async fn read_handover<D: Disk>(
+    disk: &D,
+    staged: &Path,
+    id: &TopicIdPartition,
+) -> Result<Option<PartitionCheckpoint>, StorageError> {
+    let path = staged.join(HANDOVER_FILE);
+    let file = match disk.open(&path, OpenMode::READ).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        opened => opened?,
+    };
+    let content = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
+    file.close().await?;
+    let mut checkpoints = Checkpoints::default();
+    let records = decode_file(&path, &content).unwrap_or_default();
+    let is_readable = records.iter().all(|record| checkpoints.apply(record).is_ok());
+    Ok(checkpoints.partitions.remove(id).filter(|_| is_readable))
+}

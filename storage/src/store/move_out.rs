@@ -1,0 +1,262 @@
+//! Copies a log to another data directory, where a store [takes it over](super::move_in).
+//!
+//! Each pass copies what has changed since the last one while the log stays in use. Retention, compaction and truncation are not paused: a file that
+//! they have changed is copied again. The last pass runs on the sealed and flushed log.
+
+use crate::{
+    disk::{BLOCK, Disk, DiskFile, OpenMode, block_align},
+    error::StorageError,
+    partition::{
+        aborted,
+        damaged_files::DAMAGED_ENDING,
+        directory::{or_gone, write_file, write_metadata},
+        log::PartitionLog,
+        segment::{file_name, parse_file_name},
+    },
+    record_log::encode_file,
+    store::{
+        checkpoint::{PartitionCheckpoint, RecordBuilder},
+        move_in::{HANDOVER_FILE, StagedLog, remove_staged},
+    },
+};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+/// Size of one read and write. Bytes.
+const PIECE_BYTES: u64 = 256 << 10;
+
+/// Why a log cannot be moved.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    /// It is deleted, offline or damaged, or has records set aside.
+    #[error("the replica is deleted or damaged")]
+    Unsuitable,
+    /// The caller has ended the move.
+    #[error("the move was cancelled")]
+    Cancelled,
+    /// The copy would use up the space that is to stay free.
+    #[error("the target directory has too little free space")]
+    NoSpace,
+    /// A disk fails.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl From<crate::error::DiskError> for MoveError {
+    fn from(error: crate::error::DiskError) -> Self {
+        MoveError::Storage(error.into())
+    }
+}
+
+/// A state of a file of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct FileState {
+    /// The log's truncations and the segment's revision. While they are the same, a segment only grows.
+    generation: (u64, u64),
+    bytes: u64,
+    modified_ms: i64,
+    is_segment: bool,
+}
+
+/// A copy of a log that is being made.
+pub struct LogMove<D: Disk> {
+    log: PartitionLog<D>,
+    target: PathBuf,
+    /// What the copy has, by file name.
+    copied: BTreeMap<String, FileState>,
+}
+
+impl<D: Disk> PartitionLog<D> {
+    /// Whether the log is in a state in which it can be [moved](LogMove).
+    pub fn is_movable(&self) -> bool {
+        let state = self.inner.state.borrow();
+        state.is_online() && !state.is_damaged() && state.aside.is_none()
+    }
+
+    /// A sealed log rejects appends and DeleteRecords like a deleted one.
+    pub fn set_sealed(&self, is_sealed: bool) {
+        self.inner.state.borrow_mut().seal_changed(is_sealed);
+    }
+}
+
+impl<D: Disk> LogMove<D> {
+    /// Starts an empty copy in the data directory `target`, in place of any earlier one. It is [listed](super::staged_logs) from now on.
+    ///
+    /// # Errors
+    /// A failing disk.
+    pub async fn begin(log: PartitionLog<D>, target: &Path) -> Result<Self, StorageError> {
+        let copy = LogMove { log, target: target.to_owned(), copied: BTreeMap::new() };
+        remove_staged(copy.disk(), target, copy.log.id()).await?;
+        copy.disk().create_dir_all(&copy.path(false)).await?;
+        Ok(copy)
+    }
+
+    fn disk(&self) -> &D {
+        &self.log.inner.shared.disk
+    }
+
+    fn path(&self, is_complete: bool) -> PathBuf {
+        StagedLog { id: self.log.id(), is_complete }.path(&self.target)
+    }
+
+    /// Copies what is durable by now, and returns the number of bytes. After each piece it calls `pace` with the size of that piece and
+    /// the bytes of segments in the copy; `false` cancels the move.
+    ///
+    /// # Errors
+    /// See [`MoveError`].
+    pub async fn pass(&mut self, pace: impl AsyncFn(u64, u64) -> bool) -> Result<u64, MoveError> {
+        self.log.inner.flush_early().await?;
+        self.copy_changes(&pace, false).await
+    }
+
+    /// Completes the copy of the sealed log, with its producers, epochs and transactions, and makes it durable.
+    ///
+    /// # Errors
+    /// See [`MoveError`].
+    pub async fn finish(&mut self) -> Result<(), MoveError> {
+        let log = self.log.inner.clone();
+        let checkpoint = {
+            let _lock = log.lock_flushed().await?;
+            let _writing = log.writing().await;
+            if !log.state.borrow().is_sealed {
+                return Err(MoveError::Cancelled);
+            }
+            let checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+            self.copy_changes(&async |_, _| true, true).await?;
+            checkpoint
+        };
+        let (disk, partial) = (self.disk(), self.path(false));
+        write_metadata(disk, &partial, log.id.topic_id).await?;
+        let mut record = RecordBuilder::new();
+        record.put(&log.id, &checkpoint);
+        let handover = partial.join(HANDOVER_FILE);
+        write_file(disk, &handover, &encode_file(&handover, &[record.finish()])?).await?;
+        disk.rename(&partial, &self.path(true)).await?;
+        Ok(disk.sync_dir(partial.parent().expect("it is in moves/")).await?)
+    }
+
+    async fn copy_changes(
+        &mut self,
+        pace: &impl AsyncFn(u64, u64) -> bool,
+        is_last: bool,
+    ) -> Result<u64, MoveError> {
+        let files = self.files().await?;
+        let gone: Vec<String> =
+            self.copied.keys().filter(|name| !files.contains_key(*name)).cloned().collect();
+        for name in gone {
+            or_gone(self.disk().remove(&self.path(false).join(&name)).await)?;
+            self.copied.remove(&name);
+        }
+        let kept = |name: &String, file: &FileState| match self.copied.get(name) {
+            Some(copy) if copy == file => None,
+            Some(copy)
+                if file.is_segment && copy.generation == file.generation && copy.bytes <= file.bytes =>
+            {
+                Some(copy.bytes - copy.bytes % BLOCK as u64)
+            }
+            _ => Some(0),
+        };
+        let changed: Vec<_> =
+            files.iter().filter_map(|(name, file)| Some((name, *file, kept(name, file)?))).collect();
+        let total = changed.iter().map(|(_, file, from)| file.bytes - from).sum();
+        let segment_bytes = |file: &FileState, bytes: u64| if file.is_segment { bytes } else { 0 };
+        let mut done = files.values().map(|file| segment_bytes(file, file.bytes)).sum::<u64>()
+            - changed.iter().map(|(_, file, from)| segment_bytes(file, file.bytes - from)).sum::<u64>();
+        let mut remaining: u64 = total;
+        for (name, file, from) in changed {
+            let reserve = self.log.inner.shared.config.low_space_bytes;
+            if self.disk().free_space(&self.target).await? < remaining.saturating_add(reserve) {
+                return Err(MoveError::NoSpace);
+            }
+            // If the file changes meanwhile, this state is outdated, and the next pass sees that.
+            self.copied.insert(name.clone(), FileState { bytes: 0, modified_ms: i64::MIN, ..file });
+            let paced = async |piece, end| pace(piece, done + segment_bytes(&file, end - from)).await;
+            match self.copy_file(name, file, from, paced).await {
+                Ok(true) => drop(self.copied.insert(name.clone(), file)),
+                Ok(false) if is_last => return Err(MoveError::Unsuitable),
+                Ok(false) => {}
+                Err(error) => return Err(error),
+            }
+            done += segment_bytes(&file, file.bytes - from);
+            remaining -= file.bytes - from;
+        }
+        Ok(total)
+    }
+
+    /// The files that belong to the log: its segments, their indexes, and records that were quarantined.
+    async fn files(&self) -> Result<BTreeMap<String, FileState>, MoveError> {
+        let log = &self.log.inner;
+        if !self.log.is_movable() {
+            return Err(MoveError::Unsuitable);
+        }
+        let (segments, truncations, has_directory) = {
+            let state = log.state.borrow();
+            (state.segments.clone(), state.truncations, state.has_directory)
+        };
+        let mut files = BTreeMap::new();
+        for segment in &segments {
+            let (generation, modified_ms) = ((truncations, segment.revision), segment.modified_ms);
+            let state = FileState { generation, bytes: segment.size, modified_ms, is_segment: true };
+            files.insert(file_name(segment.base_offset, "log"), state);
+        }
+        let found = if has_directory { log.survey().await?.files } else { Vec::new() };
+        for file in found {
+            let index = parse_file_name(&file.name)
+                .filter(|(_, suffix)| ["index", "timeindex", aborted::SUFFIX].contains(suffix))
+                .and_then(|(base, _)| {
+                    segments.binary_search_by_key(&base, |segment| segment.base_offset).ok()
+                });
+            let revision = index.map(|index| segments[index].revision);
+            if revision.is_some() || file.name.ends_with(DAMAGED_ENDING) {
+                let (generation, modified_ms) = ((truncations, revision.unwrap_or(0)), file.modified_ms);
+                files.insert(
+                    file.name,
+                    FileState { generation, bytes: file.bytes, modified_ms, is_segment: false },
+                );
+            }
+        }
+        Ok(files)
+    }
+
+    /// Copies a file from the block boundary `from` on, and syncs it. `false` if it is missing or shorter than `file` says.
+    async fn copy_file(
+        &self,
+        name: &str,
+        file: FileState,
+        from: u64,
+        pace: impl AsyncFn(u64, u64) -> bool,
+    ) -> Result<bool, MoveError> {
+        let (disk, path) = (self.disk(), self.path(false).join(name));
+        let source = match disk.open(&self.log.inner.directory().join(name), OpenMode::READ).await {
+            Err(error) if error.is_not_found() => return Ok(false),
+            opened => opened?,
+        };
+        let copy = disk.open(&path, OpenMode::CREATE).await?;
+        let mut position = from;
+        while position < file.bytes {
+            let wanted = PIECE_BYTES.min(file.bytes - position) as usize;
+            let piece = source.read_at(position, wanted).await?;
+            if piece.len() < wanted {
+                return Ok(false);
+            }
+            let aligned = block_align(wanted);
+            let mut buffer = disk.alloc(aligned);
+            buffer[..wanted].copy_from_slice(&piece);
+            buffer[wanted..aligned].fill(0);
+            copy.write_at(position, &buffer.freeze(), aligned).await?;
+            position += wanted as u64;
+            if !pace(wanted as u64, position).await {
+                return Err(MoveError::Cancelled);
+            }
+        }
+        copy.truncate(file.bytes).await?;
+        // Retention uses it for segments without timestamps.
+        disk.set_modified(&path, file.modified_ms).await?;
+        copy.sync_data().await?;
+        copy.close().await?;
+        source.close().await?;
+        Ok(true)
+    }
+}
