@@ -31,6 +31,8 @@ pub enum ProblemKind {
     UnderMinIsr,
     /// A broker has damaged replicas.
     Damaged,
+    /// A data directory of a broker has failed or is missing.
+    DirectoryOffline,
     /// A broker rejects produce requests.
     ProduceRejected,
     /// A broker leads a partition of `__consumer_offsets` without coordinating its groups.
@@ -41,7 +43,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// The kinds that the active controller can see. Each broker has a metric of its own for its coordinators.
-    pub const OF_CONTROLLER: [ProblemKind; 9] = [
+    pub const OF_CONTROLLER: [ProblemKind; 10] = [
         Self::NoController,
         Self::BrokerDown,
         Self::VoterSilent,
@@ -50,6 +52,7 @@ impl ProblemKind {
         Self::UnderReplicated,
         Self::UnderMinIsr,
         Self::Damaged,
+        Self::DirectoryOffline,
         Self::ProduceRejected,
     ];
 
@@ -64,6 +67,7 @@ impl ProblemKind {
             Self::UnderReplicated => "under_replicated",
             Self::UnderMinIsr => "under_min_isr",
             Self::Damaged => "damaged",
+            Self::DirectoryOffline => "directory_offline",
             Self::ProduceRejected => "produce_rejected",
             Self::CoordinatorUnavailable => "coordinator_unavailable",
             Self::NotAuthorized => "not_authorized",
@@ -85,6 +89,14 @@ impl Problem {
     pub fn produce_rejected(broker: i32, cause: &str) -> Problem {
         let text = format!("broker {broker} is rejecting produce requests: {cause}");
         Problem { kind: ProblemKind::ProduceRejected, text }
+    }
+
+    /// A broker runs without `count` of its data directories.
+    pub fn directories_offline(broker: i32, count: usize) -> Problem {
+        let what =
+            if count == 1 { "a data directory".to_owned() } else { format!("{count} data directories") };
+        let text = format!("broker {broker} runs without {what}; see 'brokerctl disk list' on its machine");
+        Problem { kind: ProblemKind::DirectoryOffline, text }
     }
 
     /// A broker has `count` damaged replicas, of which `example` describes one.
@@ -261,10 +273,14 @@ impl Observation {
         }
         let damaged =
             damaged.into_iter().map(|(broker, (count, first))| Problem::damaged(broker, count, &first));
+        let (down, up): (Vec<_>, Vec<_>) = brokers.partition(|broker| broker.fenced);
+        let degraded = up.iter().filter(|broker| !broker.log_dirs.offline.is_empty());
+        let degraded =
+            degraded.map(|broker| Problem::directories_offline(broker.id.0, broker.log_dirs.offline.len()));
         Observation {
-            brokers_down: brokers.filter(|broker| broker.fenced).map(|broker| broker.id.0).collect(),
+            brokers_down: down.iter().map(|broker| broker.id.0).collect(),
             partitions,
-            reported: damaged.collect(),
+            reported: damaged.chain(degraded).collect(),
             ..Observation::default()
         }
     }

@@ -95,6 +95,7 @@ impl System {
                     endpoints: Vec::new(),
                     fenced: false,
                     shards: 1,
+                    log_dirs: Default::default(),
                 };
                 match register_broker(&self.image, registration, false) {
                     Ok(decision) => {

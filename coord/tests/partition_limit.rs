@@ -18,6 +18,7 @@ fn add_broker(image: &mut MetadataImage, id: i32) {
         endpoints: Vec::new(),
         fenced: false,
         shards: 1,
+        log_dirs: Default::default(),
     };
     let registered = register_broker(image, broker, false).unwrap();
     image.replay_all(&registered.records).unwrap();

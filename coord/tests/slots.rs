@@ -1,10 +1,10 @@
 //! New partitions are spread evenly over the shards of every broker.
 
+use coord::metadata::LogDirs;
 use coord::metadata::decide::{
     CreatePartitions, CreateTopicsOptions, FORMAT_VERSION, NewTopic, RegisterBroker, create_partitions,
     create_topics, register_broker,
 };
-use coord::metadata::slots::shard_of;
 use coord::metadata::{
     DecideContext, MetadataImage, MetadataRecord, PartitionImage, decode_entry, encode_entry,
 };
@@ -28,7 +28,12 @@ impl Cluster {
         cluster.set_format(format);
         for (id, shards) in (0..).map(BrokerId).zip(shards.iter().copied()) {
             let (incarnation_id, endpoints) = (Uuid::from_u128(1), Vec::new());
-            let broker = RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: false, shards };
+            // With every third seed, brokers have up to four directories.
+            let disks = if seed.is_multiple_of(3) { shards.min(2 + id.0 as usize % 3) } else { 1 };
+            let log_dirs =
+                LogDirs { online: (1..disks as u128).map(Uuid::from_u128).collect(), offline: Vec::new() };
+            let broker =
+                RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: false, shards, log_dirs };
             cluster.commit(&register_broker(&cluster.image, broker, false).unwrap().records);
         }
         cluster
@@ -76,7 +81,7 @@ impl Cluster {
             for (index, state) in topic.indexed_partitions() {
                 if state.replicas.contains(&broker) && counts(&topic.name, state) {
                     let id = TopicIdPartition::new(topic.id, index);
-                    loads[shard_of(&id, state.slots.as_ref(), broker, shards)] += 1;
+                    loads[self.image.broker(broker).unwrap().log_dirs.owner(&id, state, broker, shards)] += 1;
                 }
             }
         }

@@ -74,8 +74,8 @@ pub fn broker_settings(
     let fixed = |name, value, documentation: &str| {
         BrokerSetting::new(name, ConfigType::String, value, None, documentation)
     };
-    let data_dir = Some(config.data_dir.display().to_string());
-    all.push(fixed("log.dirs", data_dir, "Directory for journals, topics and metadata."));
+    let data_dirs: Vec<_> = config.data_dirs().map(|path| path.to_string_lossy()).collect();
+    all.push(fixed("log.dirs", Some(data_dirs.join(",")), "Directories for journals, topics and metadata."));
     let bound = listeners(|listener| listener.address.to_string());
     all.push(fixed("listeners", bound, "Addresses to listen on for Kafka clients."));
     let advertised = listeners(|listener| listener.advertised.to_string());

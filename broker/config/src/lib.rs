@@ -3,6 +3,7 @@
 //! - `values`, `voters`, `console`: the types of settings and their syntax;
 //! - `settings`: [`Config`], the table generated from it, and what follows from it for listeners, security and ZooKeeper clients;
 //! - `identity`: `meta.properties`, the node and cluster that a data directory belongs to;
+//! - `directories`: which other directories belong to a data directory, and their states;
 //! - `sources`: files, environment variables, flags and Kafka's `server.properties`, merged in order of precedence;
 //! - `flags`: the command line; `example`: the commented file that `--print-config` writes;
 //! - `kafka_names`: settings as Kafka's broker configs;
@@ -11,6 +12,7 @@
 
 pub mod authorizer;
 pub mod console;
+pub mod directories;
 pub mod example;
 mod flags;
 pub mod identity;

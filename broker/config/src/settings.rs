@@ -17,8 +17,8 @@ use crate::settings::listeners::{NamedAddresses, ProtocolMap};
 use crate::settings::security::{Authorizer, ClientAuth, ClusterTls, Principals};
 use crate::settings::zookeeper::{Words, ZookeeperListen};
 use crate::values::{
-    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat, ProcessRoles,
-    RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value, ZeroCopy,
+    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat, Paths,
+    ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value, ZeroCopy,
 };
 use crate::voters::QuorumVoters;
 
@@ -88,6 +88,12 @@ settings! {
     node_id as "node.id": i32 = 1;
     /// Directory for journals, topics and metadata. Only one broker can use it at a time.
     data_dir: PathBuf = PathBuf::from("data");
+    /// Further directories for topics, one on each additional disk, such as "/mnt/b,/mnt/c". Kafka's `log.dirs`
+    /// sets `data_dir` to its first entry and this to the others.
+    extra_data_dirs: Paths = Paths::default();
+    /// With `extra_data_dirs`: a disk counts as failed if none of its writes completes within this time.
+    /// (Kafka: `log.dir.failure.timeout.ms`)
+    log_dir_failure_timeout_ms as "log.dir.failure.timeout.ms": u64 = 30_000;
     /// Address to listen on for Kafka clients. `0.0.0.0` or `[::]` listens on all interfaces, and port 0 selects
     /// a free port. When it overrides `listeners` (as with `--listen`), it changes the listener's address but
     /// keeps its security protocol.

@@ -97,6 +97,29 @@ impl Value for PathBuf {
 }
 
 /// An optional value is written as an empty string when it is absent.
+/// A list of paths, which may be empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Paths(pub Vec<PathBuf>);
+
+impl Value for Paths {
+    fn read(text: &str) -> Result<Self, String> {
+        Ok(Paths(list_items(text).map(PathBuf::from).collect()))
+    }
+    fn to_toml(&self) -> String {
+        quoted(&self.to_text().unwrap_or_default())
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.0.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(","))
+    }
+    const KIND: ConfigType = ConfigType::List;
+}
+
+/// The items of a comma-separated list. An array in TOML arrives as it is written there.
+fn list_items(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.trim().trim_start_matches('[').trim_end_matches(']');
+    text.split(',').map(|item| item.trim().trim_matches(['"', '\''])).filter(|item| !item.is_empty())
+}
+
 impl<T: Value> Value for Option<T> {
     fn read(text: &str) -> Result<Self, String> {
         if text.is_empty() { Ok(None) } else { T::read(text).map(Some) }
@@ -270,10 +293,7 @@ macro_rules! words_value {
 
         impl Value for $name {
             fn read(text: &str) -> Result<Self, String> {
-                // An array in TOML arrives as it is written there.
-                let text = text.trim().trim_start_matches('[').trim_end_matches(']');
-                let words = text.split(',').map(|word| word.trim().trim_matches(['"', '\'']).to_owned());
-                let words: Vec<String> = words.filter(|word| !word.is_empty()).collect();
+                let words: Vec<String> = list_items(text).map(str::to_owned).collect();
                 let known: &[&str] = &$words;
                 let least: &[&str] = &$least;
                 let is_known = |word: &String| known.contains(&word.as_str());

@@ -54,6 +54,8 @@ impl Plan {
                 Shards::on(&cores, count.unwrap_or(cores.len()), true)?
             }
         };
+        super::data_dirs::check(config)?;
+        let shards = shards.for_directories(config)?;
         let is_explicit = config.cores != Cores::All || config.shards.is_some();
         if let Some(quota) = groups.cpus.filter(|cpus| is_explicit && *cpus < shards.cores.len() as f64) {
             broker_log::warn!(
@@ -104,6 +106,18 @@ impl Shards {
             return Err(Error::Unsuitable(format!("shards must be from 1 to {CORES_MAX}, got {count}")));
         }
         Ok(Shards { cores: cores.iter().copied().cycle().take(count).collect(), are_pinned })
+    }
+
+    /// Every data directory needs a shard of its own.
+    fn for_directories(self, config: &Config) -> Result<Shards, Error> {
+        let directories = config.data_dirs().count();
+        match config.shards {
+            _ if directories <= self.cores.len() => Ok(self),
+            Some(count) => Err(Error::Unsuitable(format!(
+                "shards = {count} is less than the number of data directories, {directories}; each needs a shard"
+            ))),
+            None => Shards::on(&self.cores, directories, config.cores != Cores::All),
+        }
     }
 
     /// One shard for each core that the process may use, unless the quota of processor time or the memory is for fewer. A shard that is held up because the

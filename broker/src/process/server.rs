@@ -23,6 +23,7 @@ use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::sessions::{FetchSessions, SessionLimits};
 use broker_engine::links::asking::AskedNodes;
+use broker_engine::logs::{self, moves};
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::{BrokerInfo, Error};
@@ -56,7 +57,7 @@ use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
 use crate::process::ports::PortTable;
 use crate::process::systemd::Notifier;
-use crate::process::{ready_file, signals};
+use crate::process::{data_dirs, ready_file, signals};
 
 const LOGGER: &str = "broker::process::server";
 
@@ -73,8 +74,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     descriptors.enforce();
     memory::keep_within(shard_memory_bytes * count as u64)
         .map_err(|error| Error::system("cannot start threads", error))?;
-    let data_dir =
-        storage::data_dir::open(&config.data_dir).map_err(|error| Error::Unsuitable(error.to_string()))?;
+    let (locks, data_dirs) = data_dirs::open(&config)?;
     let first_users = login::first_users(&config).map_err(Error::Unsuitable)?;
     let token_keys = Arc::new(KeysInUse::begin(&config).map_err(Error::Unsuitable)?);
     let secret = |setting, file: &Option<PathBuf>| {
@@ -97,9 +97,10 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let cluster = cluster.transpose().map_err(Error::Unsuitable)?;
     let pulses: Vec<Arc<Pulse>> = shards.cores.iter().map(|_| Arc::default()).collect();
     let proving_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
-    let clock = DeletionClock::new(proving_ms, data_dir.last_written());
+    let clock = DeletionClock::new(proving_ms, locks.last_written());
     let broker = Arc::new(BrokerInfo {
         clock: Arc::new(clock),
+        data_dirs,
         listeners,
         token_key,
         first_users,
@@ -136,17 +137,13 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     };
     let mut broker = Broker::start(broker, sockets, token_keys, neighbours)?;
     broker.wait_for(Phase::Starting)?;
-    for phase in [Phase::Settling, Phase::Serving] {
-        broker.enter(phase)?;
-    }
+    broker.enter(Phase::Settling)?;
+    data_dirs::note_opened(&broker.info.data_dirs)?;
+    broker.enter(Phase::Serving)?;
     broker.admin.set_ready(true);
     broker.announce()?;
     broker.serve()?;
     broker.stop()
-}
-
-fn data_dir_error(config: &Config, source: io::Error) -> Error {
-    Error::DataDir { path: config.data_dir.clone(), source }
 }
 
 /// The listeners that clients use, each with its sockets.
@@ -281,6 +278,7 @@ impl Broker {
             match self.events.recv().expect("the signal thread holds the other end") {
                 Event::Reached(_, reached) => waiting_for -= usize::from(reached == phase),
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
+                Event::DiskFailed(position, reason) => return Err(self.disk_failed(position, reason)),
                 Event::Signal(signal) if phase <= Phase::Settling => {
                     // No client was let in: there is nothing to finish, and recovery can be repeated.
                     broker_log::info!(signal, "shutdown requested during startup");
@@ -290,6 +288,11 @@ impl Broker {
             }
         }
         Ok(())
+    }
+
+    fn disk_failed(&self, position: usize, reason: String) -> Error {
+        data_dirs::note_failure(&self.info.data_dirs, position, &reason);
+        Error::DiskFailed { position, reason }
     }
 
     /// Tells people, the ready file and systemd that clients are let in.
@@ -331,6 +334,7 @@ impl Broker {
                 Ok(Event::Failed(shard, reason)) => {
                     return Err(Error::ShardStopped { shard: shard.0, reason });
                 }
+                Ok(Event::DiskFailed(position, reason)) => return Err(self.disk_failed(position, reason)),
                 Ok(Event::Reached(..)) => {}
                 Err(mpsc::RecvTimeoutError::Timeout) => {
                     let alive = |(pulse, asked): (&Arc<Pulse>, &Option<u64>)| {
@@ -395,9 +399,11 @@ struct ShardTask {
 impl ShardTask {
     async fn run(self) {
         let (id, events) = (self.seed.id(), self.events.clone());
-        if let Err(error) = self.live().await {
-            let _ = events.send(Event::Failed(id, error.to_string()));
-        }
+        let _ = match self.live().await {
+            Ok(()) => Ok(()),
+            Err(Error::DiskFailed { position, reason }) => events.send(Event::DiskFailed(position, reason)),
+            Err(error) => events.send(Event::Failed(id, error.to_string())),
+        };
     }
 
     async fn live(mut self) -> Result<(), Error> {
@@ -407,9 +413,11 @@ impl ShardTask {
         runtime::spawn(pulse.clone().run());
         // Starting and stopping are work as requests are: the guard must not let the shard sleep over them.
         let starting = pulse.begin();
-        runtime::probe::settle_on_no_polling(&info.config.data_dir, id.0)
-            .await
-            .map_err(|source| data_dir_error(&info.config, source))?;
+        // A shard also writes to the other directories, when it moves a replica.
+        for path in info.data_dirs.paths() {
+            let probed = runtime::probe::settle_on_no_polling(path, id.0).await;
+            probed.map_err(|source| Error::DataDir { path: path.to_owned(), source })?;
+        }
         let budget = Budget::new(info.shard_request_bytes());
         let request_bytes_max = info.config.socket_request_max_bytes as usize;
         let shard = Rc::new(Shard {
@@ -428,6 +436,7 @@ impl ShardTask {
             live: RefCell::new(Rc::new(LiveConfig::resolve(&info.config, &MetadataImage::new()))),
             events: self.events.clone(),
             store: OnceCell::new(),
+            moves: Default::default(),
             append_queue: AppendQueue::default(),
             fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shards())),
             replication: Replication::new(
@@ -462,8 +471,9 @@ impl ShardTask {
         reached(Phase::Starting);
 
         enter(&mut self.phases, Phase::Settling).await;
-        if id == CONTROLLER_SHARD {
-            shard.finish_start().await?;
+        let is_first_of_directory = info.data_dirs.ids.locate(id.0).1 == 0;
+        if is_first_of_directory {
+            logs::finish_opening(&shard).await?;
         }
         // Before any shard lets clients in: their connections may move here.
         let net = open_net(&shard, self.open_in_broker);
@@ -475,8 +485,8 @@ impl ShardTask {
         reached(Phase::Settling);
 
         enter(&mut self.phases, Phase::Serving).await;
-        if id != CONTROLLER_SHARD {
-            shard.finish_start().await?;
+        if !is_first_of_directory {
+            logs::finish_opening(&shard).await?;
         }
         shard.tell_coordinators(Change::AppendsPossible);
         peers::serve(&shard);
@@ -485,6 +495,9 @@ impl ShardTask {
         repair::start(&shard).await;
         replication::open(&shard);
         controller::start::follow(&shard).await;
+        if is_first_of_directory {
+            runtime::spawn(moves::resume(Rc::clone(&shard)));
+        }
         let mut accepting = Vec::new();
         for (index, socket) in self.kafka.into_iter().enumerate() {
             let backlog = info.config.socket_listen_backlog_size;
@@ -579,7 +592,9 @@ fn open_net(shard: &Rc<Shard>, open_in_broker: Arc<AtomicUsize>) -> Rc<Net> {
 /// What a person sees first.
 fn summary(info: &BrokerInfo) -> String {
     let config = &info.config;
-    let data_dir = std::fs::canonicalize(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
+    let online = info.data_dirs.paths().map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
+    let offline = info.data_dirs.offline.iter().map(|path| format!("{} (offline)", path.display()));
+    let data_dirs: Vec<String> = online.map(|path| path.display().to_string()).chain(offline).collect();
     let clients = info.listeners.iter().map(|listener| {
         let ClientListener { name, address, advertised, protocol } = listener;
         let told = match info.listeners.len() {
@@ -618,7 +633,7 @@ fn summary(info: &BrokerInfo) -> String {
         node = config.node_id,
         clients = clients.collect::<String>(),
         admin = info.admin_address,
-        data = data_dir.display(),
+        data = data_dirs.join(", "),
         cores = describe_cores(info),
         memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
     )

@@ -23,6 +23,7 @@ mod internal_topics;
 mod large_batches;
 mod leader_epochs;
 mod listener_settings;
+mod log_dirs;
 mod loggers;
 mod migrate;
 mod monitoring;

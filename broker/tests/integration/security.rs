@@ -359,6 +359,18 @@ fn cases() -> Vec<Case> {
             validate_only: true,
             ..Default::default()
         };
+        AlterReplicaLogDirs 2 [Cluster Alter "kafka-cluster"] alter_replica_log_dirs::AlterReplicaLogDirsRequest {
+            dirs: vec![alter_replica_log_dirs::AlterReplicaLogDir {
+                path: "/elsewhere".into(),
+                topics: vec![alter_replica_log_dirs::AlterReplicaLogDirTopic {
+                    name: "t".into(),
+                    partitions: vec![0],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
         DescribeLogDirs 4 [Cluster Describe "kafka-cluster"] describe_log_dirs::DescribeLogDirsRequest::default();
         CreatePartitions 3 [Topic Alter "t"] create_partitions::CreatePartitionsRequest {
             topics: vec![create_partitions::CreatePartitionsTopic {

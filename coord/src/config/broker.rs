@@ -11,8 +11,8 @@ use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::TOPIC_CONFIGS;
 use crate::error::CoordError;
 
-const ONE_FOLDER: &str =
-    "the broker has a single data directory, so replicas never move between log directories";
+/// Limits the copying of replicas between a broker's directories.
+pub const LOG_DIR_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// Dynamic configs of brokers that are not defaults of topics, sorted by name.
@@ -98,9 +98,9 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         documentation: "The time after which the state of an idle producer id expires.",
     },
     throttle(
-        "replica.alter.log.dirs.io.max.bytes.per.second",
+        LOG_DIR_MOVE_RATE,
         "The maximum rate, in bytes per second, for moving replicas between log directories.",
-        Support::Satisfied(ONE_FOLDER),
+        Support::Works,
     ),
 ];
 

@@ -114,6 +114,7 @@ mod tests {
                 rack: None,
                 endpoints: Vec::new(),
                 shards: 1,
+                log_dirs: Default::default(),
             };
             image.replay(&MetadataRecord::RegisterBroker(registration)).unwrap();
         }

@@ -37,6 +37,10 @@
 //! Version 3 is written when a partition has slots, and version 1 of kind 2 when the number of shards is known. Both need format version 2:
 //! partition      := as in version 2 | has_slots bool | if so: shared slot u32 | list of (broker_id i32 | slot u32)
 //! RegisterBroker := as in version 0 | shards u16
+//!
+//! Version 4, and version 2 of kind 2, are written for brokers with several data directories. Both need format version 2:
+//! partition      := as in version 3 | list of (broker_id i32 | directory uuid (nil = primary) | is_suspended bool)
+//! RegisterBroker := as in version 1 | list of online directory uuid | list of offline directory uuid
 //! ```
 //!
 //! A reader refuses entry versions, kinds and record versions that it does not know: silently skipping a change would give an image
@@ -46,6 +50,7 @@ use std::sync::Arc;
 
 use super::codec::{Reader, RecordError, Writer};
 use super::image::{BrokerRegistration, Endpoint, NodeDirectory};
+use super::log_dirs::{LogDirs, ReplicaDirectory};
 use super::partition::PartitionImage;
 use super::record::{Kind, MetadataRecord};
 use super::security_records;
@@ -63,6 +68,10 @@ const DAMAGED_PARTITION_VERSION: u8 = 2;
 const SLOTTED_PARTITION_VERSION: u8 = 3;
 /// Version of a registration with the number of shards.
 const SHARDED_BROKER_VERSION: u8 = 1;
+/// Version of a record that also holds the directories of their replicas.
+const DIRECTORIES_PARTITION_VERSION: u8 = 4;
+/// Version of a registration with several directories.
+const DIRECTORIES_BROKER_VERSION: u8 = 2;
 /// kind + version + body length
 const MIN_RECORD_BYTES: usize = 6;
 /// leader, two epochs, two list lengths
@@ -76,6 +85,9 @@ impl MetadataRecord {
                 partitions.as_slice()
             }
             MetadataRecord::PartitionChange { state, .. } => std::slice::from_ref(state),
+            MetadataRecord::RegisterBroker(broker) if broker.log_dirs != LogDirs::default() => {
+                return DIRECTORIES_BROKER_VERSION;
+            }
             MetadataRecord::RegisterBroker(broker) if broker.shards > 0 => return SHARDED_BROKER_VERSION,
             MetadataRecord::NoOp
             | MetadataRecord::Cluster { .. }
@@ -94,6 +106,9 @@ impl MetadataRecord {
             | MetadataRecord::ClientQuota { .. }
             | MetadataRecord::DelegationToken { .. } => &[],
         };
+        if partitions.iter().any(|partition| !partition.directories.is_empty()) {
+            return DIRECTORIES_PARTITION_VERSION;
+        }
         if partitions.iter().any(|partition| partition.slots.is_some()) {
             return SLOTTED_PARTITION_VERSION;
         }
@@ -339,6 +354,12 @@ fn encode_broker(w: &mut Writer, broker: &BrokerRegistration, version: u8) {
     if version >= SHARDED_BROKER_VERSION {
         w.u16(u16::try_from(broker.shards).unwrap_or(u16::MAX));
     }
+    if version >= DIRECTORIES_BROKER_VERSION {
+        for directories in [&broker.log_dirs.online, &broker.log_dirs.offline] {
+            w.len(directories.len());
+            directories.iter().for_each(|directory| w.uuid(*directory));
+        }
+    }
 }
 
 fn decode_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, RecordError> {
@@ -358,7 +379,14 @@ fn decode_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, 
         });
     }
     let shards = if version >= SHARDED_BROKER_VERSION { r.u16("shards")?.into() } else { 0 };
-    Ok(BrokerRegistration { id, incarnation_id, broker_epoch, fenced, rack, endpoints, shards })
+    let mut log_dirs = LogDirs::default();
+    if version >= DIRECTORIES_BROKER_VERSION {
+        for directories in [&mut log_dirs.online, &mut log_dirs.offline] {
+            let count = r.len(16, "directories")?;
+            *directories = (0..count).map(|_| r.uuid("directory id")).collect::<Result<_, _>>()?;
+        }
+    }
+    Ok(BrokerRegistration { id, incarnation_id, broker_epoch, fenced, rack, endpoints, shards, log_dirs })
 }
 
 fn encode_partitions(w: &mut Writer, partitions: &[Arc<PartitionImage>], version: u8) {
@@ -402,6 +430,14 @@ fn encode_partition(w: &mut Writer, partition: &PartitionImage, version: u8) {
     }
     if version >= SLOTTED_PARTITION_VERSION {
         encode_slots(w, partition.slots.as_ref());
+    }
+    if version >= DIRECTORIES_PARTITION_VERSION {
+        w.len(partition.directories.len());
+        for replica in &partition.directories {
+            w.i32(replica.broker.0);
+            w.uuid(replica.directory);
+            w.bool(replica.is_suspended);
+        }
     }
 }
 
@@ -453,7 +489,19 @@ fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<Arc<PartitionImag
     if version >= SLOTTED_PARTITION_VERSION {
         partition.slots = decode_slots(r)?;
     }
+    if version >= DIRECTORIES_PARTITION_VERSION {
+        let count = r.len(21, "replica directories")?;
+        partition.directories = (0..count).map(|_| decode_replica_directory(r)).collect::<Result<_, _>>()?;
+    }
     Ok(Arc::new(partition))
+}
+
+fn decode_replica_directory(r: &mut Reader<'_>) -> Result<ReplicaDirectory, RecordError> {
+    Ok(ReplicaDirectory {
+        broker: decode_broker_id(r)?,
+        directory: r.uuid("directory id")?,
+        is_suspended: r.bool("is suspended")?,
+    })
 }
 
 fn encode_broker_ids(w: &mut Writer, brokers: &[BrokerId]) {
@@ -520,6 +568,7 @@ mod tests {
                 security_protocol: 0,
             }],
             shards: 0,
+            log_dirs: Default::default(),
         };
         let slots = Some(Slots { shared: 70_000, exceptions: [(BrokerId(4), 9)].into() });
         vec![

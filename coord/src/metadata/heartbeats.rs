@@ -3,42 +3,67 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::MonotonicMs;
+use uuid::Uuid;
 
 use super::image::MetadataImage;
+use super::partition::PartitionImage;
 use crate::types::BrokerId;
 
 /// For so long nobody has to have listened at a broker's address before it counts as gone.
 const GONE_MS: i64 = 200;
+
+/// The directories that take no appends because their disk is full, by broker.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FullDisks(BTreeMap<BrokerId, Vec<Uuid>>);
+
+impl FullDisks {
+    /// Replaces what is known of a broker.
+    pub fn set(&mut self, broker: BrokerId, directories: &[Uuid]) {
+        match directories {
+            [] => self.0.remove(&broker),
+            _ => self.0.insert(broker, directories.to_vec()),
+        };
+    }
+
+    /// Whether the replica on `broker` is on a full disk.
+    pub fn holds(&self, state: &PartitionImage, broker: BrokerId) -> bool {
+        self.0.get(&broker).is_some_and(|full| full.contains(&state.directory_of(broker)))
+    }
+
+    /// The brokers that have a full disk.
+    pub fn brokers(&self) -> BTreeSet<BrokerId> {
+        self.0.keys().copied().collect()
+    }
+}
 
 /// When each broker was last heard of. A new active controller gives everybody a whole session, because it does not know what its predecessor heard.
 #[derive(Debug, Clone, Default)]
 pub struct BrokerSessions {
     began_ms: MonotonicMs,
     heard_ms: BTreeMap<BrokerId, MonotonicMs>,
-    full: BTreeSet<BrokerId>,
+    full: FullDisks,
 }
 
 impl BrokerSessions {
     /// Nobody has been heard of yet; all sessions begin now.
     pub fn new(now_ms: MonotonicMs) -> Self {
-        BrokerSessions { began_ms: now_ms, heard_ms: BTreeMap::new(), full: BTreeSet::new() }
+        BrokerSessions { began_ms: now_ms, heard_ms: BTreeMap::new(), full: FullDisks::default() }
     }
 
-    /// A broker has said whether its disk takes what is appended.
-    pub fn note_disk(&mut self, broker: BrokerId, is_full: bool) {
-        match is_full {
-            true => self.full.insert(broker),
-            false => self.full.remove(&broker),
-        };
+    /// A broker has said which of its directories are on full disks.
+    pub fn note_disks(&mut self, broker: BrokerId, full: &[Uuid]) {
+        self.full.set(broker, full);
     }
 
     /// Forgets the disks of brokers that have been silent for `session_ms`: only a heartbeat would clear the mark.
     pub fn forget_silent_disks(&mut self, session_ms: i64, now_ms: MonotonicMs) {
-        self.full.retain(|id| self.heard_ms.get(id).is_some_and(|heard_ms| now_ms - *heard_ms <= session_ms));
+        self.full
+            .0
+            .retain(|id, _| self.heard_ms.get(id).is_some_and(|heard_ms| now_ms - *heard_ms <= session_ms));
     }
 
-    /// Brokers whose disks take nothing: they had better not lead.
-    pub fn full(&self) -> &BTreeSet<BrokerId> {
+    /// The disks that take nothing: their replicas should not lead.
+    pub fn full(&self) -> &FullDisks {
         &self.full
     }
 

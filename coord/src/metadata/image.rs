@@ -14,6 +14,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::decide::FORMAT_VERSION;
+use super::log_dirs::{LogDirs, PRIMARY_DIRECTORY};
 use super::names;
 use super::partition::PartitionImage;
 use super::record::MetadataRecord;
@@ -51,6 +52,8 @@ pub struct BrokerRegistration {
     pub endpoints: Vec<Endpoint>,
     /// Its number of shards; 0 if it registered in format version 1.
     pub shards: usize,
+    /// Its data directories; only the primary one if it registered in format version 1.
+    pub log_dirs: LogDirs,
 }
 
 impl BrokerRegistration {
@@ -195,6 +198,17 @@ impl MetadataImage {
     /// Whether the broker is registered and not fenced.
     pub fn is_active(&self, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| !broker.fenced)
+    }
+
+    /// Whether this directory of a broker was online when the broker registered.
+    pub fn has_directory(&self, id: BrokerId, directory: Uuid) -> bool {
+        directory == PRIMARY_DIRECTORY
+            || self.brokers.get(&id).is_some_and(|broker| broker.log_dirs.online.contains(&directory))
+    }
+
+    /// Whether the replica on broker `id` can take part in replication.
+    pub fn is_replica_available(&self, state: &PartitionImage, id: BrokerId) -> bool {
+        self.is_active(id) && !state.is_suspended(id) && self.has_directory(id, state.directory_of(id))
     }
 
     /// Finalized feature levels by name.

@@ -10,7 +10,7 @@
 //! - [`census`]: how many partitions are well, for metrics;
 //! - [`snapshot`]: an image as the shortest list of records that gives it;
 //! - [`names`]: rules for topic names;
-//! - [`placement`]: which brokers hold a new partition; [`slots`]: which of their shards;
+//! - [`placement`]: which brokers hold a new partition; [`log_dirs`] and [`slots`]: which of their directories and shards;
 //! - [`balance`]: where existing replicas should move.
 
 pub mod balance;
@@ -20,6 +20,7 @@ pub mod decide;
 pub mod entry;
 pub mod heartbeats;
 pub mod image;
+pub mod log_dirs;
 pub mod names;
 pub mod partition;
 pub mod placement;
@@ -31,9 +32,10 @@ pub mod snapshot;
 pub use codec::RecordError;
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};
-pub use heartbeats::BrokerSessions;
+pub use heartbeats::{BrokerSessions, FullDisks};
 pub use image::{
     BrokerRegistration, Endpoint, MetadataImage, NodeDirectory, ReplayError, SecurityImage, TopicImage,
 };
+pub use log_dirs::{LogDirs, PRIMARY_DIRECTORY, ReplicaDirectory};
 pub use partition::{InSyncProposal, PartitionImage, PartitionRules, ReplicaCondition};
 pub use record::MetadataRecord;

@@ -5,8 +5,10 @@
 //! the leader changed. The promise behind them (KIP-966, Kafka's `PartitionChangeBuilder`): whoever is in the in-sync replicas or among the
 //! eligible leader replicas has every committed record on its disk, so an election among them loses nothing.
 
-use std::collections::BTreeSet;
+use uuid::Uuid;
 
+use super::heartbeats::FullDisks;
+use super::log_dirs::ReplicaDirectory;
 use super::slots::Slots;
 use crate::error::CoordError;
 use crate::planted::{Planted, PlantedBug};
@@ -40,6 +42,8 @@ pub struct PartitionImage {
     pub damaged_replicas: Box<[BrokerId]>,
     /// Which shard owns each replica. `None` if the partition was created in format version 1.
     pub slots: Option<Slots>,
+    /// The replicas that are not simply in the primary directory of their broker.
+    pub directories: Box<[ReplicaDirectory]>,
 }
 
 /// What a broker knows about the integrity of its replica.
@@ -69,6 +73,7 @@ impl PartitionImage {
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             damaged_replicas: Box::default(),
             slots: None,
+            directories: Box::default(),
         }
     }
 
@@ -90,6 +95,13 @@ impl PartitionImage {
     /// Whether `broker` is one of the [complete replicas](Self::complete_replicas).
     pub fn is_complete(&self, broker: BrokerId) -> bool {
         self.complete_replicas().any(|id| id == broker)
+    }
+
+    /// Whether the replica on `broker` may lead and join the ISR.
+    fn is_available(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> bool {
+        (rules.is_active)(broker)
+            && !self.is_suspended(broker)
+            && (rules.has_directory)(broker, self.directory_of(broker))
     }
 
     /// The replicas that the partition shall have once its reassignment is finished.
@@ -179,7 +191,7 @@ impl PartitionImage {
             let is_current = (rules.broker_epoch)(*id) == Some(*broker_epoch)
                 || rules.planted.has(PlantedBug::IncarnationNotChecked);
             let joins_damaged = self.damaged_replicas.contains(id) && !self.in_sync_replicas.contains(id);
-            if !(rules.is_active)(*id) || !is_current || joins_damaged {
+            if !self.is_available(*id, rules) || !is_current || joins_damaged {
                 return Err(CoordError::IneligibleReplica);
             }
         }
@@ -207,7 +219,9 @@ impl PartitionImage {
         if self.leader.is_some() && !self.damaged_replicas.contains(&self.leader) {
             return None;
         }
-        let change = Change { may_be_unclean: unclean, ..self.change() };
+        // A suspended replica returns in a moment.
+        let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (rules.is_active)(id));
+        let change = Change { may_be_unclean: unclean && !awaits_move, ..self.change() };
         self.next(change, rules, BrokerId::NONE)
             .filter(|next| next.leader.is_some() && next.leader != self.leader)
     }
@@ -215,23 +229,30 @@ impl PartitionImage {
     /// The state in which the first replica leads (preferred election); `None` if it does already or cannot without loss.
     pub fn with_preferred_leader(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let preferred = *self.replicas.first()?;
-        let can_lead = self.in_sync_replicas.contains(&preferred) && (rules.is_active)(preferred);
+        let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, rules);
         let change = Change { wants_leader: Some(preferred), ..self.change() };
         if self.leader != preferred && can_lead { self.next(change, rules, BrokerId::NONE) } else { None }
     }
 
-    /// The state in which none of these brokers leads; `None` if none does, or if nobody else can without loss.
-    pub fn led_by_none_of(
-        &self,
-        brokers: &BTreeSet<BrokerId>,
-        rules: &PartitionRules<'_>,
-    ) -> Option<PartitionImage> {
+    /// The state in which the leader is not on a full disk; `None` if that is so already, or if nobody else can lead without loss.
+    pub fn led_elsewhere(&self, full: &FullDisks, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let can_lead = |id: &BrokerId| {
-            !brokers.contains(id) && self.in_sync_replicas.contains(id) && (rules.is_active)(*id)
+            !full.holds(self, *id) && self.in_sync_replicas.contains(id) && self.is_available(*id, rules)
         };
-        let other =
-            self.replicas.iter().copied().filter(|_| brokers.contains(&self.leader)).find(can_lead)?;
+        let other = self.replicas.iter().copied().filter(|_| full.holds(self, self.leader)).find(can_lead)?;
         self.next(Change { wants_leader: Some(other), ..self.change() }, rules, BrokerId::NONE)
+    }
+
+    /// The state in which a replica is as `replica` says. It begins a leader epoch, because a replica that was suspended has forgotten the current one.
+    pub fn with_directory(&self, replica: ReplicaDirectory, rules: &PartitionRules<'_>) -> PartitionImage {
+        let mut moved = self.clone();
+        moved.set_directory(replica);
+        let next = match replica.is_suspended {
+            true => moved.without(replica.broker, rules),
+            false => None,
+        };
+        let next = next.unwrap_or_else(|| moved.under_other_rules(rules));
+        PartitionImage { leader_epoch: LeaderEpoch(self.leader_epoch.0 + 1), ..next }
     }
 
     /// The state after the rules have changed: the partition's eligible leader replicas follow, and its leader hears of it.
@@ -331,6 +352,12 @@ impl PartitionImage {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
             damaged_replicas: change.replicas.iter().copied().filter(|id| !is_intact(*id)).collect(),
+            directories: self
+                .directories
+                .iter()
+                .copied()
+                .filter(|it| change.replicas.contains(&it.broker))
+                .collect(),
             replicas: change.replicas,
             in_sync_replicas: change.in_sync_replicas,
             adding_replicas: change.adding,
@@ -343,7 +370,7 @@ impl PartitionImage {
                 next.in_sync_replicas.iter().copied().filter(|id| is_intact(*id)).collect();
         }
         next.settle_eligible_leaders(self, change.lost_data, rules);
-        let can_lead = |id: BrokerId| id != excluded && (rules.is_active)(id);
+        let can_lead = |id: BrokerId| id != excluded && self.is_available(id, rules);
         let stays = self.in_sync_leader_of(&next) && can_lead(self.leader);
         next.leader = match change.wants_leader {
             Some(wanted) => wanted,
@@ -470,6 +497,8 @@ pub struct PartitionRules<'a> {
     pub min_insync_replicas: usize,
     /// Whether a broker may lead and join: registered, not fenced, not about to stop.
     pub is_active: &'a dyn Fn(BrokerId) -> bool,
+    /// Whether this directory of a broker is online.
+    pub has_directory: &'a dyn Fn(BrokerId, Uuid) -> bool,
     /// The epoch of a broker's current registration.
     pub broker_epoch: &'a dyn Fn(BrokerId) -> Option<i64>,
     /// For the tests of the tests.

@@ -116,6 +116,7 @@ mod tests {
                 rack: rack.map(str::to_owned),
                 endpoints: Vec::new(),
                 shards: 1,
+                log_dirs: Default::default(),
             };
             image.replay(&MetadataRecord::RegisterBroker(registration)).unwrap();
         }

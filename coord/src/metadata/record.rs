@@ -211,13 +211,13 @@ macro_rules! kinds {
 kinds! {
     0 NoOp 0;
     1 Cluster 0;
-    2 RegisterBroker 1;
+    2 RegisterBroker 2;
     3 UnregisterBroker 0;
     4 BrokerFencing 0;
-    5 Topic 3;
+    5 Topic 4;
     6 RemoveTopic 0;
-    7 Partitions 3;
-    8 PartitionChange 3;
+    7 Partitions 4;
+    8 PartitionChange 4;
     9 TopicConfig 0;
     10 ProducerIds 0;
     11 FeatureLevel 0;

@@ -1,6 +1,6 @@
-//! Which shard of a broker owns its replica of a partition.
+//! Which shard of a [directory](super::log_dirs) owns a replica.
 //!
-//! The owner depends only on the metadata and the broker's number of shards. A partition's slots never change, because its latest records are in its owner's
+//! The owner depends only on the metadata and the directory's number of shards. A partition's slots never change, because its latest records are in its owner's
 //! journal.
 
 mod assign;
@@ -15,7 +15,7 @@ use crate::types::BrokerId;
 pub struct Slots {
     /// Replicas that share a slot replicate from core to core. It also applies to replicas that are added later.
     pub shared: u32,
-    /// Brokers on which the shared slot would have left the topic unbalanced.
+    /// Brokers that have several directories, or on which the shared slot would have left the topic unbalanced.
     pub exceptions: Box<[(BrokerId, u32)]>,
 }
 
@@ -25,7 +25,7 @@ impl Slots {
     }
 }
 
-/// The shard that owns the partition on a broker with so many `shards`. Partitions from format version 1 have no slots.
+/// The shard that owns the partition in a directory with so many `shards`. Partitions from format version 1 have no slots.
 #[inline]
 pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");

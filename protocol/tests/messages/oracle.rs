@@ -29,6 +29,7 @@ const NOT_IN_ORACLE: &[&str] = &[
     "accept_log_loss",
     "report_replicas",
     "read_replica",
+    "set_replica_directory",
 ];
 
 macro_rules! oracles {
@@ -59,6 +60,7 @@ macro_rules! oracles {
     (@change $differences:ident accept_log_loss $message:ident) => {};
     (@change $differences:ident report_replicas $message:ident) => {};
     (@change $differences:ident read_replica $message:ident) => {};
+    (@change $differences:ident set_replica_directory $message:ident) => {};
     (@change $differences:ident $module:ident $message:ident) => {
         for from in versions_of::<theirs::$message>() {
             for to in versions_of::<theirs::$message>() {
@@ -96,6 +98,7 @@ macro_rules! oracles {
     (@run $compared:ident accept_log_loss $message:ident) => {};
     (@run $compared:ident report_replicas $message:ident) => {};
     (@run $compared:ident read_replica $message:ident) => {};
+    (@run $compared:ident set_replica_directory $message:ident) => {};
     (@run $compared:ident $module:ident $message:ident) => {
         for version in ours::$module::$message::VERSIONS {
             if (versions_of::<theirs::$message>()).contains(&version) {

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
 use coord::CoordError;
-use coord::metadata::decide::ClusterView;
+use coord::metadata::decide::{ClusterView, place_added_replicas};
 use coord::metadata::{BrokerSessions, DecideContext, Decision, MetadataImage, encode_entry};
 use coord::quorum::LogPosition;
 use coord::types::BrokerId;
@@ -145,11 +145,12 @@ impl<H: ControllerHost> Controller<H> {
         let office =
             office.as_mut().filter(|office| office.term == term).ok_or(ControllerError::NotActive)?;
         let shard = self.shard();
-        let decision = match decide(&office.image, &mut DecideContext { random: &mut || shard.random_bits() })
-        {
-            Ok(decision) => decision,
-            Err(refusal) => return Ok((Err(refusal), office.last)),
-        };
+        let mut decision =
+            match decide(&office.image, &mut DecideContext { random: &mut || shard.random_bits() }) {
+                Ok(decision) => decision,
+                Err(refusal) => return Ok((Err(refusal), office.last)),
+            };
+        place_added_replicas(&office.image, &mut decision.records);
         if !decision.records.is_empty() {
             let position = self.quorum.propose(encode_entry(&decision.records))?;
             office.last = position;

@@ -16,10 +16,10 @@ use coord::metadata::decide::{
     create_partitions as decide_create_partitions, create_token as decide_create_token,
     create_topics as decide_create_topics, delete_acls as decide_delete_acls,
     delete_topics as decide_delete_topics, elect_leaders as decide_elect_leaders,
-    reassign_partitions as decide_reassign_partitions, unregister_broker as decide_unregister_broker,
-    update_features as decide_update_features,
+    reassign_partitions as decide_reassign_partitions, set_replica_directory as decide_replica_directory,
+    unregister_broker as decide_unregister_broker, update_features as decide_update_features,
 };
-use coord::metadata::{DecideContext, Decision, MetadataImage, ReplicaCondition};
+use coord::metadata::{DecideContext, Decision, MetadataImage, ReplicaCondition, ReplicaDirectory};
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
 use coord::security::{AclBinding, AclFilter, DelegationToken, Principal};
@@ -31,6 +31,7 @@ use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
 };
 use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest};
+use protocol::messages::set_replica_directory::SetReplicaDirectoryRequest;
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 
@@ -46,6 +47,7 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 const ALLOCATE_PRODUCER_IDS_VERSION: i16 = 0;
 const ALTER_PARTITION_VERSION: i16 = 3;
 const REPORT_REPLICAS_VERSION: i16 = 0;
+const SET_REPLICA_DIRECTORY_VERSION: i16 = 0;
 
 /// Has this node decide, if it is the active controller; answers when the decision is committed and all shards of this node know it.
 pub async fn submit<H: ControllerHost, R: Send + 'static>(
@@ -436,7 +438,43 @@ pub async fn report_replicas<H: ControllerHost>(
     let asked = ask_own(shard, &request, REPORT_REPLICAS_VERSION, PATIENCE, |response| {
         ErrorCode(response.error_code)
     });
-    match asked.await?.0 {
+    accepted(asked.await?.0)
+}
+
+/// Suspends or resumes a replica of this broker, unless its partition has changed since `partition_epoch`. Returns when all shards know.
+pub async fn set_replica_directory<H: ControllerHost>(
+    shard: &Rc<H>,
+    id: TopicIdPartition,
+    partition_epoch: i32,
+    replica: ReplicaDirectory,
+) -> Result<(), ControllerError> {
+    let broker_epoch = broker_epoch(shard)?;
+    if shard.controller_config().is_standalone() {
+        let decide = move |view: ClusterView<'_>| {
+            decide_replica_directory(view, broker_epoch, id, partition_epoch, replica)
+        };
+        return submit_view(shard, decide).await;
+    }
+    let request = SetReplicaDirectoryRequest {
+        broker_id: replica.broker.0,
+        broker_epoch,
+        topic_id: id.topic_id,
+        partition: id.partition.0,
+        partition_epoch,
+        directory: replica.directory,
+        is_suspended: replica.is_suspended,
+        ..Default::default()
+    };
+    let asked = ask_own(shard, &request, SET_REPLICA_DIRECTORY_VERSION, PATIENCE, |response| {
+        ErrorCode(response.error_code)
+    });
+    let (error, index) = asked.await?;
+    reach(shard, index).await;
+    accepted(error)
+}
+
+fn accepted(error: ErrorCode) -> Result<(), ControllerError> {
+    match error {
         ErrorCode::NONE => Ok(()),
         error => Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string()))),
     }

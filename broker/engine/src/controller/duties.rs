@@ -192,7 +192,7 @@ async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
         else {
             return;
         };
-        let full = controller.look(|_, sessions| sessions.full().clone()).unwrap_or_default();
+        let full = controller.look(|_, sessions| sessions.full().brokers()).unwrap_or_default();
         match controller.commit_view(|view| Ok(grow_internal_topics(view, wanted, &full))).await {
             Ok((topics, _)) if topics.is_empty() => {}
             Ok((topics, _)) => {

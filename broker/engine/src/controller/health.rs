@@ -28,7 +28,7 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
         is_responding: member.is_active,
     });
     observation.members = members.collect();
-    let full = shard.metadata().controller.get()?.look(|_, sessions| sessions.full().clone());
+    let full = shard.metadata().controller.get()?.look(|_, sessions| sessions.full().brokers());
     observation.lacks_controller = full.is_none();
     let mut full = full.unwrap_or_default();
     // A standalone node sends no heartbeats.

@@ -4,6 +4,7 @@
 //! directory must also stay deterministic in other ways: no `Instant::now`, no iteration over hash maps, no `tokio::sync::watch`.
 
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -76,10 +77,15 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// Replaces `meta.properties` atomically and durably.
     fn write_identity(&self, identity: &Identity) -> io::Result<()>;
 
-    /// Raises the format version of the data directory durably, unless it is at least that.
+    /// Raises the format version of the data directories durably, unless it is at least that.
     fn raise_format_version(&self, version: FormatVersion) -> io::Result<()>;
 
-    /// The size of the data directory's file system, if it is known.
+    /// The paths of the online data directories, by position.
+    fn data_dirs(&self) -> Vec<&Path> {
+        vec![&self.controller_config().data_dir]
+    }
+
+    /// The size of the file systems of the data directories, if it is known.
     fn disk_space(&self) -> Option<FileSystemSpace>;
 
     /// Applies committed records to the shard's image and logs.

@@ -95,16 +95,21 @@ pub(super) async fn keep_strays<H: ControllerHost>(
     mut known: Identity,
 ) -> Result<Identity, Error> {
     let recoveries = recoveries_before(shard.metadata().applied.index());
-    let data_dir = &shard.controller_config().data_dir;
-    let failed = |error| Error::Unsuitable(format!("cannot set aside stray partitions: {error}"));
+    let failed =
+        |position| move |error| Error::storage(position, "cannot set aside stray partitions", &error);
     if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries != recoveries) {
-        known = Identity { recoveries, strays: next_strays(disk, data_dir).await.map_err(failed)?, ..known };
+        for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
+            known.strays = known.strays.max(next_strays(disk, data_dir).await.map_err(failed(position))?);
+        }
+        known.recoveries = recoveries;
         write_identity(shard, &known)?;
     }
-    if let Some(target) = strays_directory(data_dir, known.strays) {
-        table::set_aside_strays(disk, data_dir, &shard.image(), shard.broker_id(), &target)
+    for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
+        let Some(target) = strays_directory(data_dir, known.strays) else { break };
+        let is_here = |state: &_| shard.directory_of(state) == Some(position);
+        table::set_aside_strays(disk, data_dir, &shard.image(), is_here, &target)
             .await
-            .map_err(failed)?;
+            .map_err(failed(position))?;
     }
     Ok(known)
 }

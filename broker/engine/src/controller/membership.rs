@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime::placement::ShardId;
-use coord::metadata::Endpoint;
 use coord::metadata::decide::FEATURES;
+use coord::metadata::{Endpoint, PRIMARY_DIRECTORY};
 use coord::types::BrokerId;
 use futures::future::select;
 use protocol::ErrorCode;
@@ -17,6 +17,7 @@ use protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use protocol::messages::update_raft_voter::{self, UpdateRaftVoterRequest};
 use storage::MonotonicMs;
+use storage::data_dir::FormatVersion;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -149,7 +150,8 @@ async fn try_to_register<H: ControllerHost>(
         features: features.collect(),
         rack: config.rack.as_deref().map(Cow::Borrowed),
         shards: i16::try_from(config.shards).unwrap_or(0),
-        log_dirs: vec![shard.metadata().directory_id.get()],
+        log_dirs: [&[shard.metadata().directory_id.get()], &shard.log_dirs().online[..]].concat(),
+        offline_log_dirs: shard.log_dirs().offline.clone(),
         previous_broker_epoch: if is_new { -1 } else { rejoin::previous_broker_epoch(&**shard) },
         ..Default::default()
     };
@@ -240,16 +242,21 @@ pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
 /// One heartbeat; whether the broker is fenced.
 async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, ErrorCode>, ControllerError> {
     let membership = &shard.metadata().membership;
+    let directory_of = |full: &ShardId| shard.log_dirs().id_at(shard.log_dirs().locate(full.0).0);
+    let full: BTreeSet<Uuid> = membership.full_shards.borrow().iter().map(directory_of).collect();
     let request = BrokerHeartbeatRequest {
         broker_id: shard.broker_id().0,
         broker_epoch: membership.broker_epoch.get(),
         current_metadata_offset: shard.image().next_offset() - 1,
         want_shut_down: membership.is_leaving.get(),
-        // KIP-858 has this for disks that have failed.
-        offline_log_dirs: match membership.full_shards.borrow().is_empty() {
-            true => Vec::new(),
-            false => vec![shard.metadata().directory_id.get()],
+        // Controllers of older releases know only this field.
+        offline_log_dirs: match shard.image().format_version() < FormatVersion::V2
+            && full.contains(&PRIMARY_DIRECTORY)
+        {
+            true => vec![shard.metadata().directory_id.get()],
+            false => Vec::new(),
         },
+        full_log_dirs: full.into_iter().collect(),
         ..Default::default()
     };
     let sent_ms = shard.now_ms();

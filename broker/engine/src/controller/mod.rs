@@ -44,7 +44,7 @@ mod rejoin;
 mod shard_metadata;
 pub mod start;
 pub mod voters;
-mod watched;
+pub(crate) mod watched;
 
 pub use crate::metadata::ControllerError;
 pub use active::Controller;

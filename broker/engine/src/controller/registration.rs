@@ -1,5 +1,5 @@
 //! What the active controller answers to nodes about themselves: BrokerRegistration, BrokerHeartbeat, AllocateProducerIds, AlterPartition, UpdateRaftVoter,
-//! ReportReplicas.
+//! ReportReplicas, SetReplicaDirectory.
 //!
 //! A broker that is no voter of the quorum becomes a learner before it is registered, so that it receives the log. Answers are given when what was decided is
 //! committed; they do not wait for this node's own shards, which may still be opening their logs.
@@ -12,8 +12,12 @@ use coord::CoordError;
 use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
     broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers, report_replicas,
+    set_replica_directory, settle_directories,
 };
-use coord::metadata::{Decision, Endpoint, InSyncProposal, NodeDirectory, PartitionImage, ReplicaCondition};
+use coord::metadata::{
+    Decision, Endpoint, InSyncProposal, LogDirs, NodeDirectory, PRIMARY_DIRECTORY, PartitionImage,
+    ReplicaCondition, ReplicaDirectory,
+};
 use coord::planted::PlantedBug;
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
@@ -26,10 +30,12 @@ use protocol::messages::alter_partition::{
 use protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use protocol::messages::broker_registration::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest, ReportReplicasResponse};
+use protocol::messages::set_replica_directory::{SetReplicaDirectoryRequest, SetReplicaDirectoryResponse};
 use protocol::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use protocol::{ApiKey, Decoder, ErrorCode, Message};
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
+use uuid::Uuid;
 
 use super::control::Answered;
 use super::host::ControllerHost;
@@ -54,6 +60,7 @@ pub(super) async fn answer<H: ControllerHost>(
         ApiKey::AlterPartition => Some(call.alter_partitions().await),
         ApiKey::UpdateRaftVoter => Some(call.update_voter().await),
         ApiKey::ReportReplicas => Some(call.report_replicas().await),
+        ApiKey::SetReplicaDirectory => Some(call.set_replica_directory().await),
         _ => None,
     }
 }
@@ -157,7 +164,10 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                     Ok(Decision { records: decision.records, reply: Ok(decision.reply) })
                 });
                 let (outcome, index) = told(registered.await)?;
-                (outcome.flatten(), index)
+                match outcome.flatten() {
+                    Ok(broker_epoch) => (Ok(broker_epoch), self.settle_directories().await?.max(index)),
+                    rejected => (rejected, index),
+                }
             }
         };
         if outcome.0.is_ok() {
@@ -175,6 +185,27 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             &BrokerRegistrationResponse { error_code, broker_epoch, ..Default::default() },
             outcome.1,
         )
+    }
+
+    /// Returns the entry that has the outcome. If this fails, the broker registers again.
+    async fn settle_directories(&self) -> Result<u64, ControllerError> {
+        let broker = self.asker;
+        Ok(self.controller.commit_view(move |view| Ok(settle_directories(view, broker))).await?.1)
+    }
+
+    async fn set_replica_directory(&self) -> Result<Answered, ControllerError> {
+        let request: SetReplicaDirectoryRequest<'_> = self.decode()?;
+        self.check_sender(request.broker_id)?;
+        let SetReplicaDirectoryRequest { broker_epoch, partition_epoch, directory, is_suspended, .. } =
+            request;
+        let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
+        let replica = ReplicaDirectory { broker: self.asker, directory, is_suspended };
+        let decided = self
+            .controller
+            .commit_view(move |view| set_replica_directory(view, broker_epoch, id, partition_epoch, replica));
+        let (outcome, index) = told(decided.await)?;
+        let error_code = outcome.err().map_or(0, |error| error.code());
+        self.answered(&SetReplicaDirectoryResponse { error_code, ..Default::default() }, index)
     }
 
     /// Whether the node is known to keep its data elsewhere: then what it had is gone.
@@ -241,7 +272,12 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             wants_shutdown: request.want_shut_down,
         };
         self.controller.heard(self.asker, request.broker_epoch);
-        self.relieve_if_full(!request.offline_log_dirs.is_empty()).await?;
+        let full = if request.offline_log_dirs.is_empty() {
+            &request.full_log_dirs[..]
+        } else {
+            &[PRIMARY_DIRECTORY]
+        };
+        self.relieve_if_full(full).await?;
         let decided = self.controller.commit_view(move |view| broker_heartbeat(view, &heartbeat));
         let (outcome, index) = told(decided.await)?;
         let response = match outcome {
@@ -256,11 +292,11 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.answered(&response, index)
     }
 
-    /// A broker whose disk is full leads nothing any more that others can lead.
-    async fn relieve_if_full(&self, is_full: bool) -> Result<(), ControllerError> {
+    /// Replicas in these directories lead nothing any more that others can lead.
+    async fn relieve_if_full(&self, directories: &[Uuid]) -> Result<(), ControllerError> {
         let full = self.controller.look(|_, sessions| {
-            sessions.note_disk(self.asker, is_full);
-            is_full.then(|| sessions.full().clone())
+            sessions.note_disks(self.asker, directories);
+            (!directories.is_empty()).then(|| sessions.full().clone())
         });
         let Some(full) = full.flatten() else { return Ok(()) };
         let relieved = self.controller.commit_view(move |view| Ok(relieve_full_brokers(view, &full)));
@@ -361,6 +397,10 @@ fn registration(request: &BrokerRegistrationRequest<'_>) -> RegisterBroker {
         endpoints: endpoints.collect(),
         fenced: true,
         shards: usize::try_from(request.shards).unwrap_or(0).min(CORES_MAX),
+        log_dirs: LogDirs {
+            online: request.log_dirs.iter().skip(1).copied().collect(),
+            offline: request.offline_log_dirs.to_vec(),
+        },
     }
 }
 

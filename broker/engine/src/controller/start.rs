@@ -8,7 +8,9 @@ use std::rc::Rc;
 
 use broker_config::identity::Identity;
 use broker_transport::cluster::Purpose;
-use coord::metadata::decide::{RegisterBroker, create_cluster, elect_missing_leaders, register_broker};
+use coord::metadata::decide::{
+    RegisterBroker, create_cluster, elect_missing_leaders, register_broker, settle_directories,
+};
 use coord::metadata::{DecideContext, MetadataImage};
 use futures::future::{Either, select};
 
@@ -244,14 +246,15 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
     let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
     let config = shard.controller_config();
     let (id, rack, endpoints) = (shard.broker_id(), config.rack.clone(), config.client_endpoints.clone());
-    let shards = config.shards;
+    let (shards, log_dirs) = (config.shards, shard.log_dirs().clone());
     let registered = controller.commit(move |image: &MetadataImage, context: &mut DecideContext<'_>| {
         let incarnation_id = context.new_id();
-        let command = RegisterBroker { id, incarnation_id, rack, endpoints, fenced: false, shards };
+        let command = RegisterBroker { id, incarnation_id, rack, endpoints, fenced: false, shards, log_dirs };
         register_broker(image, command, true)
     });
     named.await?;
     let (_, index) = registered.await?;
+    controller.commit_view(|view| Ok(settle_directories(view, id))).await?;
     // A recovery of the quorum leaves all partitions without a leader.
     let (_, elected) = controller.commit_view(|view| Ok(elect_missing_leaders(view))).await?;
     shard.metadata().applied.reach(index.max(elected)).await;

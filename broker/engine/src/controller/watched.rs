@@ -10,15 +10,15 @@ use tokio::sync::Notify;
 
 /// A shared value with change notification.
 #[derive(Default)]
-pub(super) struct Watched<T>(Rc<(Cell<T>, Notify)>);
+pub(crate) struct Watched<T>(Rc<(Cell<T>, Notify)>);
 
 impl<T: Copy + PartialEq> Watched<T> {
-    pub(super) fn get(&self) -> T {
+    pub(crate) fn get(&self) -> T {
         self.0.0.get()
     }
 
     /// Sets the value and returns whether it changed.
-    pub(super) fn set(&self, value: T) -> bool {
+    pub(crate) fn set(&self, value: T) -> bool {
         let (current, changed) = &*self.0;
         let is_new = current.replace(value) != value;
         if is_new {
@@ -28,7 +28,7 @@ impl<T: Copy + PartialEq> Watched<T> {
     }
 
     /// Resolves with the first observed value that satisfies `condition`. Values that are overwritten before the task runs are skipped.
-    pub(super) fn wait_for<F: Fn(T) -> bool>(&self, condition: F) -> impl Future<Output = T> + use<T, F> {
+    pub(crate) fn wait_for<F: Fn(T) -> bool>(&self, condition: F) -> impl Future<Output = T> + use<T, F> {
         let shared = Rc::clone(&self.0);
         async move {
             let (current, changed) = &*shared;

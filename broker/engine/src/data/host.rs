@@ -6,7 +6,7 @@ use broker_config::Config;
 use broker_config::live::LiveConfig;
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
-use coord::metadata::{MetadataImage, PartitionImage, slots};
+use coord::metadata::{LogDirs, MetadataImage, PartitionImage};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
 
@@ -32,9 +32,31 @@ pub trait AppendHost: Host {
     /// How many shards the broker has.
     fn count(&self) -> usize;
 
+    /// The broker's data directories.
+    fn log_dirs(&self) -> &LogDirs {
+        static ONLY_PRIMARY: LogDirs = LogDirs { online: Vec::new(), offline: Vec::new() };
+        &ONLY_PRIMARY
+    }
+
+    /// The position of this shard's directory.
+    fn directory(&self) -> usize {
+        self.log_dirs().locate(self.shard_id().0).0
+    }
+
+    /// The position of the directory with this broker's replica; `None` if it has no replica, or an offline one.
+    fn directory_of(&self, state: &PartitionImage) -> Option<usize> {
+        let me = self.broker_id();
+        self.log_dirs().position(state.directory_of(me)).filter(|_| state.replicas.contains(&me))
+    }
+
     /// The shard of the broker that has the log of a partition in this state.
     fn owner(&self, id: &TopicIdPartition, state: &PartitionImage) -> ShardId {
-        ShardId(slots::shard_of(id, state.slots.as_ref(), self.broker_id(), self.count()))
+        ShardId(self.log_dirs().owner(id, state, self.broker_id(), self.count()))
+    }
+
+    /// A copy of a partition's state in this shard's image.
+    fn partition_state(&self, id: &TopicIdPartition) -> Option<PartitionImage> {
+        self.image().topic_by_id(id.topic_id)?.partition(id.partition).cloned()
     }
 
     /// The [owner](Self::owner) of a partition, if this shard's image has it.

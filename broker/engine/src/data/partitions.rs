@@ -86,7 +86,7 @@ pub fn find_held(
         topic.partition(PartitionId(partition)).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let me = shard.broker_id();
     let is_led = partition_image.leader == me;
-    if !is_led && !partition_image.replicas.contains(&me) {
+    if !is_led && (shard.directory_of(partition_image).is_none() || partition_image.is_suspended(me)) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let id = TopicIdPartition::new(topic.id, PartitionId(partition));

@@ -6,6 +6,7 @@ use broker_runtime::{Background, Pulse};
 use futures::future::LocalBoxFuture;
 use storage::disk::DirectDisk;
 
+use super::moves::Moves;
 use crate::data::host::DataHost;
 use crate::metadata::MetadataHost;
 
@@ -16,6 +17,12 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
 
     /// Idle-priority threads.
     fn background(&self) -> &Background;
+
+    /// The replicas that it is moving to other directories.
+    fn moves(&self) -> &Moves;
+
+    /// Stops the broker because the disk of this shard has failed.
+    fn fail_disk(&self, reason: String);
 
     /// The memory that its group and transaction coordinators use, in bytes.
     fn coordinator_bytes(&self) -> usize;

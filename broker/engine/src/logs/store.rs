@@ -9,6 +9,7 @@ use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use storage::disk::DirectDisk;
 use storage::journal::{Durability as JournalDurability, JournalConfig};
+use storage::store::{StagedLog, staged_logs};
 use storage::{PartitionLog, ShardStore, StorageError, StoreConfig};
 use uuid::Uuid;
 
@@ -29,16 +30,22 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Opens the logs of all partitions that the metadata gives to this shard, and starts the store's loops.
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
+    let (dirs, position) = (&shard.info().data_dirs, shard.directory());
     let unusable = |error: StorageError| {
-        Error::Unsuitable(format!("shard {}: cannot open logs: {error}", shard.shard_id()))
+        Error::storage(position, &format!("shard {}: cannot open logs", shard.shard_id()), &error)
     };
-    let data_dir = shard.info().data_dir();
-    let identity = broker_config::identity::read(data_dir)
-        .map_err(|source| Error::DataDir { path: data_dir.into(), source })?;
-    let was_opened = identity.as_ref().is_some_and(Identity::has_opened_logs);
+    let (primary, data_dir) = (dirs.path(0), dirs.path(position));
+    let identity = broker_config::identity::read(primary)
+        .map_err(|source| Error::DataDir { path: primary.into(), source })?;
+    let was_opened = match dirs.extra(position) {
+        Some(extra) => extra.was_opened,
+        None => identity.as_ref().is_some_and(Identity::has_opened_logs),
+    };
     let strays = identity.and_then(|identity| storage::store::strays_directory(data_dir, identity.strays));
     let config = StoreConfig { strays, was_opened, ..store_config(shard) };
-    let wanted = table::wanted(shard, &shard.image());
+    let mut wanted = table::wanted(shard, &shard.image());
+    let staged = staged_logs(&disk, data_dir).await.map_err(unusable)?;
+    wanted.retain(|spec| !staged.contains(&StagedLog { id: spec.id(), is_complete: true }));
     let began = std::time::Instant::now();
     let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;
     for (partition, why) in &report.offline {
@@ -57,6 +64,42 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     );
     table::begin(shard, &store).await.map_err(unusable)?;
     Ok(store)
+}
+
+/// Once all shards have opened their logs: lets a change of their number count, and takes over the logs whose move a crash has interrupted. The first
+/// shard of a directory does so before the others.
+pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
+    let (store, position) = (shard.store(), shard.directory());
+    let what = format!("cannot redistribute the data across {} shards", shard.count());
+    store.finish_migration().await.map_err(|error| Error::storage(position, &what, &error))?;
+    let finished = async {
+        if !staged_logs(store.disk(), shard.info().data_dirs.path(position)).await?.is_empty() {
+            for spec in table::wanted(shard, &shard.image()) {
+                if store.partition(&spec.id()).is_none() {
+                    store.adopt_staged(&spec).await?;
+                }
+            }
+        }
+        Ok(())
+    };
+    finished.await.map_err(|error| Error::storage(position, "cannot finish the move of a replica", &error))
+}
+
+/// Stops the broker if the shard's disk hangs, so that it can restart with the other disks.
+pub async fn watch_disk<H: LogsHost>(shard: Rc<H>) {
+    let timeout = Duration::from_millis(shard.config().log_dir_failure_timeout_ms);
+    // Counted in ticks: a process that was suspended has not seen its writes complete.
+    let (mut known, mut stalled) = (None, Duration::ZERO);
+    while !shard.is_closing() {
+        runtime::sleep(TICK).await;
+        let progress = shard.store().disk().write_progress();
+        let is_stalled = progress.is_some() && std::mem::replace(&mut known, progress) == progress;
+        stalled = if is_stalled { stalled + TICK } else { Duration::ZERO };
+        if is_stalled && stalled >= timeout {
+            let path = shard.info().data_dirs.path(shard.directory()).display();
+            return shard.fail_disk(format!("no write to {path} has completed for {} s", stalled.as_secs()));
+        }
+    }
 }
 
 /// Tells the store the time, and looks after retention and idle producers; ends when the store is shut down.
@@ -91,10 +134,11 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
 fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     let config = shard.config();
     let number = |n: usize| u32::try_from(n).expect("a machine has fewer than 2^32 cores");
+    let (position, index) = shard.log_dirs().locate(shard.shard_id().0);
     let mut store = StoreConfig::new(
-        shard.info().data_dir(),
-        number(shard.shard_id().0),
-        number(shard.count()),
+        shard.info().data_dirs.path(position),
+        number(index),
+        number(shard.log_dirs().shards_at(position, shard.count())),
         Uuid::new_v4(),
     );
     store.journal = JournalConfig {

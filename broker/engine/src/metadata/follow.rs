@@ -9,6 +9,7 @@ use std::rc::Rc;
 use broker_config::authorizer::affects_rules;
 use coord::config::ConfigResourceType;
 use coord::metadata::{MetadataImage, MetadataRecord};
+use storage::StorageError;
 
 use super::backlog::Batch;
 use super::error::ControllerError;
@@ -37,7 +38,7 @@ pub async fn take_records<H: MetadataHost>(
             groups::topics_deleted(host, std::mem::take(&mut deleted));
         }
         let gone = removed_topic(host, record);
-        table::before(host, record).await.map_err(failed)?;
+        table::before(host, record).await.map_err(|error| store_failed(&**host, &error))?;
         host.shard_image().replay(record).map_err(failed)?;
         host.groups().knowledge.record_replayed(record);
         replicas::record_replayed(host, record);
@@ -51,7 +52,7 @@ pub async fn take_records<H: MetadataHost>(
             host.tell_coordinators(Change::TopicDeleted(&name));
             deleted.push(name);
         }
-        table::after(host, record).await.map_err(failed)?;
+        table::after(host, record).await.map_err(|error| store_failed(&**host, &error))?;
     }
     groups::topics_deleted(host, deleted);
     let concerns_brokers = |record: &MetadataRecord| {
@@ -80,7 +81,7 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
     let deleted = deleted.into_iter().map(|topic_id| MetadataRecord::RemoveTopic { topic_id });
     take_records(host, &deleted.collect::<Vec<_>>()).await?;
     let created = missing_in(&host.image(), &image);
-    table::create_missing(host, &image).await.map_err(failed)?;
+    table::create_missing(host, &image).await.map_err(|error| store_failed(&**host, &error))?;
     host.shard_image().replace(Rc::new(image));
     host.groups().knowledge.image_replaced();
     replicas::image_replaced(host);
@@ -89,9 +90,17 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
         host.tell_coordinators(Change::TopicCreated(topic));
     }
     drop(image);
-    table::remove_others(host).await.map_err(failed)?;
+    table::remove_others(host).await.map_err(|error| store_failed(&**host, &error))?;
     host.configs_changed();
     Ok(())
+}
+
+/// An additional directory whose disk is to blame has to be offline after the restart.
+fn store_failed(host: &impl MetadataHost, error: &StorageError) -> ControllerError {
+    if host.directory() > 0 {
+        host.fail_store("cannot create or delete a log", error);
+    }
+    failed(error)
 }
 
 fn failed(error: impl std::fmt::Display) -> ControllerError {

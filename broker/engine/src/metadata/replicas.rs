@@ -114,14 +114,25 @@ fn tell_partition<H: MetadataHost>(
 ) {
     let (id, replicas) = (TopicIdPartition::new(topic.id, partition), host.replicas());
     let Some(found) = topic.partition(partition) else { return };
-    if host.owner(&id, found) != host.shard_id() {
-        return replicas.forget_early(&id);
+    let (me, log) = (host.broker_id(), host.store().partition(&id));
+    let is_owner = host.owner(&id, found) == host.shard_id();
+    let is_running = is_owner && host.directory_of(found).is_some() && !found.is_suspended(me);
+    if let Some(log) = &log {
+        log.set_sealed(!is_running);
     }
-    if !found.replicas.contains(&host.broker_id()) {
+    if !is_running && (is_owner || log.is_some()) {
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
-        return replicas.remove(&id);
+        replicas.remove(&id);
     }
-    let Some(log) = host.store().partition(&id) else { return };
+    // A leader asks once per link, and its request has reached a shard that was the owner before the directory changed.
+    if let Some(heard) = (!is_owner).then(|| replicas.forget_early(&id)).flatten()
+        && host.log_dirs().count() > 1
+        && found.partition_epoch > 0
+        && host.directory_of(found).is_some()
+    {
+        host.break_link(heard.route);
+    }
+    let Some(log) = log.filter(|_| is_running) else { return };
     // A former log is restored or deleted by the replica, before it leads: so even the only replica is one while it has such a log.
     if !is_replicated(found) && log.aside().is_none() {
         replicas.remove(&id);
@@ -137,9 +148,8 @@ fn tell_partition<H: MetadataHost>(
     let min_insync_replicas =
         Replication::of(found, configured, image.format_version()).effective_min_insync_replicas();
     let state = PartitionState::new(found, min_insync_replicas, |id| {
-        image.broker(id).map(|broker| (broker.broker_epoch, image.is_active(id)))
+        image.broker(id).map(|broker| (broker.broker_epoch, image.is_replica_available(found, id)))
     });
-    let me = host.broker_id();
     let is_adding_compacted = found.adding_replicas.contains(&me)
         && !state.is_eligible(me)
         && host.log_config(&topic.configs).cleanup_compact;

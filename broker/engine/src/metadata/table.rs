@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use ahash::AHashMap;
 use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
-use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
-use coord::types::BrokerId;
+use coord::metadata::{LogDirs, MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use futures::FutureExt;
 use storage::disk::Disk;
 use storage::store::{HighWatermarkMode, TopicStatus};
@@ -39,17 +38,16 @@ pub async fn remove_deleted(
     Ok(())
 }
 
-/// Moves the partitions that `image` does not give to `me` to `target`: the entries that did may be lost.
+/// Moves the partitions that `image` does not give to this directory to `target`: the entries that did may be lost.
 pub async fn set_aside_strays(
     disk: &impl Disk,
     data_dir: &Path,
     image: &MetadataImage,
-    me: BrokerId,
+    is_here: impl Fn(&PartitionImage) -> bool,
     target: &Path,
 ) -> Result<(), StorageError> {
     let is_held = |name: &str, topic_id| {
-        image.topic_by_id(topic_id).is_some()
-            && partition_named(image, name).is_some_and(|state| state.replicas.contains(&me))
+        image.topic_by_id(topic_id).is_some() && partition_named(image, name).is_some_and(&is_here)
     };
     for path in storage::store::set_aside_strays(disk, data_dir, target, is_held).await? {
         broker_log::warn!(path = %path.display(), "set aside a partition that the metadata does not assign to this broker");
@@ -68,7 +66,7 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
         let host_of_work = Rc::clone(host);
         let watched = async move {
             if let Err(error) = work.await {
-                host_of_work.fail(format!("cannot write data to disk: {error}"));
+                host_of_work.fail_store("cannot write data to disk", &error);
             }
         };
         host.spawn(watched.boxed_local());
@@ -165,9 +163,9 @@ fn high_watermark_mode(partition: &PartitionImage) -> HighWatermarkMode {
     }
 }
 
-/// Whether this broker has a replica of the partition.
+/// Whether the shard's directory has a replica of the partition.
 fn is_held<H: MetadataHost>(host: &Rc<H>, partition: &PartitionImage) -> bool {
-    partition.replicas.contains(&host.broker_id())
+    host.directory_of(partition) == Some(host.directory())
 }
 
 fn topic_log_config<H: MetadataHost>(
@@ -242,7 +240,13 @@ pub async fn create_missing<H: MetadataHost>(
 async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Result<(), StorageError> {
     for spec in specs {
         if host.store().partition(&spec.id()).is_none() {
-            let log = host.store().create_partition(spec).await?;
+            // The metadata may have switched to a copy that waits here.
+            let may_have_moved = host.log_dirs() != &LogDirs::default();
+            let adopted = if may_have_moved { host.store().adopt_staged(&spec).await? } else { None };
+            let log = match adopted {
+                Some(log) => log,
+                None => host.store().create_partition(spec).await?,
+            };
             host.witness_created(&log);
         }
     }

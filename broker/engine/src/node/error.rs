@@ -34,6 +34,14 @@ pub enum Error {
         /// What the system said.
         source: io::Error,
     },
+    /// The disk of a data directory fails.
+    #[error("{reason}")]
+    DiskFailed {
+        /// The [position](super::DataDirs) of the directory.
+        position: usize,
+        /// What has failed, with the path.
+        reason: String,
+    },
     /// A thread cannot be started, or another basic call failed.
     #[error("{what}: {source}{}", hint_for_system(.source))]
     System {
@@ -80,6 +88,16 @@ impl Error {
     /// An operating system call that failed while doing `what`.
     pub fn system(what: impl Into<String>, source: io::Error) -> Self {
         Error::System { what: what.into(), source }
+    }
+
+    /// A storage operation in the data directory at `position` failed while doing `what`.
+    pub fn storage(position: usize, what: &str, error: &storage::StorageError) -> Self {
+        let reason = format!("{what}: {error}");
+        if position > 0 && error.is_disk_failure() {
+            Error::DiskFailed { position, reason }
+        } else {
+            Error::Unsuitable(reason)
+        }
     }
 
     /// Listening on `address` failed.

@@ -12,6 +12,7 @@ use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
 
+use super::DataDirs;
 use crate::metrics::history::History;
 
 /// With less the cache of a shard cannot hold what is on its way to the disk.
@@ -27,6 +28,8 @@ const SPARE_BYTES_MAX: u64 = 80 << 20;
 pub struct BrokerInfo {
     /// All settings.
     pub config: Config,
+    /// Where the data is.
+    pub data_dirs: DataDirs,
     /// The cores that the shards run on, by shard.
     pub cores: Vec<usize>,
     /// Whether each shard stays on its core.
@@ -126,7 +129,7 @@ impl BrokerInfo {
         (self.shard_memory_bytes / 8 / SESSION_PARTITION_BYTES).min(200_000) as usize
     }
 
-    /// Where data lives.
+    /// The primary data directory, which has the metadata log.
     pub fn data_dir(&self) -> &PathBuf {
         &self.config.data_dir
     }

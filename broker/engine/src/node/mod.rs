@@ -1,10 +1,13 @@
 //! The node as a whole.
 //!
 //! - `info`: what all shards share, and how a shard's memory is divided;
+//! - `data_dirs`: its online and offline data directories;
 //! - `error`: why the broker fails to start, or stops.
 
+mod data_dirs;
 mod error;
 mod info;
 
+pub use data_dirs::{DataDirs, ExtraDir};
 pub use error::Error;
 pub use info::{BrokerInfo, SHARD_CACHE_BYTES_MIN};

@@ -10,7 +10,6 @@ use storage::store::CommitEvent;
 use storage::{Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::peers::Peers;
-use super::state_of;
 use crate::controller::ControllerHost;
 use crate::links::asking::AskedNodes;
 use crate::replication::replicas;
@@ -44,7 +43,7 @@ pub async fn accept_loss<H: ControllerHost>(shard: Rc<H>, loss: Loss) -> Result<
         let why = "Repair needs format version 2; see 'brokerctl cluster finalize'.";
         return Err((ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT, why.to_owned()));
     }
-    let leads = state_of(&*shard, loss.id).is_some_and(|state| state.leader == shard.broker_id());
+    let leads = shard.partition_state(&loss.id).is_some_and(|state| state.leader == shard.broker_id());
     let Some(log) = store.partition(&loss.id).filter(|_| leads) else {
         return Err((
             ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -17,9 +17,6 @@ mod sizes;
 
 use std::rc::Rc;
 
-use coord::metadata::PartitionImage;
-use storage::TopicIdPartition;
-
 use crate::controller::{CONTROLLER_SHARD, ControllerHost};
 
 pub use accept::{Loss, accept_loss};
@@ -53,9 +50,4 @@ async fn mark_stale_logs(shard: &impl ControllerHost) -> Result<(), Box<dyn std:
         }
     }
     Ok(())
-}
-
-/// The partition's state in the shard's metadata.
-fn state_of(shard: &impl ControllerHost, id: TopicIdPartition) -> Option<PartitionImage> {
-    shard.image().topic_by_id(id.topic_id)?.partition(id.partition).cloned()
 }

@@ -18,7 +18,7 @@ use protocol::{ApiKey, ErrorCode, Message};
 use storage::partition::{Fetched, RecordSource};
 use storage::{LeaderEpoch, Offset, PartitionLog, ReadError, TopicIdPartition};
 
-use super::{sizes, state_of};
+use super::sizes;
 use crate::controller::ControllerHost;
 use crate::links::asking::{AskedNodes, request_frame, response_in, serve_requests};
 
@@ -121,7 +121,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
 impl<H: ControllerHost> RecordSource for Peers<'_, H> {
     async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
         let mut until = offsets.end;
-        let Some(state) = state_of(&**self.shard, self.log.id()) else {
+        let Some(state) = self.shard.partition_state(&self.log.id()) else {
             return Fetched::Unavailable { until };
         };
         let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
@@ -142,7 +142,7 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
     }
 
     async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched> {
-        let leader = state_of(&**self.shard, self.log.id()).map(|state| state.leader);
+        let leader = self.shard.partition_state(&self.log.id()).map(|state| state.leader);
         match leader.filter(|leader| leader.is_some() && *leader != self.shard.broker_id()) {
             Some(leader) => self.ask(leader, &offsets, true).await,
             None => Some(Fetched::Unavailable { until: offsets.end }),
@@ -206,8 +206,9 @@ async fn read(
     let Some(log) = shard.store().partition(&id) else {
         return refusal(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
     };
-    let is_intact_leader =
-        || state_of(shard, id).is_some_and(|state| state.leader == shard.broker_id()) && !log.is_damaged();
+    let is_intact_leader = || {
+        shard.partition_state(&id).is_some_and(|state| state.leader == shard.broker_id()) && !log.is_damaged()
+    };
     if offsets.start >= log.offsets().log_end_offset {
         return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..lacks(offsets.end) };
     }
@@ -239,7 +240,7 @@ async fn read(
     if next_offset <= offsets.start {
         return lacks(offsets.end);
     }
-    let (state, me) = (state_of(shard, id), shard.broker_id());
+    let (state, me) = (shard.partition_state(&id), shard.broker_id());
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
     let leading = shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
     ReadReplicaResponse {

@@ -10,7 +10,6 @@ use storage::store::CommitEvent;
 use storage::{PartitionLog, ReadError};
 
 use super::peers::Peers;
-use super::state_of;
 use crate::controller::ControllerHost;
 use crate::links::asking::AskedNodes;
 use crate::replication::{replicas, storing};
@@ -44,8 +43,10 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
 
 fn needs_attention<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) -> bool {
     // The files of a sole replica are the operator's to remove.
-    let has_leftovers =
-        || log.has_damaged_files() && state_of(shard, log.id()).is_some_and(|state| state.replicas.len() > 1);
+    let has_leftovers = || {
+        log.has_damaged_files()
+            && shard.partition_state(&log.id()).is_some_and(|state| state.replicas.len() > 1)
+    };
     (log.is_damaged() || has_leftovers()) && log.offline_reason().is_none()
 }
 
@@ -59,14 +60,14 @@ async fn restore<H: ControllerHost>(
         let is_whole = |state: PartitionImage| {
             state.in_sync_replicas.contains(&me) && !state.damaged_replicas.contains(&me)
         };
-        if state_of(&**shard, log.id()).is_some_and(is_whole) {
+        if shard.partition_state(&log.id()).is_some_and(is_whole) {
             log.remove_damaged_files().await?;
         }
         return Ok(());
     }
     let before = log.damage();
     store.repair(log, &Peers::new(shard, links, log)).await?;
-    let (damage, Some(state)) = (log.damage(), state_of(&**shard, log.id())) else { return Ok(()) };
+    let (damage, Some(state)) = (log.damage(), shard.partition_state(&log.id())) else { return Ok(()) };
     if damage.is_mixed && state.leader == me && damage.missing.is_empty() && damage.corrupt.is_empty() {
         store.keep_mixed(log).await?;
     }

@@ -108,6 +108,11 @@ pub trait Host: Sized + 'static {
     /// A disk does not keep its promises: the broker has to stop.
     fn fail(&self, reason: String);
 
+    /// Like [`fail`](Self::fail), because of an error of the shard's store.
+    fn fail_store(&self, what: &str, error: &storage::StorageError) {
+        self.fail(format!("{what}: {error}"));
+    }
+
     /// Shows what happens to a replica to whoever looks on: a simulation checks it, in a broker nobody does.
     fn witness(&self, _hosted: &Hosted<Self::Disk>, _seen: Seen<'_>) {}
 }

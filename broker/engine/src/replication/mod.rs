@@ -30,7 +30,7 @@ pub mod log_start;
 pub(crate) mod message;
 pub mod metrics;
 mod outbox;
-mod pace;
+pub(crate) mod pace;
 pub mod replicas;
 pub(crate) mod stale_leader;
 pub mod storing;

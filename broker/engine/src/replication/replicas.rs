@@ -158,9 +158,9 @@ impl<D: Disk> Replicas<D> {
         }
     }
 
-    /// A partition that was not known when its leader sent for it has turned out to be another shard's.
-    pub fn forget_early(&self, id: &TopicIdPartition) {
-        self.early.borrow_mut().remove(id);
+    /// A partition that was not known when its leader sent for it has turned out to be another shard's. Returns the way to that leader.
+    pub fn forget_early(&self, id: &TopicIdPartition) -> Option<Heard> {
+        self.early.borrow_mut().remove(id)
     }
 
     fn keep_watching(&self, hosted: &Hosted<D>) {

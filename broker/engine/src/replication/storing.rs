@@ -339,6 +339,9 @@ fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
             host.witness(hosted, Seen::OutOfService(why));
             broker_log::error!(partition = %hosted.id, %error, "replica is offline");
         }
+        ReadError::Storage(error) => {
+            host.fail_store(&format!("{}: cannot store records from the leader", hosted.id), &error);
+        }
         error => host.fail(format!("{}: cannot store records from the leader: {error}", hosted.id)),
     }
     if is_current(host, hosted) {

@@ -332,6 +332,7 @@ impl Cluster {
             endpoints: Vec::new(),
             fenced: true,
             shards: 1,
+            log_dirs: Default::default(),
         };
         let registered = register_replica_broker(self.view(), command, true, true).unwrap();
         let broker_epoch = registered.reply;
@@ -800,7 +801,7 @@ fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_o
     cluster.carry(0, 1, false);
     cluster.grant(false);
     let late = cluster.next_frame(0, 2).expect("the batch");
-    let full = BTreeSet::from([BrokerId(0)]);
+    let full = full_disk_of_broker_0();
     let moved = relieve_full_brokers(cluster.view(), &full).records;
     cluster.replay(moved);
     cluster.publish();
@@ -833,7 +834,7 @@ fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_o
 fn a_replica_that_went_and_is_wanted_again_answers_the_leader_that_had_asked_the_one_before() {
     let mut cluster = Cluster::new(8, "1");
     cluster.settle();
-    let moved = relieve_full_brokers(cluster.view(), &BTreeSet::from([BrokerId(0)])).records;
+    let moved = relieve_full_brokers(cluster.view(), &full_disk_of_broker_0()).records;
     cluster.replay(moved);
     // The last node does not know of the new leader when that asks it.
     cluster.publish_to(0..2);
@@ -964,4 +965,10 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
         acknowledged += producers.iter().map(|producer| producer.acknowledged).sum::<i32>();
     }
     assert!(acknowledged as u64 > seeds * 20, "{acknowledged} were acknowledged in {seeds} runs");
+}
+
+fn full_disk_of_broker_0() -> coord::metadata::FullDisks {
+    let mut full = coord::metadata::FullDisks::default();
+    full.set(BrokerId(0), &[coord::metadata::PRIMARY_DIRECTORY]);
+    full
 }

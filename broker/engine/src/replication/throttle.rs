@@ -12,7 +12,6 @@ use coord::config::throttle::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, is_follower_throttled,
     is_leader_throttled,
 };
-use coord::metadata::slots::shard_of;
 use coord::metadata::{MetadataImage, TopicImage};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
@@ -36,13 +35,14 @@ pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards
     }
     let mut sending: Ends<BTreeSet<_>> = Ends { leader: BTreeSet::new(), follower: BTreeSet::new() };
     let mut leaders = BTreeSet::new();
+    let log_dirs = image.broker(leader).map(|broker| broker.log_dirs.clone()).unwrap_or_default();
     let names_replicas = |topic: &TopicImage| {
         [LEADER_REPLICAS, FOLLOWER_REPLICAS].iter().any(|config| topic.configs.contains_key(*config))
     };
     for topic in image.topics().filter(|topic| names_replicas(topic)) {
         for (index, partition) in topic.indexed_partitions() {
             let id = TopicIdPartition::new(topic.id, index);
-            let shard = || shard_of(&id, partition.slots.as_ref(), leader, shards);
+            let shard = || log_dirs.owner(&id, partition, leader, shards);
             let is_behind = |id: &BrokerId| !partition.in_sync_replicas.contains(id);
             let is_led = partition.leader == leader;
             if is_led
@@ -69,7 +69,7 @@ pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards
 }
 
 /// The rate that was set for the broker, or for all.
-fn rate(image: &MetadataImage, config: &str, broker: BrokerId) -> Option<u64> {
+pub(crate) fn rate(image: &MetadataImage, config: &str, broker: BrokerId) -> Option<u64> {
     let own = image.resource_configs(ConfigResourceType::Broker, &broker.to_string());
     let set = own
         .get(config)
@@ -123,7 +123,9 @@ mod tests {
 
     fn shards_of(partitions: &[i32]) -> u64 {
         let id = |index| TopicIdPartition::new(Uuid::from_u128(7), storage::PartitionId(index));
-        let shards = partitions.iter().map(|index| shard_of(&id(*index), None, BrokerId(1), SHARDS));
+        let shards = partitions
+            .iter()
+            .map(|index| coord::metadata::slots::shard_of(&id(*index), None, BrokerId(1), SHARDS));
         shards.collect::<BTreeSet<_>>().len() as u64
     }
 

@@ -90,6 +90,8 @@ served! {
     DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Group DescribeConfigs, Cluster DescribeConfigs];
     /// Replaces all configs of a resource; newer clients have IncrementalAlterConfigs.
     AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
+    /// Moves replicas between the directories of this broker (KIP-113).
+    AlterReplicaLogDirs 1..=2 by cluster::alter_replica_log_dirs on Broker needs [Cluster Alter];
     /// Errors of the whole request from 3, the file system from 4.
     DescribeLogDirs 0..=4 by cluster::describe_log_dirs on Broker needs [Cluster Describe];
     /// Says how long the session lasts from 1 on (KIP-368).

@@ -8,18 +8,22 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::{AppendHost, DataHost};
 use broker_engine::logs::LogsHost;
+use broker_engine::logs::moves::Moves;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::BrokerInfo;
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
 use broker_runtime::{Background, Pulse};
-use coord::metadata::MetadataImage;
+use coord::metadata::{LogDirs, MetadataImage};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use storage::TopicIdPartition;
 
 use crate::shard::Shard;
+use crate::shard::event::Event;
+
+const LOGGER: &str = "broker::shard::state";
 
 impl AppendHost for Shard {
     fn append_queue(&self) -> &AppendQueue<Self> {
@@ -40,6 +44,10 @@ impl AppendHost for Shard {
 
     fn count(&self) -> usize {
         Shard::count(self)
+    }
+
+    fn log_dirs(&self) -> &LogDirs {
+        &self.broker.data_dirs.ids
     }
 
     fn is_closing(&self) -> bool {
@@ -83,6 +91,18 @@ impl LogsHost for Shard {
 
     fn background(&self) -> &Background {
         &self.background
+    }
+
+    fn moves(&self) -> &Moves {
+        &self.moves
+    }
+
+    fn fail_disk(&self, reason: String) {
+        if self.directory() == 0 {
+            return self.fail(reason);
+        }
+        broker_log::error!(shard = self.id.0, %reason, "disk failure; stopping the broker");
+        let _ = self.events.send(Event::DiskFailed(self.directory(), reason));
     }
 
     fn coordinator_bytes(&self) -> usize {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::controller;
 use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::host::AppendHost;
 use broker_engine::logs::{self, compaction, scrub};
 use broker_engine::metadata::MetadataHost;
 use broker_runtime as runtime;
@@ -15,7 +16,7 @@ impl Shard {
     /// Brings the shard to the point where clients can be let in: opens its logs, and on shard 0 the metadata. The mesh is running.
     pub async fn start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
         let disk = broker_runtime::disk::open(
-            self.broker.data_dir(),
+            self.broker.data_dirs.path(self.directory()),
             self.broker.shard_free_buffer_bytes(),
             &self.pulse,
         )
@@ -27,23 +28,15 @@ impl Shard {
         assert!(self.store.set(store).is_ok(), "the logs are opened once");
         self.tell_coordinators(Change::LogsOpened);
         runtime::spawn(logs::maintain(Rc::clone(self)));
+        if self.directory() > 0 {
+            runtime::spawn(logs::watch_disk(Rc::clone(self)));
+        }
         runtime::spawn(compaction::run(Rc::clone(self)));
         runtime::spawn(scrub::run(Rc::clone(self)));
         if self.id == controller::CONTROLLER_SHARD && self.broker.cluster.is_some() {
             runtime::spawn(discovery::run(Rc::clone(self)));
         }
         Ok(())
-    }
-
-    /// All shards have started: lets a change of their number count. Shard 0 does so before the others.
-    pub async fn finish_start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
-        let finished = self.store().finish_migration().await;
-        finished.map_err(|error| {
-            broker_engine::node::Error::Unsuitable(format!(
-                "cannot redistribute the data across {} shards: {error}",
-                self.count()
-            ))
-        })
     }
 
     /// Makes everything durable and marks the data clean; no client is connected any more, but other shards may still call.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -112,12 +113,24 @@ impl ControllerHost for Shard {
         identity::write(self.broker.data_dir(), identity)
     }
 
+    fn data_dirs(&self) -> Vec<&Path> {
+        self.broker.data_dirs.paths().collect()
+    }
+
     fn disk_space(&self) -> Option<FileSystemSpace> {
-        file_system_space(self.broker.data_dir()).ok()
+        let spaces: Vec<_> =
+            self.broker.data_dirs.paths().map(|path| file_system_space(path).ok()).collect::<Option<_>>()?;
+        // New replicas are spread evenly, so the fullest disk sets the limit.
+        let least_available = spaces.iter().map(|space| space.available_bytes).min()?;
+        let total_bytes = spaces.iter().map(|space| space.total_bytes).sum();
+        Some(FileSystemSpace {
+            total_bytes,
+            available_bytes: least_available.saturating_mul(spaces.len() as u64),
+        })
     }
 
     fn raise_format_version(&self, version: FormatVersion) -> io::Result<()> {
-        data_dir::raise_format(self.broker.data_dir(), version)
+        self.broker.data_dirs.paths().try_for_each(|path| data_dir::raise_format(path, version))
     }
 
     fn take_records(
@@ -153,10 +166,12 @@ impl ControllerHost for Shard {
         let shard = Rc::clone(self);
         async move {
             let image = shard.image();
-            let removed = table::remove_deleted(&disk, shard.broker.data_dir(), &image).await;
-            removed.map_err(|error| {
-                broker_engine::node::Error::Unsuitable(format!("cannot remove deleted partitions: {error}"))
-            })
+            for (position, path) in shard.broker.data_dirs.paths().enumerate() {
+                table::remove_deleted(&disk, path, &image).await.map_err(|error| {
+                    broker_engine::node::Error::storage(position, "cannot remove deleted partitions", &error)
+                })?;
+            }
+            Ok(())
         }
         .boxed_local()
     }

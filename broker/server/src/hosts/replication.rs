@@ -105,6 +105,13 @@ impl Host for Shard {
     fn fail(&self, reason: String) {
         Shard::fail(self, reason);
     }
+
+    fn fail_store(&self, what: &str, error: &storage::StorageError) {
+        match error.is_disk_failure() {
+            true => broker_engine::logs::LogsHost::fail_disk(self, format!("{what}: {error}")),
+            false => Shard::fail(self, format!("{what}: {error}")),
+        }
+    }
 }
 
 impl LinkedHost for Shard {
@@ -138,14 +145,22 @@ impl LinkedHost for Shard {
         let mut with_owners = Vec::with_capacity(appends.len());
         for append in appends {
             match self.known_owner_of(&append.id) {
-                Some(owner) => with_owners.push((owner, append)),
+                Some(owner) => with_owners.push((owner, (append, true))),
                 // The metadata is on its way. The leader asks only once, so whichever shard becomes the owner has to hear it.
-                None => with_owners.extend((0..self.count()).map(|shard| (ShardId(shard), append.clone()))),
+                None => with_owners
+                    .extend((0..self.count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
             }
         }
         let calls = by_owner(with_owners).into_iter().map(|(owner, appends)| {
             self.mesh.call(owner, move |shard: &Rc<Shard>| {
-                let mine = appends.into_iter().filter(|append| shard.owner_of(&append.id) == shard.id);
+                let mine = appends.into_iter().filter_map(|(append, is_addressed)| {
+                    let is_mine = shard.owner_of(&append.id) == shard.id;
+                    // The replica is changing directories, and only one of the two shards knows. The leader asks again over a new link.
+                    if is_addressed && !is_mine {
+                        shard.break_link(route);
+                    }
+                    is_mine.then_some(append)
+                });
                 storing::receive(shard, route, mine.collect())
             })
         });

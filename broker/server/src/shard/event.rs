@@ -11,6 +11,8 @@ pub enum Event {
     Reached(ShardId, Phase),
     /// The shard cannot go on.
     Failed(ShardId, String),
+    /// The disk of the data directory at this position has failed.
+    DiskFailed(usize, String),
 }
 
 /// All shards enter a phase together, after the last one has done with the former.
@@ -18,7 +20,7 @@ pub enum Event {
 pub enum Phase {
     /// Open logs, recover.
     Starting,
-    /// Let a change of the number of shards count. Nothing may be acknowledged before shard 0 has written that down.
+    /// Let a change of the number of shards count. Nothing may be acknowledged before the first shard of each directory has written that down.
     Settling,
     /// Let clients in.
     Serving,

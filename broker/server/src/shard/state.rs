@@ -65,6 +65,8 @@ pub struct Shard {
     pub events: mpsc::Sender<Event>,
     /// The partition logs, from the moment when they are recovered.
     pub store: OnceCell<Store>,
+    /// Replicas that are being moved to other directories.
+    pub moves: broker_engine::logs::moves::Moves,
     /// Appends that wait for room.
     pub append_queue: AppendQueue<Shard>,
     /// Fetch sessions of this shard's connections.

@@ -85,10 +85,10 @@ impl RunningBroker {
         RunningBroker { child, kafka: unknown, admin: unknown, ready_file, dir: None }
     }
 
-    /// The same, with its log in a file.
+    /// The same, with its log in a file. Relative paths in `flags` start at `dir`.
     pub fn launch_logging(dir: &Path, flags: &[&str], log: &Path) -> RunningBroker {
         let log = std::fs::File::options().create(true).append(true).open(log).expect("a file for the log");
-        Self::launch(broker_command(dir).args(flags).stderr(log), dir)
+        Self::launch(broker_command(dir).args(flags).current_dir(dir).stderr(log), dir)
     }
 
     /// Waits until it accepts clients, and learns its addresses.

@@ -7,6 +7,7 @@ use super::features::FEATURES;
 use super::{DecideContext, Decision};
 use crate::error::CoordError;
 use crate::metadata::image::{BrokerRegistration, Endpoint, MetadataImage};
+use crate::metadata::log_dirs::LogDirs;
 use crate::metadata::record::MetadataRecord;
 use crate::types::BrokerId;
 
@@ -25,6 +26,8 @@ pub struct RegisterBroker {
     pub fenced: bool,
     /// Its number of shards; 0 if it does not say.
     pub shards: usize,
+    /// Its data directories.
+    pub log_dirs: LogDirs,
 }
 
 /// Gives a new cluster its id, and every feature its highest level; replies with the id, old or new.
@@ -62,6 +65,10 @@ pub fn register_broker(
         return Ok(Decision::unchanged(known.broker_epoch));
     }
     let broker_epoch = image.next_offset();
+    let (shards, log_dirs) = match image.format_version() >= FormatVersion::V2 {
+        true => (command.shards, command.log_dirs),
+        false => Default::default(),
+    };
     let registration = BrokerRegistration {
         id: command.id,
         incarnation_id: command.incarnation_id,
@@ -69,7 +76,8 @@ pub fn register_broker(
         fenced: command.fenced,
         rack: command.rack,
         endpoints: command.endpoints,
-        shards: if image.format_version() >= FormatVersion::V2 { command.shards } else { 0 },
+        shards,
+        log_dirs,
     };
     Ok(Decision { records: vec![MetadataRecord::RegisterBroker(registration)], reply: broker_epoch })
 }

@@ -46,6 +46,7 @@ mod tests {
         PartitionRules {
             min_insync_replicas: 2,
             is_active: &|_| true,
+            has_directory: &|_, _| true,
             broker_epoch: &|_| Some(0),
             planted: Default::default(),
         }

@@ -149,6 +149,7 @@ mod tests {
                 rack: rack.map(str::to_owned),
                 endpoints: Vec::new(),
                 shards: 1,
+                log_dirs: Default::default(),
             };
             image.replay(&MetadataRecord::RegisterBroker(broker)).unwrap();
         }

@@ -9,6 +9,7 @@ mod damage;
 mod elections;
 mod features;
 mod internal_topics;
+mod log_dirs;
 mod nodes;
 mod partitions;
 mod producer_ids;
@@ -30,6 +31,7 @@ pub use features::{
     FEATURES, FORMAT_VERSION, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,
 };
 pub use internal_topics::{InternalTopic, grow_internal_topics};
+pub use log_dirs::{place_added_replicas, set_replica_directory, settle_directories};
 pub use nodes::note_directory;
 pub use partitions::{
     CreatePartitions, CreatePartitionsReply, MAX_PARTITIONS_PER_REQUEST, create_partitions,

@@ -3,7 +3,7 @@
 //! Each takes the whole image and returns the records of all partitions that the change touches; the rules of one partition are those of
 //! [`crate::metadata::partition`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use storage::TopicIdPartition;
 
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::config::{ReplicationConfig, TopicDefaults, replication_config};
 use crate::error::CoordError;
+use crate::metadata::heartbeats::FullDisks;
 use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::partition::{InSyncProposal, PartitionImage, PartitionRules};
 use crate::metadata::record::MetadataRecord;
@@ -55,6 +56,7 @@ impl ClusterView<'_> {
         let rules = PartitionRules {
             min_insync_replicas: config.min_insync_replicas,
             is_active: &is_active,
+            has_directory: &|id, directory| self.image.has_directory(id, directory),
             broker_epoch: &broker_epoch,
             planted: self.planted,
         };
@@ -62,7 +64,7 @@ impl ClusterView<'_> {
     }
 
     /// A record for each partition that `change` changes.
-    fn changes(
+    pub(super) fn changes(
         &self,
         seen: Option<Seen>,
         change: impl Fn(&PartitionImage, &PartitionRules<'_>, ReplicationConfig) -> Option<PartitionImage>,
@@ -258,17 +260,17 @@ pub fn elect_replica_leader(
     Ok(one_change(id, next))
 }
 
-/// Brokers whose disks are full lead nothing any more that others can lead without loss; the rest stays with them, so that it can be read at least. Answers how many partitions
+/// Replicas whose disks are full lead nothing any more that others can lead without loss; the rest stays with them, so that it can be read at least. Answers how many partitions
 /// have another leader.
-pub fn relieve_full_brokers(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
-    let records = view.changes(None, |state, rules, _| state.led_by_none_of(full, rules));
+pub fn relieve_full_brokers(view: ClusterView<'_>, full: &FullDisks) -> Decision<usize> {
+    let records = view.changes(None, |state, rules, _| state.led_elsewhere(full, rules));
     Decision { reply: records.len(), records }
 }
 
 /// Gives leadership back to preferred leaders that can lead again and whose disks are not `full`, at most `limit` at once (`auto.leader.rebalance.enable`). Answers how many.
-pub fn balance_leaders(view: ClusterView<'_>, full: &BTreeSet<BrokerId>, limit: usize) -> Decision<usize> {
+pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) -> Decision<usize> {
     let mut records = view.changes(None, |state, rules, _| {
-        state.with_preferred_leader(rules).filter(|next| !full.contains(&next.leader))
+        state.with_preferred_leader(rules).filter(|next| !full.holds(next, next.leader))
     });
     records.truncate(limit);
     Decision { reply: records.len(), records }
@@ -360,7 +362,7 @@ pub fn reassign_partition(
     Ok(next.map_or_else(|| Decision::unchanged(()), |next| one_change(id, next)))
 }
 
-fn one_change(id: TopicIdPartition, state: PartitionImage) -> Decision<()> {
+pub(super) fn one_change(id: TopicIdPartition, state: PartitionImage) -> Decision<()> {
     let TopicIdPartition { topic_id, partition } = id;
     let records = vec![MetadataRecord::PartitionChange { topic_id, partition, state: state.into() }];
     Decision { records, reply: () }

@@ -1,4 +1,4 @@
-//! Chooses the slots of new partitions.
+//! Chooses the directories and slots of new partitions.
 //!
 //! On every broker, the shards end up with equally many replicas of the topic, give or take one. Within that limit the choice prefers, in this order: one
 //! slot for all replicas, evenly spread leaders, and the shards with the fewest replicas of all topics. Otherwise slots are consecutive, which keeps a topic
@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
+use uuid::Uuid;
 
-use super::{Slots, shard_of};
-use crate::metadata::image::{MetadataImage, TopicImage};
+use super::Slots;
+use crate::metadata::image::{BrokerRegistration, MetadataImage, TopicImage};
+use crate::metadata::log_dirs::{LogDirs, ReplicaDirectory};
 use crate::metadata::partition::PartitionImage;
 use crate::types::BrokerId;
 
@@ -31,7 +33,8 @@ struct ShardLoad {
 }
 
 #[derive(Debug)]
-struct BrokerLoad {
+struct BrokerLoad<'a> {
+    log_dirs: &'a LogDirs,
     shards: Vec<ShardLoad>,
     /// Each shard is filled up to this many replicas of the topic …
     level: usize,
@@ -39,9 +42,20 @@ struct BrokerLoad {
     extras: usize,
 }
 
-impl BrokerLoad {
-    fn new(shards: usize) -> Self {
-        BrokerLoad { shards: vec![ShardLoad::default(); shards.max(1)], level: 0, extras: 0 }
+impl<'a> BrokerLoad<'a> {
+    fn new(broker: &'a BrokerRegistration) -> Self {
+        let shards = vec![ShardLoad::default(); broker.shards.max(broker.log_dirs.count())];
+        BrokerLoad { log_dirs: &broker.log_dirs, shards, level: 0, extras: 0 }
+    }
+
+    /// Translates a slot among all shards of the broker into a directory and a slot among the shards of that.
+    fn within_directory(&self, slot: u32) -> (Uuid, u32) {
+        let (slot, shards) = (slot as usize, self.shards.len());
+        let (position, index) = self.log_dirs.locate(slot % shards);
+        (
+            self.log_dirs.id_at(position),
+            (index + slot / shards * self.log_dirs.shards_at(position, shards)) as u32,
+        )
     }
 
     fn shard(&self, slot: u32) -> &ShardLoad {
@@ -85,7 +99,7 @@ impl BrokerLoad {
 pub(in crate::metadata) struct SlotAssigner<'a> {
     image: &'a MetadataImage,
     /// Counted on first use.
-    brokers: BTreeMap<BrokerId, BrokerLoad>,
+    brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
     next_slot: u32,
 }
 
@@ -107,13 +121,13 @@ impl<'a> SlotAssigner<'a> {
         let mut ordered: Vec<_> = partitions.iter_mut().map(Arc::make_mut).collect();
         ordered.sort_by_key(|partition| partition.replicas[0]);
         for partition in ordered {
-            partition.slots = Some(self.choose(&partition.replicas));
+            self.place(partition);
         }
     }
 
     fn count_replicas(&mut self) {
         let image = self.image;
-        self.brokers = image.brokers().map(|broker| (broker.id, BrokerLoad::new(broker.shards))).collect();
+        self.brokers = image.brokers().map(|broker| (broker.id, BrokerLoad::new(broker))).collect();
         if image.partition_count() <= COUNTED_PARTITIONS_MAX
             && image.brokers().any(|broker| broker.shards > 1)
         {
@@ -127,7 +141,7 @@ impl<'a> SlotAssigner<'a> {
             let id = TopicIdPartition::new(topic.id, index);
             for (rank, broker) in partition.replicas.iter().enumerate() {
                 if let Some(load) = self.brokers.get_mut(broker) {
-                    let shard = shard_of(&id, partition.slots.as_ref(), *broker, load.shards.len());
+                    let shard = load.log_dirs.owner(&id, partition, *broker, load.shards.len());
                     visit(&mut load.shards[shard], rank == 0);
                 }
             }
@@ -150,10 +164,11 @@ impl<'a> SlotAssigner<'a> {
         self.brokers.values_mut().for_each(BrokerLoad::settle_level);
     }
 
-    fn choose(&mut self, replicas: &[BrokerId]) -> Slots {
+    fn place(&mut self, partition: &mut PartitionImage) {
+        let replicas = partition.replicas.clone();
         let first = self.next_slot;
         let candidates = |count: usize| (0..count as u32).map(move |step| first + step);
-        let loads: Vec<&BrokerLoad> = replicas.iter().map(|broker| &self.brokers[broker]).collect();
+        let loads: Vec<&BrokerLoad<'_>> = replicas.iter().map(|broker| &self.brokers[broker]).collect();
         let most_shards = loads.iter().map(|load| load.shards.len()).max().unwrap_or(1);
         let total_cost = |slot: &u32| {
             let costs = loads.iter().enumerate().map(|(rank, load)| load.cost(*slot, rank == 0));
@@ -169,10 +184,12 @@ impl<'a> SlotAssigner<'a> {
             if !load.has_room(shared) {
                 let best = candidates(load.shards.len()).min_by_key(|slot| load.cost(*slot, rank == 0));
                 slot = best.unwrap_or(first);
-                exceptions.push((*broker, slot));
             }
             load.add(slot, rank == 0);
+            let (directory, slot) = load.within_directory(slot);
+            exceptions.extend((slot != shared).then_some((*broker, slot)));
+            partition.set_directory(ReplicaDirectory { broker: *broker, directory, is_suspended: false });
         }
-        Slots { shared, exceptions: exceptions.into() }
+        partition.slots = Some(Slots { shared, exceptions: exceptions.into() });
     }
 }

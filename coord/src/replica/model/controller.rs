@@ -58,6 +58,7 @@ impl Controller {
         let rules = PartitionRules {
             min_insync_replicas: self.min_insync_replicas,
             is_active: &|id| self.brokers[&id].is_active,
+            has_directory: &|_, _| true,
             broker_epoch: &|id| self.brokers.get(&id).map(|broker| broker.epoch),
             planted: self.planted,
         };

@@ -30,6 +30,7 @@ fn view() -> View {
         rack: Some("r".into()),
         endpoints: vec![endpoint("TLS", 9, 1), endpoint("PLAINTEXT", 8, 0)],
         shards: 1,
+        log_dirs: Default::default(),
     });
     let records = [
         broker,

@@ -16,6 +16,8 @@ pub struct LogDir {
     pub broker: i32,
     /// The path on the broker.
     pub path: String,
+    /// It has failed or is missing. The broker then reports no replicas for it.
+    pub is_offline: bool,
     /// The size of the volume, if the broker reports it.
     pub total_bytes: Option<u64>,
     /// The free space on the volume, if the broker reports it.
@@ -83,11 +85,11 @@ impl<T: Transport> Client<T> {
         check(|| format!("describing log directories of broker {broker}"), response.error_code, None)?;
         let mut dirs = Vec::new();
         for result in &response.results {
-            check(
-                || format!("describing log directory {} of broker {broker}", result.log_dir),
-                result.error_code,
-                None,
-            )?;
+            let is_offline = result.error_code == protocol::ErrorCode::KAFKA_STORAGE_ERROR.code();
+            if !is_offline {
+                let doing = || format!("describing log directory {} of broker {broker}", result.log_dir);
+                check(doing, result.error_code, None)?;
+            }
             let mut replicas = Vec::new();
             for topic in &result.topics {
                 for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
@@ -100,6 +102,7 @@ impl<T: Transport> Client<T> {
             dirs.push(LogDir {
                 broker,
                 path: result.log_dir.to_string(),
+                is_offline,
                 total_bytes: u64::try_from(result.total_bytes).ok(),
                 usable_bytes: u64::try_from(result.usable_bytes).ok(),
                 replicas,

@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `topic/`, `group/`, `txn/`, `partition/`, `broker/`, `cluster/`, `quorum`, `config`, `records` | the subcommands of these names |
+//! | `topic/`, `group/`, `txn/`, `partition/`, `broker/`, `cluster/`, `quorum`, `disk`, `config`, `records` | the subcommands of these names |
 //! | `security/` | `user`, `acl` and `quota` |
 //! | `profile` | connections that are written down |
 //! | `produce/` | lines to records |
@@ -27,6 +27,7 @@ mod cluster;
 mod config;
 mod consume;
 mod dev;
+mod disk;
 mod encoding;
 mod error;
 mod format;
@@ -146,6 +147,9 @@ enum Command {
     /// Add and remove voters of the metadata quorum, or recover it
     #[command(subcommand)]
     Quorum(quorum::QuorumCommand),
+    /// Show the data directories of the broker on this machine, and retry or replace a failed one
+    #[command(subcommand)]
+    Disk(disk::DiskCommand),
     /// Manage SCRAM users
     #[command(subcommand)]
     User(security::user::UserCommand),
@@ -255,6 +259,7 @@ pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resul
         Command::Cluster(args) => cluster::run(args, &cli.global, out),
         Command::Partition(command) => partition::run(command, &cli.global, out),
         Command::Broker(command) => broker::run(command, &cli.global, out),
+        Command::Disk(command) => disk::run(command, &cli.global, out),
         Command::Quorum(command) => quorum::run(command, &cli.global, out),
         Command::User(command) => security::user::run(command, &cli.global, input, out),
         Command::Acl(command) => security::acl::run(command, &cli.global, out),

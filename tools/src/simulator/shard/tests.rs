@@ -65,6 +65,7 @@ impl Broker {
             rack: None,
             endpoints: Vec::new(),
             shards: 1,
+            log_dirs: Default::default(),
         });
         committed.replay(&registration).unwrap();
         let (shard, config) = (Rc::clone(logs.shard()), logs.config.clone());

@@ -172,7 +172,9 @@ impl FromKafka {
         for given in from_kafka.settings.values() {
             // Brokers of one machine find each other by it.
             let is_heeded = given.name == "zookeeper_connect" && port_of(&given.value).is_some();
-            if TRANSLATED.contains(&given.name.as_str()) || is_heeded {
+            let is_primary_dir =
+                given.name == "metadata_log_dir" && from_kafka.lists_directory(given.value.trim());
+            if TRANSLATED.contains(&given.name.as_str()) || is_heeded || is_primary_dir {
                 continue;
             }
             let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, &given.name));
@@ -241,7 +243,42 @@ impl FromKafka {
         if self.value("log_dirs").is_some() {
             self.settings.remove("log_dir");
         }
+        if let Some(given) = self.value("log_dirs").or(self.value("log_dir")) {
+            let others = self.directories(given)?[1..].join(",");
+            if !others.is_empty() || self.value("extra_data_dirs").is_none() {
+                merged.apply(&given.origin, "extra_data_dirs", &others)?;
+            }
+        }
         Ok(())
+    }
+
+    fn lists_directory(&self, path: &str) -> bool {
+        let listed = self.value("log_dirs").and_then(|given| self.directories(given).ok());
+        listed.is_some_and(|listed| Path::new(listed[0]) == Path::new(path))
+    }
+
+    /// The directories of `log.dirs`, at least one. That of the metadata log comes first.
+    fn directories<'g>(&self, given: &'g Given) -> Result<Vec<&'g str>, ConfigError> {
+        let mut directories: Vec<_> =
+            given.value.split(',').map(str::trim).filter(|path| !path.is_empty()).collect();
+        let is_windows =
+            |path: &&&str| matches!(path.as_bytes(), [drive, b':', ..] if drive.is_ascii_alphabetic());
+        if let Some(path) = directories.iter().find(is_windows) {
+            return Err(refused(
+                given,
+                &format!("{path:?} is a Windows path; use a Linux path such as /var/lib/broker"),
+            ));
+        }
+        match directories.len() {
+            0 => return Err(refused(given, "it names no directory")),
+            2.. if given.name == "data_dir" => {
+                return Err(refused(given, "it takes one directory; list the others in extra_data_dirs"));
+            }
+            _ => {}
+        }
+        let metadata = self.value("metadata_log_dir").map(|given| Path::new(given.value.trim()));
+        directories.sort_by_key(|path| Some(Path::new(path)) != metadata);
+        Ok(directories)
     }
 
     /// The address of the listener PLAINTEXT, which old files tell clients without `advertised.listeners`.
@@ -289,7 +326,7 @@ impl FromKafka {
             return Err(refused(given, "${…} placeholders are not supported; specify the value directly"));
         }
         match given.name.as_str() {
-            "log_dir" | "log_dirs" | "data_dir" => one_folder(given),
+            "log_dir" | "log_dirs" | "data_dir" => Ok(self.directories(given)?[0].to_owned()),
             "listeners" | "advertised_listeners" => Ok(quorum::without(&given.value, controllers)),
             name if name.ends_with("ssl_enabled_protocols") => {
                 // Older ones are in many files, and nobody gains by them.
@@ -370,26 +407,6 @@ fn refused(given: &Given, reason: &str) -> ConfigError {
         key: given.written.clone(),
         reason: reason.to_owned(),
     }
-}
-
-/// Data would be spread over several folders by Kafka; which one was meant here, nobody can tell at the next start if the list is changed.
-fn one_folder(given: &Given) -> Result<String, ConfigError> {
-    let folders: Vec<_> = given.value.split(',').map(str::trim).filter(|folder| !folder.is_empty()).collect();
-    let [folder] = folders.as_slice() else {
-        return Err(refused(
-            given,
-            "only one data directory is supported; to use several disks, combine them with LVM or RAID",
-        ));
-    };
-    if let [drive, b':', ..] = folder.as_bytes()
-        && drive.is_ascii_alphabetic()
-    {
-        return Err(refused(
-            given,
-            &format!("{folder:?} is a Windows path; use a Linux path such as /var/lib/broker"),
-        ));
-    }
-    Ok((*folder).to_owned())
 }
 
 fn is_java_keystore(path: &str) -> bool {

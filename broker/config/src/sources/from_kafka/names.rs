@@ -92,7 +92,6 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "log.flush.start.offset.checkpoint.interval.ms",
             "replica.high.watermark.checkpoint.interval.ms",
             "log.initial.task.delay.ms",
-            "log.dir.failure.timeout.ms",
             "log.cleaner.io.buffer.load.factor",
         ],
     },

@@ -55,6 +55,19 @@ fn a_file_of_zookeepers_time_is_a_broker_by_itself_on_all_addresses() {
 }
 
 #[test]
+fn the_directory_of_the_metadata_log_is_the_primary_one() {
+    for (metadata, expected, unused) in [
+        ("", ["/a", "/b", "/c"], vec![]),
+        ("metadata.log.dir=/b/", ["/b", "/a", "/c"], vec![]),
+        ("metadata.log.dir=/m", ["/a", "/b", "/c"], vec!["metadata.log.dir"]),
+    ] {
+        let loaded = from_file(&format!("log.dirs=/a, /b,/c,\n{metadata}")).unwrap();
+        assert_eq!(loaded.merged.config.data_dirs().collect::<Vec<_>>(), expected.map(Path::new));
+        assert_eq!(unused_names(&loaded), unused);
+    }
+}
+
+#[test]
 fn a_node_that_is_its_own_controller_needs_no_cluster() {
     let own = [
         "controller.quorum.voters=1@localhost:9093",
@@ -141,7 +154,7 @@ fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
 fn what_would_be_dangerous_to_ignore_is_refused() {
     let sasl = "listeners=SASL_SSL://:9092\n";
     for (text, told) in [
-        ("log.dirs=/a,/b".to_owned(), "log.dirs is rejected: only one data directory is supported"),
+        ("log.dirs=/a,C:/b".to_owned(), "is a Windows path"),
         ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a Windows path"),
         ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a Windows path"),
         ("log.dirs=${env:DATA}".to_owned(), "${…} placeholders are not supported"),

@@ -1,10 +1,12 @@
-//! DescribeLogDirs (key 35): the folder for data, its file system, and the size of each partition (KIP-113, KIP-827).
+//! DescribeLogDirs (key 35): the data directories, their file systems, and the size of each partition (KIP-113, KIP-827).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use broker_config::directories::normalize;
+use broker_engine::data::host::AppendHost;
 use broker_engine::replication::metrics::behind;
 use coord::security::Operation;
 use protocol::ErrorCode;
@@ -36,27 +38,25 @@ pub async fn handle(call: Call) -> Answer {
         Arc::new(of_topic.collect())
     });
     let ask = move |shard: &std::rc::Rc<Shard>| std::future::ready(sizes(shard, &selection));
-    let mut by_topic: BTreeMap<String, Vec<DescribeLogDirsPartition<'static>>> = BTreeMap::new();
-    for (topic, partition_index, partition_size, offset_lag) in
-        call.shard.mesh.call_all(ask).await.into_iter().flatten()
-    {
-        by_topic.entry(topic).or_default().push(DescribeLogDirsPartition {
-            partition_index,
-            partition_size,
-            offset_lag,
-            ..Default::default()
-        });
+    let dirs = &call.shard.broker.data_dirs;
+    let mut by_directory = vec![BTreeMap::<String, Vec<_>>::new(); dirs.ids.count()];
+    for (position, topic, partition) in call.shard.mesh.call_all(ask).await.into_iter().flatten() {
+        by_directory[position].entry(topic).or_default().push(partition);
     }
-    let topics = by_topic.into_iter().map(|(name, mut partitions)| {
-        partitions.sort_unstable_by_key(|partition| partition.partition_index);
-        DescribeLogDirsTopic { name: Cow::Owned(name), partitions, ..Default::default() }
+    let online = dirs.paths().zip(by_directory).map(|(path, by_topic)| {
+        let topics = by_topic.into_iter().map(|(name, mut partitions)| {
+            partitions.sort_unstable_by_key(|partition| partition.partition_index);
+            DescribeLogDirsTopic { name: Cow::Owned(name), partitions, ..Default::default() }
+        });
+        describe(path, topics.collect())
     });
-    let result = describe(call.shard.broker.data_dir(), topics.collect());
-    call.respond(&DescribeLogDirsResponse { results: vec![result], ..Default::default() })
+    let results = online.chain(dirs.offline.iter().map(|path| offline(path))).collect();
+    call.respond(&DescribeLogDirsResponse { results, ..Default::default() })
 }
 
-/// (topic, partition, bytes, lag) of this shard's partitions. The lag is what a follower lacks of all that its leader has said to be committed.
-fn sizes(shard: &Shard, selection: &Selection) -> Vec<(String, i32, i64, i64)> {
+/// This shard's partitions and the copies of those that it is moving, each with its directory's position and its topic. The lag is what a follower lacks
+/// of all that its leader has said to be committed.
+fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLogDirsPartition<'static>)> {
     let (store, image) = (shard.store(), shard.image());
     let chosen = selection.as_ref().map(|wanted| {
         let id = |(topic, partition): &(String, i32)| {
@@ -64,24 +64,55 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(String, i32, i64, i64)> {
         };
         wanted.iter().filter_map(id).collect()
     });
-    let rows = chosen.unwrap_or_else(|| store.partitions()).into_iter().filter_map(|id| {
-        let log = store.partition(&id)?;
-        let bytes = i64::try_from(log.size_bytes()).unwrap_or(i64::MAX);
+    let mut rows = Vec::new();
+    for log in chosen.unwrap_or_else(|| store.partitions()).iter().filter_map(|id| store.partition(id)) {
+        let (id, bytes, offsets) = (log.id(), log.size_bytes(), log.offsets());
+        let mut add = |position, bytes: u64, offset_lag, is_future_key| {
+            let (partition_index, partition_size) =
+                (id.partition.0, i64::try_from(bytes).unwrap_or(i64::MAX));
+            let row = DescribeLogDirsPartition {
+                partition_index,
+                partition_size,
+                offset_lag,
+                is_future_key,
+                ..Default::default()
+            };
+            rows.push((position, log.topic().to_string(), row));
+        };
         let leader = shard.replication.replicas.get(&id).and_then(|hosted| hosted.leader_positions());
-        let end = log.offsets().log_end_offset;
-        let lag = leader.map_or(0, |leader| behind(leader.high_watermark, end));
-        Some((log.topic().to_string(), id.partition.0, bytes, lag))
-    });
-    rows.collect()
+        let lag = leader.map_or(0, |leader| behind(leader.high_watermark, offsets.log_end_offset));
+        add(shard.directory(), bytes, lag, false);
+        if let Some((target, copied)) = shard.moves.progress(&id) {
+            // Files are copied, not records, so the lag of a copy is an estimate.
+            let missing = bytes.saturating_sub(copied) as f64 / bytes.max(1) as f64;
+            add(
+                target,
+                copied,
+                (behind(offsets.log_end_offset, offsets.log_start_offset) as f64 * missing) as i64,
+                true,
+            );
+        }
+    }
+    rows
+}
+
+fn log_dir(path: &Path) -> Cow<'static, str> {
+    Cow::Owned(normalize(path).display().to_string())
+}
+
+fn offline(path: &Path) -> DescribeLogDirsResult<'static> {
+    DescribeLogDirsResult {
+        error_code: ErrorCode::KAFKA_STORAGE_ERROR.code(),
+        log_dir: log_dir(path),
+        ..Default::default()
+    }
 }
 
 fn describe(data_dir: &Path, topics: Vec<DescribeLogDirsTopic<'static>>) -> DescribeLogDirsResult<'static> {
-    let absolute = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let log_dir = Cow::Owned(absolute.display().to_string());
     let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     match file_system_space(data_dir) {
         Ok(space) => DescribeLogDirsResult {
-            log_dir,
+            log_dir: log_dir(data_dir),
             topics,
             total_bytes: bytes(space.total_bytes),
             usable_bytes: bytes(space.available_bytes),
@@ -89,11 +120,7 @@ fn describe(data_dir: &Path, topics: Vec<DescribeLogDirsTopic<'static>>) -> Desc
         },
         Err(error) => {
             broker_log::warn!(data_dir = %data_dir.display(), %error, "cannot read file system statistics");
-            DescribeLogDirsResult {
-                error_code: ErrorCode::KAFKA_STORAGE_ERROR.code(),
-                log_dir,
-                ..Default::default()
-            }
+            offline(data_dir)
         }
     }
 }

@@ -284,12 +284,12 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Replicas that are damaged, or on brokers that are fenced or gone.
+/// Replicas that are damaged, in offline directories, or on brokers that are fenced or gone.
 pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage) -> Vec<i32> {
     partition
         .replicas
         .iter()
-        .filter(|id| !image.is_active(**id) || partition.damaged_replicas.contains(id))
+        .filter(|id| !image.is_replica_available(partition, **id) || partition.damaged_replicas.contains(id))
         .map(|id| id.0)
         .collect()
 }

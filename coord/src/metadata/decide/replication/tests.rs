@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::*;
 use crate::config::ConfigResourceType;
 use crate::group::GroupConfig;
+use crate::metadata::PRIMARY_DIRECTORY;
 use crate::metadata::decide::{
     ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, cancel_moves, create_topics,
     is_settled,
@@ -16,6 +17,8 @@ use crate::metadata::{BrokerSessions, DecideContext};
 use crate::types::LeaderEpoch;
 
 const BROKERS: [BrokerId; 4] = [BrokerId(0), BrokerId(1), BrokerId(2), BrokerId(3)];
+
+mod log_dirs;
 
 /// The metadata of a cluster of four brokers.
 struct Cluster {
@@ -75,6 +78,7 @@ impl Cluster {
             endpoints: Vec::new(),
             fenced: false,
             shards: 1,
+            log_dirs: Default::default(),
         };
         self.run(|view| register_replica_broker(view, command, is_intact, true)).unwrap();
         self.heartbeat(broker, false);
@@ -222,7 +226,7 @@ fn a_broker_that_wants_to_stop_hands_over_what_it_leads() {
     assert_eq!(cluster.state().leader, BROKERS[1]);
     cluster.start(BROKERS[0], true);
     cluster.propose(&BROKERS[..3]).unwrap();
-    cluster.run(|view| Ok(balance_leaders(view, &BTreeSet::new(), 10))).unwrap();
+    cluster.run(|view| Ok(balance_leaders(view, &FullDisks::default(), 10))).unwrap();
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[0], LeaderEpoch(2)));
     let id = cluster.id();
@@ -300,6 +304,7 @@ fn a_process_that_registers_again_has_the_epoch_that_it_had() {
         endpoints: Vec::new(),
         fenced: true,
         shards: 1,
+        log_dirs: Default::default(),
     };
     let first = cluster.run(|view| register_replica_broker(view, command.clone(), true, true)).unwrap();
     cluster.heartbeat(BROKERS[3], false);
@@ -394,7 +399,7 @@ fn brokers_at_whose_address_nobody_listens_leave_soon_unless_they_are_heard_of()
 fn a_broker_whose_disk_is_full_leads_nothing_that_others_can_lead_until_it_has_room() {
     let mut cluster = Cluster::new("2");
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
-    sessions.note_disk(BROKERS[0], true);
+    sessions.note_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
     assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, sessions.full()))), Ok(1));
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[1], LeaderEpoch(1)));
@@ -402,7 +407,7 @@ fn a_broker_whose_disk_is_full_leads_nothing_that_others_can_lead_until_it_has_r
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[1], "the preferred leader has no room");
 
-    sessions.note_disk(BROKERS[0], false);
+    sessions.note_disks(BROKERS[0], &[]);
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[0]);
 }
@@ -410,7 +415,8 @@ fn a_broker_whose_disk_is_full_leads_nothing_that_others_can_lead_until_it_has_r
 #[test]
 fn brokers_with_full_disks_do_not_hand_leadership_to_each_other() {
     let mut cluster = Cluster::new("2");
-    let full: BTreeSet<BrokerId> = BROKERS[..3].iter().copied().collect();
+    let mut full = FullDisks::default();
+    BROKERS[..3].iter().for_each(|broker| full.set(*broker, &[PRIMARY_DIRECTORY]));
     assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, &full))), Ok(0));
     assert_eq!((cluster.state().leader, cluster.state().leader_epoch), (BROKERS[0], LeaderEpoch(0)));
 }
@@ -419,10 +425,10 @@ fn brokers_with_full_disks_do_not_hand_leadership_to_each_other() {
 fn the_full_disk_of_a_broker_is_forgotten_when_its_session_expires() {
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
     sessions.heard(BROKERS[0], MonotonicMs(0));
-    sessions.note_disk(BROKERS[0], true);
+    sessions.note_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
     for (now_ms, full) in [(1_000, 1), (1_001, 0)] {
         sessions.forget_silent_disks(1_000, MonotonicMs(now_ms));
-        assert_eq!(sessions.full().len(), full);
+        assert_eq!(sessions.full().brokers().len(), full);
     }
 }
 

@@ -317,7 +317,7 @@ impl Cluster {
         let dir = |dir: &LogDir| {
             json!({
                 "broker": dir.broker, "path": dir.path, "replicas": dir.replicas.len(), "bytes": used(dir),
-                "total_bytes": dir.total_bytes, "usable_bytes": dir.usable_bytes,
+                "total_bytes": dir.total_bytes, "usable_bytes": dir.usable_bytes, "offline": dir.is_offline,
             })
         };
         let partition = |health: &PartitionHealth| {
@@ -382,7 +382,7 @@ impl Cluster {
             let row = |dir: &LogDir| {
                 vec![
                     dir.broker.to_string(),
-                    dir.path.clone(),
+                    if dir.is_offline { format!("{} (offline)", dir.path) } else { dir.path.clone() },
                     dir.replicas.len().to_string(),
                     bytes_text(used(dir)),
                     cell(dir.usable_bytes.map(bytes_text)),

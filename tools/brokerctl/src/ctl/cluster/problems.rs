@@ -23,6 +23,8 @@ pub struct Complaints {
     pub denied: Option<String>,
     /// Replicas that are known to be damaged.
     pub damaged: Vec<DamagedReplica>,
+    /// The number of offline data directories, by broker.
+    pub offline_directories: BTreeMap<i32, usize>,
 }
 
 impl Complaints {
@@ -35,6 +37,9 @@ impl Complaints {
     ) -> Result<Complaints, ClientError> {
         let denied = check_all_visible(client, topics, log_dirs).err().map(|error| error.to_string());
         let mut complaints = Complaints { denied, ..Complaints::default() };
+        for dir in log_dirs.iter().filter(|dir| dir.is_offline) {
+            *complaints.offline_directories.entry(dir.broker).or_default() += 1;
+        }
         for broker in brokers.iter().filter(|broker| !broker.known.is_fenced) {
             let id = broker.known.id;
             match client.produce_refusal(id) {
@@ -77,6 +82,11 @@ impl Complaints {
             let example = format!("{}: {}", replicas[0].partition, damage_text(replicas[0]));
             problems.push(Problem::damaged(broker, replicas.len(), &example));
         }
+        problems.extend(
+            self.offline_directories
+                .iter()
+                .map(|(broker, count)| Problem::directories_offline(*broker, *count)),
+        );
         let denied = self.denied.iter().map(|why| format!("the cluster cannot be checked completely: {why}"));
         problems.extend(denied.map(|text| Problem { kind: ProblemKind::NotAuthorized, text }));
         problems

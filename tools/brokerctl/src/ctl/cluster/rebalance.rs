@@ -108,7 +108,8 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
     let mut room = Room::default();
     for broker in racks.keys() {
-        let directories = client.log_dirs(*broker, None)?;
+        let mut directories = client.log_dirs(*broker, None)?;
+        directories.retain(|directory| !directory.is_offline);
         let used =
             directories.iter().flat_map(|directory| &directory.replicas).map(|replica| replica.bytes).sum();
         let free: Option<u64> = directories.iter().map(|directory| directory.usable_bytes).sum();

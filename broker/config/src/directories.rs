@@ -1,0 +1,150 @@
+//! Which directories make up a node. Both files are TOML.
+//!
+//! The primary directory, `data_dir`, lists the others in the file `directories`. Each of those has the file `directory` with its id. A directory that
+//! the list names but that lacks this file is an unmounted or blank disk, and is never set up again unless an operator says so.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::Config;
+
+/// The name of the [`DirectoryList`].
+pub const LIST_FILE: &str = "directories";
+const MARKER_FILE: &str = "directory";
+
+/// The file `directories`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryList {
+    /// A random id that all directories of the node share.
+    #[serde(with = "uuid_text")]
+    pub node: Uuid,
+    /// All that the node has ever had, besides the primary one.
+    #[serde(default, rename = "directory")]
+    pub directories: Vec<ListedDirectory>,
+}
+
+/// An entry of the [`DirectoryList`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedDirectory {
+    /// The id by which the metadata refers to it.
+    #[serde(with = "uuid_text")]
+    pub id: Uuid,
+    /// Where it was last found.
+    pub path: PathBuf,
+    /// Whether a start uses it.
+    pub state: DirectoryState,
+    /// Why it was last offline; empty if the last start has used it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// See [`DirectoryMarker::starts`]. A directory with a lower number was restored from a backup.
+    pub starts: u32,
+}
+
+/// Whether a start uses a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DirectoryState {
+    /// Whenever it is there.
+    Active,
+    /// Not until an operator says so.
+    Failed,
+    /// Never again: its replicas have started over elsewhere.
+    Replaced,
+}
+
+/// The file `directory`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryMarker {
+    /// See [`DirectoryList::node`].
+    #[serde(with = "uuid_text")]
+    pub node: Uuid,
+    /// See [`ListedDirectory::id`].
+    #[serde(with = "uuid_text")]
+    pub id: Uuid,
+    /// How many starts have opened its logs.
+    pub starts: u32,
+}
+
+impl DirectoryList {
+    /// Reads the list in a primary directory; `None` if that has never had others.
+    pub fn read(primary: &Path) -> io::Result<Option<Self>> {
+        read(&primary.join(LIST_FILE))
+    }
+
+    /// Replaces the list, atomically and durably.
+    pub fn write(&self, primary: &Path) -> io::Result<()> {
+        write(primary, LIST_FILE, self)
+    }
+
+    /// The directory that was last found at `path`, unless it is replaced.
+    pub fn at(&mut self, path: &Path) -> Option<&mut ListedDirectory> {
+        self.directories
+            .iter_mut()
+            .find(|listed| listed.path == path && listed.state != DirectoryState::Replaced)
+    }
+
+    /// The directory with this id.
+    pub fn by_id(&mut self, id: Uuid) -> Option<&mut ListedDirectory> {
+        self.directories.iter_mut().find(|listed| listed.id == id)
+    }
+}
+
+impl DirectoryMarker {
+    /// `None` if the directory has none, or does not exist.
+    pub fn read(directory: &Path) -> io::Result<Option<Self>> {
+        read(&directory.join(MARKER_FILE))
+    }
+
+    /// Replaces the file, atomically and durably.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        write(directory, MARKER_FILE, self)
+    }
+}
+
+impl Config {
+    /// `data_dir`, then `extra_data_dirs`.
+    pub fn data_dirs(&self) -> impl Iterator<Item = &PathBuf> {
+        std::iter::once(&self.data_dir).chain(&self.extra_data_dirs.0)
+    }
+}
+
+/// The form in which the list and DescribeLogDirs name a directory: absolute, without `.` or a trailing slash.
+pub fn normalize(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).components().collect()
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    let text = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        text => text?,
+    };
+    toml::from_str(&text).map(Some).map_err(|error| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} is invalid: {}", path.display(), error.message()),
+        )
+    })
+}
+
+fn write(directory: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
+    storage::data_dir::write_file(directory, name, &toml::to_string(value).map_err(io::Error::other)?)
+}
+
+/// Ids in Kafka's text form.
+mod uuid_text {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+    use uuid::Uuid;
+
+    pub(super) fn serialize<S: Serializer>(id: &Uuid, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&protocol::uuid_text(*id))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uuid, D::Error> {
+        let id = protocol::parse_uuid_text(&String::deserialize(deserializer)?);
+        id.filter(|id| !id.is_nil()).ok_or_else(|| de::Error::custom("invalid id"))
+    }
+}

@@ -1,0 +1,72 @@
+//! The data directories that this process has found at startup.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use broker_config::directories::normalize;
+use coord::metadata::LogDirs;
+use uuid::Uuid;
+
+use crate::replication::pace::Pace;
+
+/// An online directory other than the primary one.
+#[derive(Debug, Clone)]
+pub struct ExtraDir {
+    /// Where it is.
+    pub path: PathBuf,
+    /// An earlier start has opened logs in it, so it must have checkpoints.
+    pub was_opened: bool,
+}
+
+/// The directories do not change while the broker runs. Online ones have the positions of [`LogDirs`].
+#[derive(Debug)]
+pub struct DataDirs {
+    /// What the broker registers with.
+    pub ids: LogDirs,
+    /// The paths of the offline ones.
+    pub offline: Vec<PathBuf>,
+    primary: PathBuf,
+    extras: Vec<ExtraDir>,
+    /// Limits the moves of all shards together.
+    pub(crate) move_pace: Mutex<Pace>,
+}
+
+impl DataDirs {
+    /// Only the primary directory.
+    pub fn new(primary: PathBuf) -> Self {
+        let move_pace = Mutex::new(Pace::new(0, Default::default()));
+        DataDirs { ids: LogDirs::default(), offline: Vec::new(), primary, extras: Vec::new(), move_pace }
+    }
+
+    /// Adds a directory at the next position.
+    pub fn add_online(&mut self, id: Uuid, directory: ExtraDir) {
+        self.ids.online.push(id);
+        self.extras.push(directory);
+    }
+
+    /// Adds a directory that has failed or is missing.
+    pub fn add_offline(&mut self, id: Uuid, path: PathBuf) {
+        self.ids.offline.push(id);
+        self.offline.push(path);
+    }
+
+    /// The directory at `position`, unless that is the primary one.
+    pub fn extra(&self, position: usize) -> Option<&ExtraDir> {
+        position.checked_sub(1).map(|index| &self.extras[index])
+    }
+
+    /// The path of the directory at `position`.
+    pub fn path(&self, position: usize) -> &Path {
+        self.extra(position).map_or(&self.primary, |extra| &extra.path)
+    }
+
+    /// The paths of the online directories, by position.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        (0..self.ids.count()).map(|position| self.path(position))
+    }
+
+    /// The position of the online directory with this absolute path.
+    pub fn find(&self, path: &Path) -> Option<usize> {
+        self.paths().position(|known| normalize(known) == path)
+    }
+}

@@ -1,0 +1,73 @@
+//! AlterReplicaLogDirs (key 34): starts or cancels moves of replicas between this broker's data directories (KIP-113).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+
+use broker_engine::data::host::AppendHost;
+use broker_engine::logs::moves;
+use coord::security::Operation;
+use protocol::ErrorCode;
+use protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+};
+use storage::{PartitionId, TopicIdPartition};
+
+use crate::api::call::{Answer, Call};
+use crate::shard::Shard;
+
+/// Responds when the moves have started. DescribeLogDirs shows their progress.
+pub async fn handle(call: Call) -> Answer {
+    let request: AlterReplicaLogDirsRequest<'_> = call.decode()?;
+    let authorized = call.check_cluster(Operation::Alter).map_err(|refused| ErrorCode(refused.code()));
+    // As in Kafka, the last directory counts for a partition that is named twice.
+    let mut wanted: BTreeMap<&str, BTreeMap<i32, &str>> = BTreeMap::new();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            wanted
+                .entry(&topic.name)
+                .or_default()
+                .extend(topic.partitions.iter().map(|index| (*index, &*dir.path)));
+        }
+    }
+    let mut results = Vec::new();
+    for (topic, paths) in wanted {
+        let mut partitions = Vec::new();
+        for (partition_index, path) in paths {
+            let outcome = match authorized {
+                Ok(()) => start(&call.shard, topic, partition_index, Path::new(path)).await,
+                refused => refused,
+            };
+            let error_code = outcome.err().map_or(0, |error| error.code());
+            partitions.push(AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code,
+                ..Default::default()
+            });
+        }
+        results.push(AlterReplicaLogDirTopicResult {
+            topic_name: topic.into(),
+            partitions,
+            ..Default::default()
+        });
+    }
+    call.respond(&AlterReplicaLogDirsResponse { results, ..Default::default() })
+}
+
+async fn start(shard: &Rc<Shard>, topic: &str, partition: i32, path: &Path) -> Result<(), ErrorCode> {
+    let dirs = &shard.broker.data_dirs;
+    let target = dirs.find(path).ok_or(match dirs.offline.iter().any(|offline| offline == path) {
+        true => ErrorCode::KAFKA_STORAGE_ERROR,
+        false => ErrorCode::LOG_DIR_NOT_FOUND,
+    })?;
+    // kafka-reassign-partitions retries on this error until a new replica exists.
+    let absent = ErrorCode::REPLICA_NOT_AVAILABLE;
+    let id = TopicIdPartition::new(shard.image().topic(topic).ok_or(absent)?.id, PartitionId(partition));
+    let state = shard
+        .partition_state(&id)
+        .filter(|state| state.replicas.contains(&shard.broker_id()))
+        .ok_or(absent)?;
+    shard.directory_of(&state).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+    shard.mesh.call(shard.owner(&id, &state), move |owner| moves::request(Rc::clone(owner), id, target)).await
+}

@@ -1,0 +1,250 @@
+//! Opens and locks the data directories at startup, and decides which of them are offline. See [`broker_config::directories`].
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use broker_config::Config;
+use broker_config::directories::{
+    DirectoryList, DirectoryMarker, DirectoryState, LIST_FILE, ListedDirectory, normalize,
+};
+use broker_config::identity::{self, Identity};
+use broker_engine::node::{DataDirs, Error, ExtraDir};
+use storage::data_dir::{self, DataDir, DataDirError};
+use uuid::Uuid;
+
+const LOGGER: &str = "broker::process::data_dirs";
+
+/// The online directories, locked as long as this lives.
+pub(super) struct Locks(Vec<DataDir>);
+
+impl Locks {
+    /// When a broker last wrote to any of them.
+    pub fn last_written(&self) -> Option<SystemTime> {
+        self.0.iter().filter_map(DataDir::last_written).max()
+    }
+}
+
+/// Rejects directories that are listed twice, or one inside another.
+pub(super) fn check(config: &Config) -> Result<(), Error> {
+    let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| normalize(path));
+    let paths: Vec<PathBuf> = config.data_dirs().map(resolve).collect();
+    for (index, path) in paths.iter().enumerate() {
+        if let Some(other) =
+            paths[..index].iter().find(|other| path.starts_with(other) || other.starts_with(path))
+        {
+            let (path, other) = (path.display(), other.display());
+            return Err(Error::Unsuitable(format!("the data directories {other} and {path} overlap")));
+        }
+    }
+    Ok(())
+}
+
+/// Opens all directories that can be used, and sets up new ones.
+pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
+    let primary = &config.data_dir;
+    let extras: Vec<PathBuf> = config.extra_data_dirs.0.iter().map(|path| normalize(path)).collect();
+    let mut dirs = DataDirs::new(primary.clone());
+    if DirectoryMarker::read(primary).is_ok_and(|marker| marker.is_some()) {
+        return Err(unsuitable(
+            primary,
+            "is one of a node's extra_data_dirs; data_dir, or the first entry of log.dirs, must be the directory with metadata.log",
+        ));
+    }
+    // Before anything is written to what may be an empty mount point.
+    let is_marked = |path: &&PathBuf| DirectoryMarker::read(path).is_ok_and(|marker| marker.is_some());
+    if read_list(primary)?.is_none()
+        && let Some(marked) = extras.iter().find(is_marked)
+    {
+        let problem = format!(
+            "does not list {}, which has data; mount the right disk, or empty all data directories to start as a new node",
+            marked.display()
+        );
+        return Err(unsuitable(primary, &problem));
+    }
+    let mut locks = vec![data_dir::open(primary).map_err(|error| Error::Unsuitable(error.to_string()))?];
+    let mut list = match read_list(primary)? {
+        Some(list) => list,
+        None if extras.is_empty() => return Ok((Locks(locks), dirs)),
+        None => DirectoryList { node: Uuid::new_v4(), directories: Vec::new() },
+    };
+    // The node's id is durable before a marker has it.
+    list.write(primary).map_err(failed_in(primary))?;
+    let found = find(&mut list, &extras)?;
+    for (path, marker) in extras.iter().zip(found) {
+        let marker = match marker {
+            Some(marker) => marker,
+            None if list.at(path).is_some() => continue,
+            None => set_up(&mut list, path)?,
+        };
+        let listed = list.by_id(marker.id).expect("it was found or set up");
+        // Writing the marker shows whether the disk takes writes.
+        let opened = data_dir::open(path).and_then(|lock| match marker.write(path) {
+            Err(source) if source.kind() != io::ErrorKind::StorageFull => {
+                Err(DataDirError::Io { path: path.clone(), source })
+            }
+            _ => Ok(lock),
+        });
+        match opened {
+            Ok(lock) => locks.push(lock),
+            Err(DataDirError::Io { source, .. }) => {
+                listed.problem = source.to_string();
+                continue;
+            }
+            Err(error) => return Err(Error::Unsuitable(error.to_string())),
+        }
+        if marker.starts < listed.starts {
+            broker_log::warn!(path = %path.display(), "the data directory was restored from a backup");
+            forget_registration(primary).map_err(failed_in(primary))?;
+        }
+        listed.problem.clear();
+        dirs.add_online(marker.id, ExtraDir { path: path.clone(), was_opened: marker.starts > 0 });
+    }
+    for listed in list.directories.iter().filter(|listed| listed.state != DirectoryState::Replaced) {
+        if dirs.ids.position(listed.id).is_none() {
+            broker_log::error!(
+                path = %listed.path.display(),
+                problem = listed.problem,
+                "a data directory is offline, and so are its replicas; see 'brokerctl disk list'"
+            );
+            dirs.add_offline(listed.id, listed.path.clone());
+        }
+    }
+    list.write(primary).map_err(failed_in(primary))?;
+    Ok((Locks(locks), dirs))
+}
+
+/// The marker of each of `paths` that may be used. Updates the list with where its directories are, and why the others are offline.
+fn find(list: &mut DirectoryList, paths: &[PathBuf]) -> Result<Vec<Option<DirectoryMarker>>, Error> {
+    for listed in list.directories.iter_mut().filter(|listed| listed.state == DirectoryState::Active) {
+        let is_configured = paths.contains(&listed.path);
+        listed.problem =
+            if is_configured { "it is empty or not mounted" } else { "it is not configured" }.to_owned();
+    }
+    let mut found: Vec<Option<DirectoryMarker>> = Vec::new();
+    for path in paths {
+        let read = match list.at(path) {
+            // Reading it could hang.
+            Some(listed) if listed.state == DirectoryState::Failed => Ok(None),
+            _ => DirectoryMarker::read(path),
+        };
+        let marker = match (read, list.at(path)) {
+            (Err(error), Some(listed)) => {
+                listed.problem = error.to_string();
+                None
+            }
+            (read, _) => read.map_err(failed_in(path))?,
+        };
+        let Some(marker) = marker else {
+            found.push(None);
+            continue;
+        };
+        if marker.node != list.node {
+            return Err(unsuitable(path, "belongs to another node"));
+        }
+        if found.iter().flatten().any(|other| other.id == marker.id) {
+            return Err(unsuitable(path, "is a copy of another data directory"));
+        }
+        let listed = entry(list, marker.id, path);
+        listed.path.clone_from(path);
+        found.push(match listed.state {
+            DirectoryState::Active => Some(marker),
+            DirectoryState::Failed => None,
+            DirectoryState::Replaced => {
+                return Err(unsuitable(
+                    path,
+                    "was replaced, so its data is outdated; empty it, or remove it from the configuration",
+                ));
+            }
+        });
+    }
+    Ok(found)
+}
+
+/// The entry of a directory. It is added if a crash or a restore has kept it out of the list.
+fn entry<'l>(list: &'l mut DirectoryList, id: Uuid, path: &Path) -> &'l mut ListedDirectory {
+    if list.by_id(id).is_none() {
+        let (path, state) = (path.to_owned(), DirectoryState::Active);
+        list.directories.push(ListedDirectory { id, path, state, problem: String::new(), starts: 0 });
+    }
+    list.by_id(id).expect("added above")
+}
+
+fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Error> {
+    let _lock = match ["metadata.log", "shards", "topics"].iter().any(|name| path.join(name).exists()) {
+        true => {
+            return Err(unsuitable(
+                path,
+                "has data that does not belong to this node; an added directory must be empty",
+            ));
+        }
+        false => data_dir::open(path).map_err(|error| Error::Unsuitable(error.to_string()))?,
+    };
+    let marker = DirectoryMarker { node: list.node, id: Uuid::new_v4(), starts: 0 };
+    marker.write(path).map_err(failed_in(path))?;
+    entry(list, marker.id, path);
+    broker_log::info!(path = %path.display(), "added a data directory");
+    Ok(marker)
+}
+
+/// The controller then takes the whole node for a restored one, and counts on none of its replicas.
+fn forget_registration(primary: &Path) -> io::Result<()> {
+    let Some(known) = identity::read(primary)? else { return Ok(()) };
+    identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..known })
+}
+
+/// Counts a start in which all shards have opened their logs. Must precede the first append.
+pub(super) fn note_opened(dirs: &DataDirs) -> Result<(), Error> {
+    let primary = dirs.path(0);
+    let Some(mut list) = read_list(primary)? else { return Ok(()) };
+    for position in 1..dirs.ids.count() {
+        let (id, path, node) = (dirs.ids.id_at(position), dirs.path(position), list.node);
+        let known = DirectoryMarker::read(path).map_err(failed_in(path))?.map_or(0, |marker| marker.starts);
+        let listed = entry(&mut list, id, path);
+        let starts = listed.starts.max(known).saturating_add(1);
+        match (DirectoryMarker { node, id, starts }).write(path) {
+            Ok(()) => listed.starts = starts,
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+            Err(error) => return Err(failed_in(path)(error)),
+        }
+    }
+    list.write(primary).map_err(failed_in(primary))
+}
+
+/// Keeps the directory at `position` offline from the next start on. Without the primary one the broker cannot start, so that is tried again.
+pub(super) fn note_failure(dirs: &DataDirs, position: usize, reason: &str) {
+    let (primary, path) = (dirs.path(0), dirs.path(position));
+    let note = || {
+        let Some(mut list) = DirectoryList::read(primary)? else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        let listed = entry(&mut list, dirs.ids.id_at(position), path);
+        (listed.state, listed.problem) = (DirectoryState::Failed, reason.to_owned());
+        list.write(primary)
+    };
+    match (position > 0).then(note) {
+        None => {}
+        Some(Ok(())) => {
+            broker_log::error!(path = %path.display(), "a data directory has failed; the next start leaves it offline")
+        }
+        Some(Err(error)) => {
+            broker_log::error!(path = %path.display(), %error, "cannot record the failure of a data directory")
+        }
+    }
+}
+
+fn read_list(primary: &Path) -> Result<Option<DirectoryList>, Error> {
+    match DirectoryList::read(primary) {
+        // Opening the directory reports that.
+        Err(_) if !primary.join(LIST_FILE).exists() => Ok(None),
+        read => read.map_err(|error| unsuitable(primary, &format!("cannot be opened: {error}"))),
+    }
+}
+
+fn unsuitable(path: &Path, problem: &str) -> Error {
+    Error::Unsuitable(format!("the data directory {} {problem}", path.display()))
+}
+
+fn failed_in(path: &Path) -> impl Fn(io::Error) -> Error {
+    |source| Error::DataDir { path: path.to_owned(), source }
+}

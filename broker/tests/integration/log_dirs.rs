@@ -1,0 +1,312 @@
+//! Brokers with several data directories: placement, failed disks, and moves.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::client::Client;
+use crate::harness::brokerctl::{brokerctl, json, numbers, replicas, try_brokerctl};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::{RunningBroker, broker_command, wait_until};
+use clap::Parser;
+use protocol::ErrorCode;
+use protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+
+const SMALL: [&str; 3] =
+    ["socket_request_max_bytes=4194304", "journal_file_bytes=1MiB", "journal_files_max=4"];
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+fn home() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}
+
+fn flags(extra_dirs: &str) -> Vec<String> {
+    let settings = SMALL.iter().map(|setting| format!("--set={setting}"));
+    settings.chain([format!("--set=extra_data_dirs={extra_dirs}")]).collect()
+}
+
+fn start(home: &Path, extra_dirs: &str) -> RunningBroker {
+    let flags = flags(extra_dirs);
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut broker = RunningBroker::launch_logging(home, &flags, &home.join("log"));
+    broker.wait_until_ready();
+    broker
+}
+
+fn start_error(home: &Path, extra_dirs: &str) -> String {
+    let output = broker_command(home).args(flags(extra_dirs)).current_dir(home).output().unwrap();
+    assert!(!output.status.success());
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn disk(line: &str) -> Result<String, String> {
+    let cli = brokerctl::ctl::Cli::parse_from(["brokerctl", "disk"].into_iter().chain(line.split(' ')));
+    let mut out = Vec::new();
+    brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).map_err(|error| error.to_string())?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+/// The partitions of a topic by the name of their directory. Copies are listed under "NAME future", and an offline directory as "NAME offline".
+fn placement(broker: &RunningBroker, topic: &str) -> BTreeMap<String, Vec<i32>> {
+    Client::new(broker).call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4, |response| {
+        let mut placement = BTreeMap::<String, Vec<i32>>::new();
+        for result in &response.results {
+            let name = result.log_dir.rsplit('/').next().unwrap();
+            if ErrorCode(result.error_code) == ErrorCode::KAFKA_STORAGE_ERROR {
+                placement.insert(format!("{name} offline"), Vec::new());
+            }
+            for replica in result.topics.iter().filter(|it| it.name == topic).flat_map(|it| &it.partitions) {
+                let name = if replica.is_future_key { format!("{name} future") } else { name.to_owned() };
+                placement.entry(name).or_default().push(replica.partition_index);
+            }
+        }
+        placement
+    })
+}
+
+fn alter(broker: &RunningBroker, topic: &str, partitions: &[i32], path: &Path) -> Vec<ErrorCode> {
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: topic.into(),
+        partitions: partitions.to_vec(),
+        ..Default::default()
+    }];
+    let dirs = vec![AlterReplicaLogDir { path: path.to_str().unwrap().into(), topics, ..Default::default() }];
+    Client::new(broker).call(&AlterReplicaLogDirsRequest { dirs, ..Default::default() }, 2, |response| {
+        response.results[0].partitions.iter().map(|partition| ErrorCode(partition.error_code)).collect()
+    })
+}
+
+/// Moves all replicas of a topic that the broker has.
+fn move_all(broker: &RunningBroker, topic: &str, path: &Path) {
+    let mut partitions: Vec<i32> = placement(broker, topic).into_values().flatten().collect();
+    partitions.sort_unstable();
+    assert!(alter(broker, topic, &partitions, path).iter().all(|error| *error == ErrorCode::NONE));
+    let name = path.file_name().unwrap().to_str().unwrap().to_owned();
+    wait_until(|| placement(broker, topic) == BTreeMap::from([(name.clone(), partitions.clone())]));
+}
+
+fn consumed(broker: &RunningBroker, topic: &str) -> String {
+    let text = brokerctl(broker, &format!("consume {topic}"), "");
+    let mut values: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
+    values.sort_unstable();
+    values.iter().map(|value| format!("{value}\n")).collect()
+}
+
+fn leaders(broker: &RunningBroker, topic: &str) -> Vec<Option<i64>> {
+    let described = json(broker, &format!("topic describe {topic}"));
+    let partitions = described["partitions"].as_array().unwrap();
+    partitions.iter().map(|partition| partition["leader"].as_i64().filter(|id| *id >= 0)).collect()
+}
+
+fn fill(broker: &RunningBroker, topic: &str, partitions: u32) {
+    for partition in 0..partitions {
+        let values = numbers(partition * 100 + 1..=partition * 100 + 100);
+        brokerctl(broker, &format!("produce {topic} --partition {partition}"), &values);
+    }
+}
+
+#[test]
+fn an_added_directory_takes_its_share_of_new_partitions_and_none_of_the_old_ones() {
+    let home = home();
+    let broker = start(home.path(), "");
+    brokerctl(&broker, "topic create old --partitions 6", "");
+    fill(&broker, "old", 6);
+    drop(broker);
+
+    let broker = start(home.path(), "b,c");
+    brokerctl(&broker, "topic create new --partitions 6", "");
+    fill(&broker, "new", 6);
+    assert_eq!(placement(&broker, "old").into_keys().collect::<Vec<_>>(), ["data"]);
+    let placed = placement(&broker, "new");
+    assert_eq!(placed.values().map(Vec::len).collect::<Vec<_>>(), [2, 2, 2]);
+    drop(broker);
+
+    fs::rename(home.path().join("b"), home.path().join("d")).unwrap();
+    let broker = start(home.path(), "c,d");
+    assert_eq!(placement(&broker, "new")["d"], placed["b"]);
+    assert_eq!([consumed(&broker, "old"), consumed(&broker, "new")], [numbers(1..=600), numbers(1..=600)]);
+}
+
+#[test]
+fn an_unmounted_disk_stays_offline_until_it_returns_or_is_replaced() {
+    let home = home();
+    let [data, second, unmounted] = ["data", "b", "unmounted"].map(|name| home.path().join(name));
+    let broker = start(home.path(), "b");
+    brokerctl(&broker, "topic create t --partitions 2", "");
+    fill(&broker, "t", 2);
+    let lost = placement(&broker, "t")["b"][0] as usize;
+    drop(broker);
+    fs::rename(&second, &unmounted).unwrap();
+    fs::create_dir(&second).unwrap();
+
+    let broker = start(home.path(), "b");
+    assert!(placement(&broker, "t").contains_key("b offline"));
+    assert_eq!((leaders(&broker, "t")[lost], leaders(&broker, "t")[1 - lost]), (None, Some(1)));
+    assert!(try_brokerctl(&broker, "cluster --check", "").is_err());
+    assert!(broker.http_get("/metrics").1.contains("{kind=\"directory_offline\"} 1"));
+    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::KAFKA_STORAGE_ERROR]);
+    let replace = format!("replace {} {} --execute", data.display(), second.display());
+    assert!(disk(&replace).unwrap_err().contains("stop the broker first"));
+    drop(broker);
+    assert_eq!(fs::read_dir(&second).unwrap().count(), 0);
+
+    let broker = start(home.path(), "unmounted");
+    assert_eq!(consumed(&broker, "t"), numbers(1..=200));
+    drop(broker);
+    fs::rename(&unmounted, &second).unwrap();
+    drop(start(home.path(), "b"));
+    assert!(disk(&replace).unwrap_err().contains("was online"));
+
+    drop(start(home.path(), ""));
+    disk(&replace).unwrap();
+    assert!(start_error(home.path(), "b").contains("was replaced"));
+    fs::remove_dir_all(&second).unwrap();
+    let broker = start(home.path(), "b");
+    assert_eq!(leaders(&broker, "t")[lost], None, "an empty replica does not lead by itself");
+    brokerctl(&broker, "partition elect --unclean t", "");
+    assert_eq!(consumed(&broker, "t").lines().count(), 100);
+    brokerctl(&broker, "cluster --check", "");
+}
+
+#[test]
+fn directories_that_do_not_belong_together_are_rejected() {
+    let (ours, theirs) = (home(), home());
+    for home in [&ours, &theirs] {
+        drop(start(home.path(), "b"));
+    }
+    let foreign = |name: &str| theirs.path().join(name).display().to_string();
+    assert!(start_error(ours.path(), &foreign("b")).contains("belongs to another node"));
+    assert!(start_error(ours.path(), &foreign("data")).contains("does not belong to this node"));
+    assert!(start_error(ours.path(), "b,./b/").contains("overlap"));
+    assert!(start_error(ours.path(), "data/inner").contains("overlap"));
+    fs::remove_dir_all(ours.path().join("data")).unwrap();
+    assert!(start_error(ours.path(), "b").contains("mount the right disk"));
+    fs::rename(ours.path().join("b"), ours.path().join("data")).unwrap();
+    assert!(start_error(ours.path(), "").contains("must be the directory with metadata.log"));
+}
+
+#[test]
+fn a_throttled_move_can_be_cancelled_and_continues_after_a_crash() {
+    let home = home();
+    let [data, second] = ["data", "b"].map(|name| home.path().join(name));
+    let broker = start(home.path(), "b");
+    brokerctl(&broker, "topic create t --partitions 1", "");
+    brokerctl(&broker, "produce t", &numbers(1..=50_000));
+    move_all(&broker, "t", &data);
+    brokerctl(&broker, &format!("config set broker 1 {RATE}=1"), "");
+    assert_eq!(alter(&broker, "t", &[0, 1], &second), [ErrorCode::NONE, ErrorCode::REPLICA_NOT_AVAILABLE]);
+    assert_eq!(alter(&broker, "t", &[0], Path::new("/nowhere")), [ErrorCode::LOG_DIR_NOT_FOUND]);
+    assert!(placement(&broker, "t").contains_key("b future"));
+    assert_eq!(alter(&broker, "t", &[0], &data), [ErrorCode::NONE]);
+    assert_eq!(placement(&broker, "t").len(), 1);
+    assert_eq!(fs::read_dir(second.join("moves")).unwrap().count(), 0);
+
+    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::NONE]);
+    drop(broker);
+    let broker = start(home.path(), "b");
+    wait_until(|| placement(&broker, "t").contains_key("b future"));
+    brokerctl(&broker, &format!("config set broker 1 {RATE}=1000000000"), "");
+    wait_until(|| placement(&broker, "t").into_keys().eq(["b".to_owned()]));
+    assert!(consumed(&broker, "t") == numbers(1..=50_000));
+    wait_until(|| !data.join("topics/t-0").exists());
+}
+
+fn second_directory(cluster: &RunningCluster, id: usize) -> PathBuf {
+    cluster.data_dir(id).with_file_name("b")
+}
+
+#[test]
+fn replicas_and_coordinators_move_between_directories_while_records_arrive() {
+    let cluster = RunningCluster::start(
+        3,
+        &[&SMALL[..], &["extra_data_dirs=b", "offsets_topic_num_partitions=2"]].concat(),
+    );
+    let broker = cluster.node(1);
+    brokerctl(broker, "topic create t --partitions 3 --replication-factor 3", "");
+    brokerctl(broker, "topic create sole --partitions 3 --replication-factor 1", "");
+    brokerctl(broker, "produce t", "1\n");
+    brokerctl(broker, "produce sole", "1\n");
+    brokerctl(broker, "consume t --group g --count 1", "");
+    let committed = || {
+        json(broker, "group describe g")["partitions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|it| it["committed"].as_i64())
+            .sum::<i64>()
+    };
+    assert_eq!(committed(), 1);
+    let is_done = AtomicBool::new(false);
+    let last = std::thread::scope(|scope| {
+        let producer = scope.spawn(|| {
+            let mut last = 1;
+            while !is_done.load(Ordering::Relaxed) {
+                for topic in ["t", "sole"] {
+                    brokerctl(broker, &format!("produce {topic}"), &numbers(last + 1..=last + 50));
+                }
+                last += 50;
+            }
+            last
+        });
+        let mover = scope.spawn(|| {
+            for id in 1..=3 {
+                for path in [second_directory(&cluster, id), cluster.data_dir(id)] {
+                    for topic in ["t", "sole", "__consumer_offsets"] {
+                        move_all(cluster.node(id), topic, &path);
+                        wait_until(|| replicas(broker, topic).1);
+                    }
+                }
+            }
+        });
+        let moved = mover.join();
+        is_done.store(true, Ordering::Relaxed);
+        moved.unwrap();
+        producer.join().unwrap()
+    });
+    assert!(consumed(broker, "t") == numbers(1..=last) && consumed(broker, "sole") == numbers(1..=last));
+    assert_eq!(committed(), 1);
+}
+
+#[test]
+fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
+    let mut cluster = RunningCluster::start(3, &[&SMALL[..], &["extra_data_dirs=b"]].concat());
+    brokerctl(cluster.node(1), "topic create t --partitions 4 --replication-factor 3", "");
+    fill(cluster.node(1), "t", 4);
+    let (data, second) = (cluster.data_dir(3), second_directory(&cluster, 3));
+    let healthy = placement(cluster.node(3), "t")["data"].clone();
+    // From now on nothing can be created there.
+    fs::remove_dir_all(&second).unwrap();
+    fs::write(&second, "").unwrap();
+    brokerctl(cluster.node(1), "topic create large --partitions 2 --replication-factor 3", "");
+    for partition in 0..2 {
+        let line = format!("produce large --partition {partition} --compression none");
+        brokerctl(cluster.node(1), &line, &format!("{}\n", "x".repeat(900_000)));
+    }
+    wait_until(|| cluster.log(3).contains("the next start leaves it offline"));
+    cluster.kill(3);
+    assert!(disk(&format!("list {}", data.display())).unwrap().contains("failed"));
+
+    cluster.restart(3);
+    let in_sync_on_3 = |cluster: &RunningCluster| -> Vec<i32> {
+        let described = json(cluster.node(1), "topic describe t");
+        let partitions = (0..).zip(described["partitions"].as_array().unwrap());
+        partitions
+            .filter(|(_, it)| it["in_sync_replicas"].as_array().unwrap().contains(&3.into()))
+            .map(|(index, _)| index)
+            .collect()
+    };
+    wait_until(|| in_sync_on_3(&cluster) == healthy);
+    cluster.kill(3);
+
+    disk(&format!("replace {} {} --execute", data.display(), second.display())).unwrap();
+    fs::remove_file(&second).unwrap();
+    cluster.restart(3);
+    wait_until(|| replicas(cluster.node(1), "t").1);
+    brokerctl(cluster.node(1), "partition move t --to 3", "");
+    wait_until(|| leaders(cluster.node(3), "t") == [Some(3); 4]);
+    assert_eq!(consumed(cluster.node(3), "t"), numbers(1..=400));
+}
