@@ -48,6 +48,8 @@ class Kafka(Served):
                 "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n"
                 # With its default of 50, some of a thousand clients that connect at once are never answered.
                 "socket.listen.backlog.size=4096\n"
+                # The default of 64 KiB is no larger than one loopback segment, so each fetch of a follower waits for a TCP timer.
+                "replica.socket.receive.buffer.bytes=-1\n"
             )
             if certificates:
                 file.write(

@@ -40,8 +40,10 @@ pub struct ListedDirectory {
     /// Why it was last offline; empty if the last start has used it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub problem: String,
-    /// See [`DirectoryMarker::starts`]. A directory with a lower number was restored from a backup.
-    pub starts: u32,
+    /// Its last confirmed [generation](DirectoryMarker::generation). With a lower one, it was restored from a backup.
+    pub generation: u64,
+    /// The highest generation that it may have been given. With a higher one, the primary directory was restored.
+    pub generation_max: u64,
 }
 
 /// Whether a start uses a directory.
@@ -65,8 +67,8 @@ pub struct DirectoryMarker {
     /// See [`ListedDirectory::id`].
     #[serde(with = "uuid_text")]
     pub id: Uuid,
-    /// How many starts have opened its logs.
-    pub starts: u32,
+    /// Rises when a start has opened its logs, and at a clean shutdown.
+    pub generation: u64,
 }
 
 impl DirectoryList {

@@ -91,7 +91,7 @@ settings! {
     /// Further directories for topics, one on each additional disk, such as "/mnt/b,/mnt/c". Kafka's `log.dirs`
     /// sets `data_dir` to its first entry and this to the others.
     extra_data_dirs: Paths = Paths::default();
-    /// With `extra_data_dirs`: a disk counts as failed if none of its writes completes within this time.
+    /// The broker stops if a synced test write to a data directory takes longer than this. Values below 1000 count as 1000.
     /// (Kafka: `log.dir.failure.timeout.ms`)
     log_dir_failure_timeout_ms as "log.dir.failure.timeout.ms": u64 = 30_000;
     /// Address to listen on for Kafka clients. `0.0.0.0` or `[::]` listens on all interfaces, and port 0 selects

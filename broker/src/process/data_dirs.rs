@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use broker_config::Config;
 use broker_config::directories::{
@@ -12,6 +12,8 @@ use broker_config::identity::{self, Identity};
 use broker_engine::node::{DataDirs, Error, ExtraDir};
 use storage::data_dir::{self, DataDir, DataDirError};
 use uuid::Uuid;
+
+use super::disk_watch;
 
 const LOGGER: &str = "broker::process::data_dirs";
 
@@ -66,11 +68,14 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     let mut list = match read_list(primary)? {
         Some(list) => list,
         None if extras.is_empty() => return Ok((Locks(locks), dirs)),
-        None => DirectoryList { node: Uuid::new_v4(), directories: Vec::new() },
+        None => {
+            // The node's id is durable before a marker has it.
+            let list = DirectoryList { node: Uuid::new_v4(), directories: Vec::new() };
+            list.write(primary).map_err(failed_in(primary))?;
+            list
+        }
     };
-    // The node's id is durable before a marker has it.
-    list.write(primary).map_err(failed_in(primary))?;
-    let found = find(&mut list, &extras)?;
+    let found = find(&mut list, &extras, disk_watch::timeout(config))?;
     for (path, marker) in extras.iter().zip(found) {
         let marker = match marker {
             Some(marker) => marker,
@@ -93,12 +98,19 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
             }
             Err(error) => return Err(Error::Unsuitable(error.to_string())),
         }
-        if marker.starts < listed.starts {
-            broker_log::warn!(path = %path.display(), "the data directory was restored from a backup");
+        if !(listed.generation..=listed.generation_max).contains(&marker.generation) {
+            let is_newer = marker.generation > listed.generation_max;
+            let (restored, other) = if is_newer { (primary, path) } else { (path, primary) };
+            broker_log::warn!(
+                path = %restored.display(),
+                newer = %other.display(),
+                "a data directory was restored from a backup, and is older than another one"
+            );
+            dirs.is_primary_outdated |= is_newer;
             forget_registration(primary).map_err(failed_in(primary))?;
         }
         listed.problem.clear();
-        dirs.add_online(marker.id, ExtraDir { path: path.clone(), was_opened: marker.starts > 0 });
+        dirs.add_online(marker.id, ExtraDir { path: path.clone(), was_opened: marker.generation > 0 });
     }
     for listed in list.directories.iter().filter(|listed| listed.state != DirectoryState::Replaced) {
         if dirs.ids.position(listed.id).is_none() {
@@ -110,23 +122,37 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
             dirs.add_offline(listed.id, listed.path.clone());
         }
     }
-    list.write(primary).map_err(failed_in(primary))?;
+    is_written(primary, list.write(primary))?;
     Ok((Locks(locks), dirs))
 }
 
 /// The marker of each of `paths` that may be used. Updates the list with where its directories are, and why the others are offline.
-fn find(list: &mut DirectoryList, paths: &[PathBuf]) -> Result<Vec<Option<DirectoryMarker>>, Error> {
+fn find(
+    list: &mut DirectoryList,
+    paths: &[PathBuf],
+    timeout: Duration,
+) -> Result<Vec<Option<DirectoryMarker>>, Error> {
     for listed in list.directories.iter_mut().filter(|listed| listed.state == DirectoryState::Active) {
         let is_configured = paths.contains(&listed.path);
         listed.problem =
             if is_configured { "it is empty or not mounted" } else { "it is not configured" }.to_owned();
     }
+    // Reading a failed one could hang.
+    let failed: Vec<&PathBuf> = paths
+        .iter()
+        .filter(|path| list.at(path).is_some_and(|listed| listed.state == DirectoryState::Failed))
+        .collect();
+    let hanging =
+        disk_watch::hanging(paths.iter().filter(|path| !failed.contains(path)).cloned().collect(), timeout)
+            .map_err(|error| Error::system("cannot start threads", error))?;
     let mut found: Vec<Option<DirectoryMarker>> = Vec::new();
     for path in paths {
-        let read = match list.at(path) {
-            // Reading it could hang.
-            Some(listed) if listed.state == DirectoryState::Failed => Ok(None),
-            _ => DirectoryMarker::read(path),
+        let read = if failed.contains(&path) {
+            Ok(None)
+        } else if hanging.contains(path) {
+            Err(io::Error::other(disk_watch::hang_reason(path, timeout)))
+        } else {
+            DirectoryMarker::read(path)
         };
         let marker = match (read, list.at(path)) {
             (Err(error), Some(listed)) => {
@@ -165,7 +191,14 @@ fn find(list: &mut DirectoryList, paths: &[PathBuf]) -> Result<Vec<Option<Direct
 fn entry<'l>(list: &'l mut DirectoryList, id: Uuid, path: &Path) -> &'l mut ListedDirectory {
     if list.by_id(id).is_none() {
         let (path, state) = (path.to_owned(), DirectoryState::Active);
-        list.directories.push(ListedDirectory { id, path, state, problem: String::new(), starts: 0 });
+        list.directories.push(ListedDirectory {
+            id,
+            path,
+            state,
+            problem: String::new(),
+            generation: 0,
+            generation_max: 0,
+        });
     }
     list.by_id(id).expect("added above")
 }
@@ -180,7 +213,7 @@ fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Erro
         }
         false => data_dir::open(path).map_err(|error| Error::Unsuitable(error.to_string()))?,
     };
-    let marker = DirectoryMarker { node: list.node, id: Uuid::new_v4(), starts: 0 };
+    let marker = DirectoryMarker { node: list.node, id: Uuid::new_v4(), generation: 0 };
     marker.write(path).map_err(failed_in(path))?;
     entry(list, marker.id, path);
     broker_log::info!(path = %path.display(), "added a data directory");
@@ -193,22 +226,36 @@ fn forget_registration(primary: &Path) -> io::Result<()> {
     identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..known })
 }
 
-/// Counts a start in which all shards have opened their logs. Must precede the first append.
-pub(super) fn note_opened(dirs: &DataDirs) -> Result<(), Error> {
+/// Makes earlier backups of single directories recognizable. All shards have opened their logs and not appended yet, or have closed them.
+pub(super) fn raise_generations(dirs: &DataDirs) -> Result<(), Error> {
     let primary = dirs.path(0);
     let Some(mut list) = read_list(primary)? else { return Ok(()) };
+    let (node, mut markers) = (list.node, Vec::new());
     for position in 1..dirs.ids.count() {
-        let (id, path, node) = (dirs.ids.id_at(position), dirs.path(position), list.node);
-        let known = DirectoryMarker::read(path).map_err(failed_in(path))?.map_or(0, |marker| marker.starts);
+        let (id, path) = (dirs.ids.id_at(position), dirs.path(position));
+        let known =
+            DirectoryMarker::read(path).map_err(failed_in(path))?.map_or(0, |marker| marker.generation);
         let listed = entry(&mut list, id, path);
-        let starts = listed.starts.max(known).saturating_add(1);
-        match (DirectoryMarker { node, id, starts }).write(path) {
-            Ok(()) => listed.starts = starts,
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
-            Err(error) => return Err(failed_in(path)(error)),
+        listed.generation_max = listed.generation_max.max(known).saturating_add(1);
+        markers.push((path, DirectoryMarker { node, id, generation: listed.generation_max }));
+    }
+    if !is_written(primary, list.write(primary))? {
+        return Ok(());
+    }
+    for (path, marker) in markers {
+        if is_written(path, marker.write(path))? {
+            entry(&mut list, marker.id, path).generation = marker.generation;
         }
     }
-    list.write(primary).map_err(failed_in(primary))
+    is_written(primary, list.write(primary)).map(drop)
+}
+
+/// Whether a write to `directory` has succeeded. A full disk is not an error.
+fn is_written(directory: &Path, outcome: io::Result<()>) -> Result<bool, Error> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(false),
+        outcome => outcome.map(|()| true).map_err(failed_in(directory)),
+    }
 }
 
 /// Keeps the directory at `position` offline from the next start on. Without the primary one the broker cannot start, so that is tried again.

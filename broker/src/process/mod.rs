@@ -3,12 +3,14 @@
 //! - `server`: the order of startup and shutdown;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
+//! - `disk_watch`: detects a disk that fails or hangs;
 //! - `neighbours`: brokers on one machine that form a cluster automatically;
 //! - `ports`: the table of open ports and their security;
 //! - `signals`, `systemd`, `ready_file`: communication with the service manager.
 
 mod cores;
 mod data_dirs;
+mod disk_watch;
 pub mod neighbours;
 pub(crate) mod plan;
 pub mod ports;

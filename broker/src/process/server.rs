@@ -57,7 +57,7 @@ use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
 use crate::process::ports::PortTable;
 use crate::process::systemd::Notifier;
-use crate::process::{data_dirs, ready_file, signals};
+use crate::process::{data_dirs, disk_watch, ready_file, signals};
 
 const LOGGER: &str = "broker::process::server";
 
@@ -138,7 +138,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let mut broker = Broker::start(broker, sockets, token_keys, neighbours)?;
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::Settling)?;
-    data_dirs::note_opened(&broker.info.data_dirs)?;
+    data_dirs::raise_generations(&broker.info.data_dirs)?;
     broker.enter(Phase::Serving)?;
     broker.admin.set_ready(true);
     broker.announce()?;
@@ -209,6 +209,11 @@ impl Broker {
         let (events_in, events) = mpsc::channel();
         signals::forward(events_in.clone())
             .map_err(|error| Error::system("cannot wait for signals", error))?;
+        let checks = info.data_dirs.paths().map(|path| (path.to_owned(), disk_watch::check_of(path)));
+        let failures = events_in.clone();
+        let failed = move |position, reason| drop(failures.send(Event::DiskFailed(position, reason)));
+        disk_watch::start(checks.collect(), disk_watch::timeout(&info.config), failed)
+            .map_err(|error| Error::system("cannot start threads", error))?;
         let (phase, phases) = watch::channel(Phase::Starting);
         let background = Background::start(info.config.log_cleaner_threads as usize)
             .map_err(|error| Error::system("cannot start threads", error))?;
@@ -292,6 +297,7 @@ impl Broker {
 
     fn disk_failed(&self, position: usize, reason: String) -> Error {
         data_dirs::note_failure(&self.info.data_dirs, position, &reason);
+        disk_watch::disconnect();
         Error::DiskFailed { position, reason }
     }
 
@@ -363,6 +369,9 @@ impl Broker {
         self.admin.set_ready(false);
         self.enter(Phase::Draining)?;
         self.enter(Phase::Closing)?;
+        if let Err(error) = data_dirs::raise_generations(&self.info.data_dirs) {
+            broker_log::warn!(%error, "cannot record the shutdown in the data directories");
+        }
         self.tell(Phase::Stopped);
         for executor in self.executors.drain(..) {
             executor.join().map_err(|error| {

@@ -173,6 +173,40 @@ fn an_unmounted_disk_stays_offline_until_it_returns_or_is_replaced() {
 }
 
 #[test]
+fn deleting_a_topic_ends_its_throttled_move() {
+    let home = home();
+    let [data, second] = ["data", "b"].map(|name| home.path().join(name));
+    let broker = start(home.path(), "b");
+    brokerctl(&broker, "topic create t --partitions 1", "");
+    brokerctl(&broker, "produce t", &numbers(1..=50_000));
+    move_all(&broker, "t", &data);
+    brokerctl(&broker, &format!("config set broker 1 {RATE}=1"), "");
+    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::NONE]);
+    brokerctl(&broker, "topic delete t", "");
+    wait_until(|| fs::read_dir(second.join("moves")).unwrap().count() == 0);
+}
+
+#[test]
+fn restoring_only_the_primary_directory_deletes_nothing_in_the_others() {
+    let home = home();
+    let [data, backup, second] = ["data", "backup", "b"].map(|name| home.path().join(name));
+    drop(start(home.path(), "b"));
+    assert!(std::process::Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+    let broker = start(home.path(), "b");
+    brokerctl(&broker, "topic create t --partitions 1", "");
+    fill(&broker, "t", 1);
+    move_all(&broker, "t", &data);
+    move_all(&broker, "t", &second);
+    drop(broker);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&backup, &data).unwrap();
+
+    drop(start(home.path(), "b"));
+    assert!(fs::read_to_string(home.path().join("log")).unwrap().contains("restored from a backup"));
+    assert!(fs::metadata(second.join("strays/1/t-0/00000000000000000000.log")).unwrap().len() > 0);
+}
+
+#[test]
 fn directories_that_do_not_belong_together_are_rejected() {
     let (ours, theirs) = (home(), home());
     for home in [&ours, &theirs] {
@@ -198,7 +232,10 @@ fn a_throttled_move_can_be_cancelled_and_continues_after_a_crash() {
     brokerctl(&broker, "produce t", &numbers(1..=50_000));
     move_all(&broker, "t", &data);
     brokerctl(&broker, &format!("config set broker 1 {RATE}=1"), "");
-    assert_eq!(alter(&broker, "t", &[0, 1], &second), [ErrorCode::NONE, ErrorCode::REPLICA_NOT_AVAILABLE]);
+    assert_eq!(
+        alter(&broker, "t", &[0, 1], &second),
+        [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]
+    );
     assert_eq!(alter(&broker, "t", &[0], Path::new("/nowhere")), [ErrorCode::LOG_DIR_NOT_FOUND]);
     assert!(placement(&broker, "t").contains_key("b future"));
     assert_eq!(alter(&broker, "t", &[0], &data), [ErrorCode::NONE]);
@@ -278,10 +315,10 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
     fill(cluster.node(1), "t", 4);
     let (data, second) = (cluster.data_dir(3), second_directory(&cluster, 3));
     let healthy = placement(cluster.node(3), "t")["data"].clone();
+    brokerctl(cluster.node(1), "topic create large --partitions 2 --replication-factor 3", "");
     // From now on nothing can be created there.
     fs::remove_dir_all(&second).unwrap();
     fs::write(&second, "").unwrap();
-    brokerctl(cluster.node(1), "topic create large --partitions 2 --replication-factor 3", "");
     for partition in 0..2 {
         let line = format!("produce large --partition {partition} --compression none");
         brokerctl(cluster.node(1), &line, &format!("{}\n", "x".repeat(900_000)));

@@ -122,11 +122,6 @@ impl DirectDisk {
         Self { ring: Some(ring), ..self }
     }
 
-    /// `None` while no write or sync is in flight. Otherwise a number that changes whenever one ends.
-    pub fn write_progress(&self) -> Option<u64> {
-        self.write_time.progress()
-    }
-
     /// The pool that buffers come from.
     pub fn pool(&self) -> &BufferPool {
         &self.pool

@@ -11,7 +11,6 @@ pub(super) struct WriteTime {
     /// When `in_flight` last rose from 0; `None` while it is 0.
     busy_since: Cell<Option<Instant>>,
     completed: Cell<Duration>,
-    completions: Cell<u64>,
 }
 
 /// A write or sync in flight.
@@ -25,11 +24,6 @@ impl WriteTime {
         InFlight(self)
     }
 
-    /// The number of writes and syncs that have ended, while some are in flight.
-    pub fn progress(&self) -> Option<u64> {
-        (self.in_flight.get() > 0).then(|| self.completions.get())
-    }
-
     pub fn total(&self) -> Duration {
         self.completed.get() + self.busy_since.get().map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -38,7 +32,6 @@ impl WriteTime {
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         let time = self.0;
-        time.completions.update(|count| count + 1);
         if time.in_flight.replace(time.in_flight.get() - 1) == 1 {
             time.completed.set(time.total());
             time.busy_since.set(None);

@@ -85,16 +85,23 @@ impl<D: Disk> LogMove<D> {
     /// Starts an empty copy in the data directory `target`, in place of any earlier one. It is [listed](super::staged_logs) from now on.
     ///
     /// # Errors
-    /// A failing disk.
-    pub async fn begin(log: PartitionLog<D>, target: &Path) -> Result<Self, StorageError> {
+    /// See [`MoveError`].
+    pub async fn begin(log: PartitionLog<D>, target: &Path) -> Result<Self, MoveError> {
         let copy = LogMove { log, target: target.to_owned(), copied: BTreeMap::new() };
         remove_staged(copy.disk(), target, copy.log.id()).await?;
+        let bytes = copy.log.inner.state.borrow().segments.iter().map(|segment| segment.size).sum();
+        copy.check_space(bytes).await?;
         copy.disk().create_dir_all(&copy.path(false)).await?;
         Ok(copy)
     }
 
     fn disk(&self) -> &D {
         &self.log.inner.shared.disk
+    }
+
+    async fn check_space(&self, bytes: u64) -> Result<(), MoveError> {
+        let needed = bytes.saturating_add(self.log.inner.shared.config.low_space_bytes);
+        if self.disk().free_space(&self.target).await? < needed { Err(MoveError::NoSpace) } else { Ok(()) }
     }
 
     fn path(&self, is_complete: bool) -> PathBuf {
@@ -166,10 +173,7 @@ impl<D: Disk> LogMove<D> {
             - changed.iter().map(|(_, file, from)| segment_bytes(file, file.bytes - from)).sum::<u64>();
         let mut remaining: u64 = total;
         for (name, file, from) in changed {
-            let reserve = self.log.inner.shared.config.low_space_bytes;
-            if self.disk().free_space(&self.target).await? < remaining.saturating_add(reserve) {
-                return Err(MoveError::NoSpace);
-            }
+            self.check_space(remaining).await?;
             // If the file changes meanwhile, this state is outdated, and the next pass sees that.
             self.copied.insert(name.clone(), FileState { bytes: 0, modified_ms: i64::MIN, ..file });
             let paced = async |piece, end| pace(piece, done + segment_bytes(&file, end - from)).await;

@@ -85,6 +85,11 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
         vec![&self.controller_config().data_dir]
     }
 
+    /// Whether the primary directory was restored from a backup without the others.
+    fn is_primary_outdated(&self) -> bool {
+        false
+    }
+
     /// The size of the file systems of the data directories, if it is known.
     fn disk_space(&self) -> Option<FileSystemSpace>;
 

@@ -88,7 +88,7 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
     Ok(())
 }
 
-/// The first start in a cluster, or after a recovery of its quorum, deletes no partition.
+/// The first start in a cluster, after a recovery of its quorum, or after a restore of the primary directory alone, deletes no partition.
 pub(super) async fn keep_strays<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,
@@ -97,7 +97,9 @@ pub(super) async fn keep_strays<H: ControllerHost>(
     let recoveries = recoveries_before(shard.metadata().applied.index());
     let failed =
         |position| move |error| Error::storage(position, "cannot set aside stray partitions", &error);
-    if known.strays == 0 && (known.cluster_id.is_none() || known.recoveries != recoveries) {
+    let lacks_history =
+        known.cluster_id.is_none() || known.recoveries != recoveries || shard.is_primary_outdated();
+    if known.strays == 0 && lacks_history {
         for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
             known.strays = known.strays.max(next_strays(disk, data_dir).await.map_err(failed(position))?);
         }

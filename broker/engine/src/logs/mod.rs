@@ -13,4 +13,4 @@ pub mod scrub;
 mod store;
 
 pub use host::LogsHost;
-pub use store::{ShardLog, Store, finish_opening, maintain, open, producer_expiration_ms, watch_disk};
+pub use store::{ShardLog, Store, finish_opening, maintain, open, producer_expiration_ms};

@@ -34,6 +34,8 @@ const LOGGER: &str = "broker::data::logs::moves";
 const LAST_PASS_BYTES: u64 = 8 << 20;
 /// How soon a throttled move notices a cancellation or a new rate.
 const THROTTLE_CHECK_MS: u64 = 500;
+/// A move that has begun its last steps needs the controller to end.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The moves of one shard.
@@ -75,7 +77,10 @@ pub async fn request<H: LogsHost + ControllerHost>(
             return Ok(());
         }
         ongoing.is_cancelled.set(true);
-        ongoing.is_over.wait_for(|is_over| is_over).await;
+        let is_over = pin!(ongoing.is_over.wait_for(|is_over| is_over));
+        if let Either::Right(_) = select(is_over, pin!(shard.sleep(CANCEL_TIMEOUT))).await {
+            return Err(ErrorCode::REQUEST_TIMED_OUT);
+        }
     }
     // Also if it has just moved to another shard: clients try again.
     let log = shard.store().partition(&id).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
@@ -163,7 +168,8 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
     copy: &mut LogMove<DirectDisk>,
     ongoing: &Move,
 ) -> Result<(), MoveError> {
-    let goes_on = || !ongoing.is_cancelled.get() && !shard.is_closing();
+    let is_here = || shard.store().partition(&id).is_some();
+    let goes_on = || !ongoing.is_cancelled.get() && !shard.is_closing() && is_here();
     let pace = async |piece_bytes: u64, copied_bytes: u64| {
         ongoing.copied_bytes.set(copied_bytes);
         let mut wait_ms = throttle_ms(&**shard, piece_bytes);
@@ -178,7 +184,7 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
         return Err(MoveError::Cancelled);
     }
     set_directory(shard, id, true, None).await;
-    let finished = copy.finish().await;
+    let finished = if goes_on() { copy.finish().await } else { Err(MoveError::Cancelled) };
     let target = shard.log_dirs().id_at(ongoing.target);
     set_directory(shard, id, false, finished.is_ok().then_some(target)).await;
     let has_moved =

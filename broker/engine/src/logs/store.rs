@@ -85,23 +85,6 @@ pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     finished.await.map_err(|error| Error::storage(position, "cannot finish the move of a replica", &error))
 }
 
-/// Stops the broker if the shard's disk hangs, so that it can restart with the other disks.
-pub async fn watch_disk<H: LogsHost>(shard: Rc<H>) {
-    let timeout = Duration::from_millis(shard.config().log_dir_failure_timeout_ms);
-    // Counted in ticks: a process that was suspended has not seen its writes complete.
-    let (mut known, mut stalled) = (None, Duration::ZERO);
-    while !shard.is_closing() {
-        runtime::sleep(TICK).await;
-        let progress = shard.store().disk().write_progress();
-        let is_stalled = progress.is_some() && std::mem::replace(&mut known, progress) == progress;
-        stalled = if is_stalled { stalled + TICK } else { Duration::ZERO };
-        if is_stalled && stalled >= timeout {
-            let path = shard.info().data_dirs.path(shard.directory()).display();
-            return shard.fail_disk(format!("no write to {path} has completed for {} s", stalled.as_secs()));
-        }
-    }
-}
-
 /// Tells the store the time, and looks after retention and idle producers; ends when the store is shut down.
 pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let interval_ms = i64::try_from(shard.config().log_retention_check_interval_ms).unwrap_or(i64::MAX);

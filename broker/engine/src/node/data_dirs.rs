@@ -25,6 +25,8 @@ pub struct DataDirs {
     pub ids: LogDirs,
     /// The paths of the offline ones.
     pub offline: Vec<PathBuf>,
+    /// The primary directory was restored alone, so the others can have partitions that its metadata lacks.
+    pub is_primary_outdated: bool,
     primary: PathBuf,
     extras: Vec<ExtraDir>,
     /// Limits the moves of all shards together.
@@ -35,7 +37,14 @@ impl DataDirs {
     /// Only the primary directory.
     pub fn new(primary: PathBuf) -> Self {
         let move_pace = Mutex::new(Pace::new(0, Default::default()));
-        DataDirs { ids: LogDirs::default(), offline: Vec::new(), primary, extras: Vec::new(), move_pace }
+        DataDirs {
+            ids: LogDirs::default(),
+            offline: Vec::new(),
+            is_primary_outdated: false,
+            primary,
+            extras: Vec::new(),
+            move_pace,
+        }
     }
 
     /// Adds a directory at the next position.

@@ -90,10 +90,11 @@ impl Error {
         Error::System { what: what.into(), source }
     }
 
-    /// A storage operation in the data directory at `position` failed while doing `what`.
+    /// A storage operation in the data directory at `position` failed while doing `what` at startup. The next start can do without an additional
+    /// directory that is broken or too full to open.
     pub fn storage(position: usize, what: &str, error: &storage::StorageError) -> Self {
         let reason = format!("{what}: {error}");
-        if position > 0 && error.is_disk_failure() {
+        if position > 0 && (error.is_disk_failure() || error.is_out_of_space()) {
             Error::DiskFailed { position, reason }
         } else {
             Error::Unsuitable(reason)

@@ -28,9 +28,6 @@ impl Shard {
         assert!(self.store.set(store).is_ok(), "the logs are opened once");
         self.tell_coordinators(Change::LogsOpened);
         runtime::spawn(logs::maintain(Rc::clone(self)));
-        if self.directory() > 0 {
-            runtime::spawn(logs::watch_disk(Rc::clone(self)));
-        }
         runtime::spawn(compaction::run(Rc::clone(self)));
         runtime::spawn(scrub::run(Rc::clone(self)));
         if self.id == controller::CONTROLLER_SHARD && self.broker.cluster.is_some() {

@@ -117,6 +117,10 @@ impl ControllerHost for Shard {
         self.broker.data_dirs.paths().collect()
     }
 
+    fn is_primary_outdated(&self) -> bool {
+        self.broker.data_dirs.is_primary_outdated
+    }
+
     fn disk_space(&self) -> Option<FileSystemSpace> {
         let spaces: Vec<_> =
             self.broker.data_dirs.paths().map(|path| file_system_space(path).ok()).collect::<Option<_>>()?;

@@ -61,13 +61,13 @@ async fn start(shard: &Rc<Shard>, topic: &str, partition: i32, path: &Path) -> R
         true => ErrorCode::KAFKA_STORAGE_ERROR,
         false => ErrorCode::LOG_DIR_NOT_FOUND,
     })?;
-    // kafka-reassign-partitions retries on this error until a new replica exists.
-    let absent = ErrorCode::REPLICA_NOT_AVAILABLE;
-    let id = TopicIdPartition::new(shard.image().topic(topic).ok_or(absent)?.id, PartitionId(partition));
-    let state = shard
-        .partition_state(&id)
-        .filter(|state| state.replicas.contains(&shard.broker_id()))
-        .ok_or(absent)?;
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    let id = TopicIdPartition::new(shard.image().topic(topic).ok_or(unknown)?.id, PartitionId(partition));
+    let state = shard.partition_state(&id).ok_or(unknown)?;
+    if !state.replicas.contains(&shard.broker_id()) {
+        // kafka-reassign-partitions retries on this error until a new replica exists.
+        return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
+    }
     shard.directory_of(&state).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
     shard.mesh.call(shard.owner(&id, &state), move |owner| moves::request(Rc::clone(owner), id, target)).await
 }
