@@ -177,9 +177,21 @@ impl StorageError {
         let (StorageError::Disk(error) | StorageError::Journal(JournalError::Failed(error))) = self else {
             return false;
         };
-        let limits =
-            [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN, libc::ENOSPC, libc::EDQUOT, libc::EFBIG];
-        error.source.raw_os_error().is_some_and(|code| !limits.contains(&code))
+        let limits = [
+            libc::EMFILE,
+            libc::ENFILE,
+            libc::ENOMEM,
+            libc::EAGAIN,
+            libc::ENOSPC,
+            libc::EDQUOT,
+            libc::EFBIG,
+            libc::EMLINK,
+        ];
+        let bad_requests = [libc::ENAMETOOLONG, libc::EINVAL, libc::EEXIST, libc::ENOTEMPTY];
+        error
+            .source
+            .raw_os_error()
+            .is_some_and(|code| !limits.contains(&code) && !bad_requests.contains(&code))
     }
 }
 

@@ -185,7 +185,10 @@ pub(crate) async fn remove_directory<D: Disk>(
 ) -> Result<(), StorageError> {
     let parent = directory.parent().expect("a partition's directory has a parent").to_owned();
     let name = directory.file_name().and_then(|n| n.to_str()).unwrap_or("partition");
-    let doomed = parent.join(format!("{name}.{}{DELETED_SUFFIX}", topic_id.simple()));
+    let suffix = format!(".{}{DELETED_SUFFIX}", topic_id.simple());
+    // The end of the name has the partition number, which keeps the result unique.
+    let excess = (name.len() + suffix.len()).saturating_sub(libc::NAME_MAX as usize);
+    let doomed = parent.join(format!("{}{suffix}", name.get(excess..).unwrap_or_default()));
     let moved = match disk.rename(directory, &doomed).await {
         // An earlier life of the partition is still being given back.
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {

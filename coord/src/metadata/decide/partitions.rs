@@ -18,6 +18,8 @@ use crate::types::{BrokerId, PartitionId};
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// Partitions that a cluster may have for each registered broker. Every node keeps all of them in memory.
 const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
+/// Linux's limit, which the longest topic name reaches at 100,000 partitions.
+const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// Partitions to add to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +85,10 @@ fn add_partitions(
     }
     let additional = (wanted - current) as usize;
     check_count(additional)?;
+    if format!("{}-{}", topic.name, wanted - 1).len() > FILE_NAME_BYTES_MAX {
+        let text = format!("The topic's name is too long for the directories of {wanted} partitions.");
+        return Err(CoordError::InvalidPartitions(text));
+    }
     let factor = topic.partitions[0].replicas.len();
     let placed: Vec<Box<[BrokerId]>> = match &command.assignments {
         Some(assignments) => {
