@@ -187,6 +187,35 @@ fn deleting_a_topic_ends_its_throttled_move() {
 }
 
 #[test]
+fn a_topic_with_the_longest_name_can_be_moved_and_deleted() {
+    let (home, topic) = (home(), "n".repeat(249));
+    let broker = start(home.path(), "b");
+    brokerctl(&broker, &format!("topic create {topic} --partitions 2"), "");
+    fill(&broker, &topic, 2);
+    move_all(&broker, &topic, &home.path().join("b"));
+    move_all(&broker, &topic, &home.path().join("data"));
+    assert_eq!(consumed(&broker, &topic), numbers(1..=200));
+    brokerctl(&broker, &format!("topic delete {topic}"), "");
+    drop(broker);
+    brokerctl(&start(home.path(), "b"), "cluster --check", "");
+}
+
+#[test]
+fn a_replica_that_is_reassigned_while_its_broker_is_down_is_removed_from_any_directory() {
+    let mut cluster = RunningCluster::start(3, &[&SMALL[..], &["extra_data_dirs=b"]].concat());
+    brokerctl(cluster.node(1), "topic create t --partitions 1 --replication-factor 3", "");
+    fill(cluster.node(1), "t", 1);
+    let second = second_directory(&cluster, 3);
+    move_all(cluster.node(3), "t", &second);
+    assert_eq!(cluster.terminate(3), Some(0));
+    assert!(second.join("topics/t-0").exists());
+    brokerctl(cluster.node(1), "partition move t --to 1,2", "");
+    wait_until(|| replicas(cluster.node(1), "t").0 == [[1, 2]]);
+    cluster.restart(3);
+    wait_until(|| !second.join("topics/t-0").exists());
+}
+
+#[test]
 fn restoring_only_the_primary_directory_deletes_nothing_in_the_others() {
     let home = home();
     let [data, backup, second] = ["data", "backup", "b"].map(|name| home.path().join(name));
@@ -321,7 +350,7 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
     fs::write(&second, "").unwrap();
     for partition in 0..2 {
         let line = format!("produce large --partition {partition} --compression none");
-        brokerctl(cluster.node(1), &line, &format!("{}\n", "x".repeat(900_000)));
+        brokerctl(cluster.node(1), &line, &format!("{}\n", "x".repeat(900_000)).repeat(6));
     }
     wait_until(|| cluster.log(3).contains("the next start leaves it offline"));
     cluster.kill(3);

@@ -73,7 +73,12 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
     }
     let image = host.image();
     follow_format(store, &image).await?;
-    let is_of_this_shard = |id: &TopicIdPartition| host.owner_of(id) == host.shard_id();
+    let (position, index) = host.log_dirs().locate(host.shard_id().0);
+    let is_of_this_shard = |id: &TopicIdPartition| match host.log_dirs().locate(host.owner_of(id).0) {
+        (owners, owner) if owners == position => owner == index,
+        // Its owner lives on another directory.
+        _ => index == 0,
+    };
     let is_held = |name: &str| partition_named(&image, name).is_some_and(|held| is_held(host, held));
     store.remove_moved(is_held, is_of_this_shard).await.map(drop)
 }

@@ -73,6 +73,17 @@ pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<(
         if dirs.is_lost(directory) {
             let mut next =
                 state.without_data_of(broker, rules).unwrap_or_else(|| state.under_other_rules(rules));
+            // An unclean election would prefer it for what it once had. It is known to be empty, so any other replica is better.
+            if next.last_known_eligible_leader_replicas.contains(&broker) {
+                let others =
+                    |ids: &[BrokerId]| ids.iter().copied().filter(|id| *id != broker).collect::<Box<_>>();
+                let mut preferred = others(&next.last_known_eligible_leader_replicas);
+                if preferred.is_empty() {
+                    preferred =
+                        others(&next.replicas).into_iter().filter(|id| !next.is_complete(*id)).collect();
+                }
+                next.last_known_eligible_leader_replicas = preferred;
+            }
             let directory = chooser.borrow_mut().choose(view.image, registration);
             next.set_directory(ReplicaDirectory { broker, directory, is_suspended: false });
             Some(next)

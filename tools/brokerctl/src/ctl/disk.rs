@@ -73,7 +73,9 @@ pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> R
         DiskCommand::Retry(_) if listed.state != DirectoryState::Failed => {
             return Err(refused("has not failed"));
         }
-        _ if listed.problem.is_empty() => return Err(refused("was online at the last start")),
+        _ if listed.problem.is_empty() => {
+            return Err(refused("was online at the last start, so start the broker once without it"));
+        }
         _ => {}
     }
     if let Some(state) = state {

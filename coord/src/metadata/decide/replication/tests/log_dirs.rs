@@ -99,6 +99,16 @@ fn a_replica_leads_again_when_its_disk_returns_but_not_when_that_is_replaced() {
 }
 
 #[test]
+fn an_unclean_election_prefers_an_outdated_replica_to_one_on_a_replaced_disk() {
+    let mut cluster = Cluster::alone_on_disk();
+    cluster.restart(LEADER, &[], &[]);
+    cluster.heartbeat(BROKERS[1], false);
+    let id = cluster.id();
+    cluster.run(|view| elect_replica_leader(view, id, ElectionType::Unclean)).unwrap();
+    assert_eq!(cluster.state().leader, BROKERS[1]);
+}
+
+#[test]
 fn a_full_disk_gives_up_only_its_own_leaders() {
     let mut cluster = Cluster::with_disk();
     let mut full = FullDisks::default();
