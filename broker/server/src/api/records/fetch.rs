@@ -96,7 +96,10 @@ pub async fn handle(call: Call) -> Answer {
         true => read_or_wait(&call, &plan, &limits, wait).await,
         false => read_message_sets(&call, &mut plan, &limits, wait).boxed_local().await,
     };
-    apply_total_limit(&mut results, limits.max_bytes);
+    apply_limits(&mut results, limits.max_bytes, |place| match call.version >= FIRST_VERSION_WITH_BATCHES {
+        true => plan.partitions[place].max_bytes.max(0) as usize,
+        false => usize::MAX,
+    });
     count(shard, &plan, &results);
     let bytes: usize = results.iter().map(|result| result.bytes).sum();
     call.charge(QuotaKey::ConsumerByteRate, bytes as f64);
@@ -308,13 +311,13 @@ async fn wait_for_bytes(
     matches!(runtime::timeout(left, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
 }
 
-/// The shards divide the limit by estimates, and each may exceed its part by a batch.
-fn apply_total_limit(results: &mut [ReadResult], max_bytes: usize) {
+/// The shards divide the limit by estimates, and each may exceed its limits by a batch. Only the response's first batch may (KIP-74).
+fn apply_limits(results: &mut [ReadResult], max_bytes: usize, partition_max_bytes: impl Fn(usize) -> usize) {
     let mut left = max_bytes;
     let mut is_first = true;
-    for result in results.iter_mut().filter(|result| result.bytes > 0) {
+    for (place, result) in results.iter_mut().enumerate().filter(|(_, result)| result.bytes > 0) {
         if !is_first {
-            result.trim(left);
+            result.trim(left.min(partition_max_bytes(place)));
         }
         is_first = false;
         left = left.saturating_sub(result.bytes);
@@ -456,14 +459,18 @@ mod tests {
     }
 
     #[test]
-    fn the_total_limit_cuts_later_partitions_but_never_the_first_with_data() {
+    fn the_limits_cut_later_partitions_but_never_the_first_with_data() {
         let mut results = vec![result(&[]), result(&[100]), result(&[30, 30, 30]), result(&[10])];
-        apply_total_limit(&mut results, 50);
+        apply_limits(&mut results, 50, |_| usize::MAX);
         let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();
         assert_eq!(bytes, vec![0, 100, 0, 0], "the first batch is whole and uses the limit up");
         let mut results = vec![result(&[10]), result(&[30, 30, 30]), result(&[10])];
-        apply_total_limit(&mut results, 75);
+        apply_limits(&mut results, 75, |_| usize::MAX);
         let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();
         assert_eq!(bytes, vec![10, 60, 0], "whole slices only");
+        let mut results = vec![result(&[30]), result(&[30]), result(&[10])];
+        apply_limits(&mut results, 75, |_| 20);
+        let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();
+        assert_eq!(bytes, vec![30, 0, 10], "the same holds for the partitions' limits");
     }
 }
