@@ -218,7 +218,7 @@ settings! {
     /// Time to wait before checking again when no log needs compaction. (Kafka: `log.cleaner.backoff.ms`)
     log_cleaner_backoff_ms as "log.cleaner.backoff.ms": u64 = 15_000;
     /// Memory for deduplicating keys during compaction, at 24 bytes per key. It is in addition to `memory`,
-    /// divided evenly among the cores, and allocated only during compaction. Logs with more keys need more
+    /// divided among the concurrent passes, and allocated only during compaction. Logs with more keys need more
     /// passes. (Kafka: `log.cleaner.dedupe.buffer.size`)
     log_cleaner_dedupe_buffer_size as "log.cleaner.dedupe.buffer.size": ByteSize = ByteSize(128 << 20);
     /// Size in bytes of each compaction read and write, per core. (Kafka: `log.cleaner.io.buffer.size`)

@@ -69,7 +69,7 @@ impl Plan {
         if shard_memory_bytes < needed {
             return Err(Error::Unsuitable(format!(
                 "memory = {total} bytes leaves {shard_memory_bytes} for each of {count} shards, but each needs {needed} (socket_request_max_bytes \
-                 plus {SHARD_CACHE_BYTES_MIN} for the cache); increase memory, use fewer cores, or lower socket_request_max_bytes",
+                 plus {SHARD_CACHE_BYTES_MIN} for the cache); increase memory, use fewer cores or shards, or lower socket_request_max_bytes",
             )));
         }
         TopicDefaults::from_properties(&config.topic_defaults).map_err(Error::Unsuitable)?;

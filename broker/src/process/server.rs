@@ -26,7 +26,7 @@ use broker_engine::links::asking::AskedNodes;
 use broker_engine::logs::{self, moves};
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
-use broker_engine::node::{BrokerInfo, Error};
+use broker_engine::node::{BrokerInfo, Budgets, Error};
 use broker_engine::repair;
 use broker_engine::transactions::config::transaction_config_within;
 use broker_engine::transactions::{Transactions, peers};
@@ -101,6 +101,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let broker = Arc::new(BrokerInfo {
         clock: Arc::new(clock),
         data_dirs,
+        budgets: Budgets::new(&config, count),
         listeners,
         token_key,
         first_users,
@@ -448,9 +449,7 @@ impl ShardTask {
             moves: Default::default(),
             append_queue: AppendQueue::default(),
             fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shards())),
-            replication: Replication::new(
-                info.config.replica_catch_up_bytes_per_second.0 / info.shards() as u64,
-            ),
+            replication: Replication::new(info.budgets.catch_up.clone()),
             groups: Groups::new(groups::config::group_config(&info.config))
                 .with_shard_memory(info.shard_memory_bytes),
             transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
@@ -650,7 +649,7 @@ fn summary(info: &BrokerInfo) -> String {
 
 fn describe_cores(info: &BrokerInfo) -> String {
     if !info.cores_are_fixed {
-        return format!("{} (one shard per core, not pinned)", info.shards());
+        return format!("not pinned ({} shards)", info.shards());
     }
     let repeated = info.cores.iter().skip(1).position(|core| *core == info.cores[0]);
     match repeated {

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use broker_config::Config;
@@ -32,14 +33,19 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     if !shard.config().log_cleaner_enable {
         return;
     }
-    let host = Host { shard: shard.clone(), pace: RefCell::default(), producing: RefCell::default() };
+    let host = Host { shard: shard.clone(), producing: RefCell::default() };
     while pause(&shard).await {
-        // Which tombstones are old, and how long new ones are kept, is not decided by a clock in doubt.
-        while !shard.is_closing()
-            && let Some(now_ms) = shard.info().clock.settled_ms()
-        {
+        loop {
+            let budgets = &shard.info().budgets;
+            let _permit = {
+                // Another shard releases it: the guard must not let this one sleep over that.
+                let _in_flight = shard.pulse().begin();
+                budgets.compaction_permits.acquire().await
+            };
+            // Which tombstones are old, and how long new ones are kept, is not decided by a clock in doubt.
+            let Some(now_ms) = shard.info().clock.settled_ms().filter(|_| !shard.is_closing()) else { break };
             let began = Instant::now();
-            let config = cleaner_config(&shard.live().config, shard.count());
+            let config = cleaner_config(&shard.live().config, budgets.compaction_passes);
             match shard.store().clean_next(&host, &config, now_ms).await {
                 Ok(Some(report)) => tell(&shard, &report, began.elapsed()),
                 Ok(None) => break,
@@ -52,12 +58,12 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     }
 }
 
-/// A shard's part of what the settings say; a pass keeps to what they said when it began.
-fn cleaner_config(settings: &Config, shards: usize) -> CleanerConfig {
+/// The part of one of the concurrent `passes` in what the settings say; it keeps to what they said when it began.
+fn cleaner_config(settings: &Config, passes: usize) -> CleanerConfig {
     let dedupe_buffer_bytes =
         usize::try_from(settings.log_cleaner_dedupe_buffer_size.0).unwrap_or(usize::MAX);
     CleanerConfig {
-        dedupe_buffer_bytes: dedupe_buffer_bytes / shards,
+        dedupe_buffer_bytes: dedupe_buffer_bytes / passes,
         io_buffer_bytes: settings.log_cleaner_io_buffer_size as usize,
     }
 }
@@ -109,7 +115,6 @@ pub fn is_fully_replicated(image: &MetadataImage, id: TopicIdPartition) -> bool 
 
 struct Host<H: LogsHost> {
     shard: Rc<H>,
-    pace: RefCell<Pace>,
     producing: RefCell<Producing>,
 }
 
@@ -128,8 +133,9 @@ impl<H: LogsHost> CleanerHost for Host<H> {
         let now = Instant::now();
         let set = self.shard.live().config.log_cleaner_io_max_bytes_per_second;
         let has_producers = self.producing.borrow_mut().is_now(now, self.shard.store().appended_batches());
-        let bytes_per_second = rate_of_broker(set, has_producers) / self.shard.count() as f64;
-        let delay = self.pace.borrow_mut().delay(now, bytes, bytes_per_second);
+        let pace = &self.shard.info().budgets.compaction_io;
+        let rate = rate_of_broker(set, has_producers);
+        let delay = pace.lock().unwrap_or_else(PoisonError::into_inner).delay(now, bytes, rate);
         if !delay.is_zero() {
             runtime::sleep(delay).await;
         }
@@ -166,44 +172,10 @@ impl Producing {
     }
 }
 
-/// Spreads bytes evenly over time.
-#[derive(Debug, Default)]
-struct Pace {
-    /// When what has been let through so far is paid off.
-    paid_at: Option<Instant>,
-}
-
-impl Pace {
-    /// How long to wait before `bytes` more may go.
-    fn delay(&mut self, now: Instant, bytes: usize, bytes_per_second: f64) -> Duration {
-        let start = self.paid_at.unwrap_or(now).max(now);
-        // A piece is at most some MB and the rate at least 1 byte/s: far from what a Duration can hold.
-        self.paid_at = Some(start + Duration::from_secs_f64(bytes as f64 / bytes_per_second));
-        start - now
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use broker_config::ByteSize;
-
-    #[test]
-    fn bytes_are_spread_over_time_and_a_pause_earns_nothing() {
-        let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut pace = Pace::default();
-        let mut delay = |ms, bytes| pace.delay(at(ms), bytes, 1000.0);
-        assert_eq!(delay(0, 500), Duration::ZERO, "the first piece goes at once");
-        assert_eq!(delay(0, 500), Duration::from_millis(500));
-        assert_eq!(delay(500, 100), Duration::from_millis(500));
-        assert_eq!(delay(60_000, 500), Duration::ZERO);
-        assert_eq!(delay(60_000, 1), Duration::from_millis(500), "not what was saved up in a minute");
-        assert_eq!(pace.delay(at(60_501), 1000, 100.0), Duration::ZERO);
-        assert_eq!(pace.delay(at(60_501), 1, f64::MAX), Duration::from_secs(10), "what went has to be paid");
-        let mut unlimited = Pace::default();
-        assert!((0..1000).all(|_| unlimited.delay(at(0), 1 << 20, f64::MAX).is_zero()));
-    }
 
     #[test]
     fn without_a_rate_of_its_own_compaction_is_considerate_while_batches_come_in() {
@@ -220,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_that_of_the_broker_shared_out_among_its_cores() {
+    fn memory_is_that_of_the_broker_shared_out_among_concurrent_passes() {
         let settings = Config { log_cleaner_dedupe_buffer_size: ByteSize(64 << 20), ..Config::default() };
         let config = cleaner_config(&settings, 4);
         assert_eq!((config.dedupe_buffer_bytes, config.io_buffer_bytes), (16 << 20, 524_288));

@@ -10,7 +10,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use coord::config::broker::LOG_DIR_MOVE_RATE;
@@ -195,7 +194,7 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
 /// Charges copied bytes to the broker's rate, and returns how long to wait before the next ones.
 fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
     let rate = throttle::rate(&shard.image(), LOG_DIR_MOVE_RATE, shard.broker_id());
-    let mut pace = shard.info().data_dirs.move_pace.lock().unwrap_or_else(PoisonError::into_inner);
+    let pace = &shard.info().budgets.moves;
     pace.set_rate(rate.map_or(0, |rate| rate.max(1)));
     pace.took(bytes as usize);
     pace.wait_ms(shard.now_ms())

@@ -1,13 +1,10 @@
 //! The data directories that this process has found at startup.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use broker_config::directories::normalize;
 use coord::metadata::LogDirs;
 use uuid::Uuid;
-
-use crate::replication::pace::Pace;
 
 /// An online directory other than the primary one.
 #[derive(Debug, Clone)]
@@ -29,21 +26,17 @@ pub struct DataDirs {
     pub is_primary_outdated: bool,
     primary: PathBuf,
     extras: Vec<ExtraDir>,
-    /// Limits the moves of all shards together.
-    pub(crate) move_pace: Mutex<Pace>,
 }
 
 impl DataDirs {
     /// Only the primary directory.
     pub fn new(primary: PathBuf) -> Self {
-        let move_pace = Mutex::new(Pace::new(0, Default::default()));
         DataDirs {
             ids: LogDirs::default(),
             offline: Vec::new(),
             is_primary_outdated: false,
             primary,
             extras: Vec::new(),
-            move_pace,
         }
     }
 

@@ -12,7 +12,7 @@ use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
 
-use super::DataDirs;
+use super::{Budgets, DataDirs};
 use crate::metrics::history::History;
 
 /// With less the cache of a shard cannot hold what is on its way to the disk.
@@ -30,6 +30,8 @@ pub struct BrokerInfo {
     pub config: Config,
     /// Where the data is.
     pub data_dirs: DataDirs,
+    /// Limits that the shards share.
+    pub budgets: Budgets,
     /// The cores that the shards run on, by shard.
     pub cores: Vec<usize>,
     /// Whether each shard stays on its core.

@@ -4,10 +4,12 @@
 //! - `data_dirs`: its online and offline data directories;
 //! - `error`: why the broker fails to start, or stops.
 
+mod budgets;
 mod data_dirs;
 mod error;
 mod info;
 
+pub use budgets::Budgets;
 pub use data_dirs::{DataDirs, ExtraDir};
 pub use error::Error;
 pub use info::{BrokerInfo, SHARD_CACHE_BYTES_MIN};

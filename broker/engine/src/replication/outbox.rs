@@ -97,7 +97,7 @@ pub struct Outbox {
     follower: BrokerId,
     sizes: FrameSizes,
     /// What goes to it of partitions in which it is throttled, and not in sync.
-    throttle: RefCell<Pace>,
+    throttle: Pace,
     /// When the rates for throttled replicas were looked up.
     rates_of_ms: Cell<Option<MonotonicMs>>,
     ready: RefCell<Queue>,
@@ -152,7 +152,7 @@ impl Outbox {
         Outbox {
             follower,
             sizes,
-            throttle: RefCell::new(Pace::new(0, MonotonicMs::default())),
+            throttle: Pace::default(),
             rates_of_ms: Cell::new(None),
             ready: RefCell::default(),
             unreadable: RefCell::default(),
@@ -353,16 +353,14 @@ impl Outbox {
         }
         self.rates_of_ms.set(Some(now_ms));
         let rates = host.throttled_rates(self.follower);
-        host.replicas().throttle.borrow_mut().set_rate(rates.leader);
-        self.throttle.borrow_mut().set_rate(rates.follower);
+        host.replicas().throttle.set_rate(rates.leader);
+        self.throttle.set_rate(rates.follower);
     }
 
     /// Whether what the follower gets of a partition is held to the rates for throttled replicas: not once it is in sync.
     fn throttled<H: Host>(&self, host: &Rc<H>, hosted: &Hosted<H::Disk>) -> Ends<bool> {
-        let limited = Ends {
-            leader: host.replicas().throttle.borrow().is_limited(),
-            follower: self.throttle.borrow().is_limited(),
-        };
+        let limited =
+            Ends { leader: host.replicas().throttle.is_limited(), follower: self.throttle.is_limited() };
         if limited == Ends::default() {
             return limited;
         }
@@ -401,7 +399,7 @@ impl Outbox {
             if !next.has_batches && !lone_too {
                 return Next::LoneWatermark;
             }
-            match paces.clone().map(|pace| pace.borrow_mut().wait_ms(host.now_ms())).max() {
+            match paces.clone().map(|pace| pace.wait_ms(host.now_ms())).max() {
                 None | Some(0) => {}
                 Some(ms) => return Next::Paced(ms),
             }
@@ -420,7 +418,7 @@ impl Outbox {
         }
         // The first partition of a frame gets on in any case. One that asks where the logs agree sends little: most of the time they do not, there.
         let max_bytes = if next.is_probe { room.wanted.min(64 << 10) } else { room.wanted };
-        let max_bytes = throttles.map(|pace| pace.borrow().read_bytes_max()).fold(max_bytes, usize::min);
+        let max_bytes = throttles.map(Pace::read_bytes_max).fold(max_bytes, usize::min);
         let at_least_one = room.is_first || next.is_probe;
         let read = match hosted.log.read_for_replica(from, readable_end, max_bytes, at_least_one).await {
             Ok(read) => read,
@@ -440,7 +438,7 @@ impl Outbox {
             hosted.replica.borrow_mut().not_sent(self.follower);
             return Next::TooLarge(read.bytes);
         }
-        paces.for_each(|pace| pace.borrow_mut().took(read.bytes));
+        paces.for_each(|pace| pace.took(read.bytes));
         let mut replica = hosted.replica.borrow_mut();
         let leads_still =
             matches!(replica.role(), Role::Leader { .. }) && replica.leader_epoch() == append.leader_epoch;

@@ -45,17 +45,17 @@ pub struct Replicas<D: Disk> {
     early: RefCell<AHashMap<TopicIdPartition, Heard>>,
     /// Brokers that this one does not reach while it hears no active controller either.
     pub(super) unreachable: RefCell<BTreeSet<BrokerId>>,
-    pub(super) pace: RefCell<Pace>,
+    pub(super) pace: Pace,
     /// What goes to replicas that are not in sync, of partitions whose leader is throttled.
-    pub(super) throttle: RefCell<Pace>,
+    pub(super) throttle: Pace,
     /// What operators watch.
     pub counters: ReplicationCounters,
     pub(super) sizes: FrameSizes,
 }
 
 impl<D: Disk> Replicas<D> {
-    /// No replicas yet. `catch_up_bytes_per_second` bounds what followers are sent out of segments; 0 does not.
-    pub fn new(catch_up_bytes_per_second: u64, sizes: FrameSizes) -> Self {
+    /// No replicas yet. `catch_up` bounds what followers are sent out of segments.
+    pub fn new(catch_up: Pace, sizes: FrameSizes) -> Self {
         Replicas {
             config: Cell::new(None),
             table: RefCell::default(),
@@ -66,8 +66,8 @@ impl<D: Disk> Replicas<D> {
             dropped_from: RefCell::default(),
             early: RefCell::default(),
             unreachable: RefCell::default(),
-            pace: RefCell::new(Pace::new(catch_up_bytes_per_second, MonotonicMs::default())),
-            throttle: RefCell::new(Pace::new(0, MonotonicMs::default())),
+            pace: catch_up,
+            throttle: Pace::default(),
             counters: ReplicationCounters::default(),
             sizes,
         }

@@ -307,7 +307,7 @@ impl Cluster {
         }
         let host = Rc::new(TestHost {
             store,
-            replicas: Replicas::new(self.catch_up_bytes_per_second, self.sizes),
+            replicas: Replicas::new(super::Pace::new(self.catch_up_bytes_per_second), self.sizes),
             now_ms: self.now_ms.clone(),
             spawner: pool.spawner(),
             sleepers: RefCell::default(),

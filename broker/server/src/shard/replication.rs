@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use broker_engine::replication::links::InboundLinks;
-use broker_engine::replication::{FrameSizes, Replicas};
+use broker_engine::replication::{FrameSizes, Pace, Replicas};
 use broker_transport::cluster::Link;
 use storage::disk::DirectDisk;
 
@@ -20,10 +20,10 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Without replicas. `catch_up_bytes_per_second` bounds what followers are sent out of segments; 0 does not.
-    pub fn new(catch_up_bytes_per_second: u64) -> Self {
+    /// Without replicas. `catch_up` bounds what followers are sent out of segments.
+    pub fn new(catch_up: Pace) -> Self {
         Replication {
-            replicas: Replicas::new(catch_up_bytes_per_second, FrameSizes::default()),
+            replicas: Replicas::new(catch_up, FrameSizes::default()),
             inbound: RefCell::default(),
             lost_leaders: LostLeaders::default(),
         }

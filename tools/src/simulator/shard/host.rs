@@ -16,8 +16,8 @@ use broker_engine::replication::links::{self, InboundLinks};
 use broker_engine::replication::throttle::Ends;
 use broker_engine::replication::witness::Seen;
 use broker_engine::replication::{
-    FrameSizes, Host, Hosted, LinkedHost, PartitionAppends, PartitionReply, ReplicaLink, Replicas, Route,
-    storing,
+    FrameSizes, Host, Hosted, LinkedHost, Pace, PartitionAppends, PartitionReply, ReplicaLink, Replicas,
+    Route, storing,
 };
 use broker_engine::transactions::Transactions;
 use broker_engine::znodes::Znodes;
@@ -135,7 +135,7 @@ impl Shard {
             cluster_id: Cell::default(),
             greetings: RefCell::default(),
             store: OnceCell::new(),
-            replicas: Replicas::new(catch_up_bytes_per_second, sizes),
+            replicas: Replicas::new(Pace::new(catch_up_bytes_per_second), sizes),
             timers,
             spawner,
             now: Cell::default(),

@@ -1,0 +1,88 @@
+//! Limits that all shards draw on together, so that one busy shard can use what the others leave.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use broker_config::Config;
+use tokio::sync::Semaphore;
+
+use crate::replication::Pace;
+
+/// Compaction passes that may run at once with few `log_cleaner_threads`: a pass also waits for the disk.
+const COMPACTION_PASSES_MIN: usize = 4;
+
+/// The budgets of one broker.
+#[derive(Debug)]
+pub struct Budgets {
+    /// Disk reads for lagging replicas.
+    pub catch_up: Pace,
+    /// Copies between data directories.
+    pub(crate) moves: Pace,
+    /// Reads and writes of compaction.
+    pub(crate) compaction_io: Mutex<EvenPace>,
+    /// How many shards may compact at once. Each gets an equal part of the dedupe buffer.
+    pub(crate) compaction_passes: usize,
+    /// One permit per pass.
+    pub(crate) compaction_permits: Semaphore,
+}
+
+impl Budgets {
+    /// For a broker with so many shards.
+    pub fn new(config: &Config, shards: usize) -> Self {
+        let compaction_passes = shards.min(COMPACTION_PASSES_MIN.max(config.log_cleaner_threads as usize));
+        Budgets {
+            catch_up: Pace::new(config.replica_catch_up_bytes_per_second.0),
+            moves: Pace::default(),
+            compaction_io: Mutex::default(),
+            compaction_passes,
+            compaction_permits: Semaphore::new(compaction_passes),
+        }
+    }
+}
+
+/// Spreads bytes evenly over time.
+#[derive(Debug, Default)]
+pub(crate) struct EvenPace {
+    /// When what has been let through so far is paid off.
+    paid_at: Option<Instant>,
+}
+
+impl EvenPace {
+    /// How long to wait before `bytes` more may go.
+    pub(crate) fn delay(&mut self, now: Instant, bytes: usize, bytes_per_second: f64) -> Duration {
+        let start = self.paid_at.unwrap_or(now).max(now);
+        // A piece is at most some MB and the rate at least 1 byte/s: far from what a Duration can hold.
+        self.paid_at = Some(start + Duration::from_secs_f64(bytes as f64 / bytes_per_second));
+        start - now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_are_spread_over_time_and_a_pause_earns_nothing() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut pace = EvenPace::default();
+        let mut delay = |ms, bytes| pace.delay(at(ms), bytes, 1000.0);
+        assert_eq!(delay(0, 500), Duration::ZERO, "the first piece goes at once");
+        assert_eq!(delay(0, 500), Duration::from_millis(500));
+        assert_eq!(delay(500, 100), Duration::from_millis(500));
+        assert_eq!(delay(60_000, 500), Duration::ZERO);
+        assert_eq!(delay(60_000, 1), Duration::from_millis(500), "not what was saved up in a minute");
+        assert_eq!(pace.delay(at(60_501), 1000, 100.0), Duration::ZERO);
+        assert_eq!(pace.delay(at(60_501), 1, f64::MAX), Duration::from_secs(10), "what went has to be paid");
+        let mut unlimited = EvenPace::default();
+        assert!((0..1000).all(|_| unlimited.delay(at(0), 1 << 20, f64::MAX).is_zero()));
+    }
+
+    #[test]
+    fn many_shards_take_turns_to_compact() {
+        let passes = |shards, log_cleaner_threads| {
+            Budgets::new(&Config { log_cleaner_threads, ..Config::default() }, shards).compaction_passes
+        };
+        assert_eq!([passes(2, 1), passes(64, 1), passes(64, 8), passes(2, 8)], [2, 4, 8, 2]);
+    }
+}
