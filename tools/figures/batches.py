@@ -10,8 +10,11 @@ from machine import Broker, Machine, Served
 
 LOAD = ["--size", "1KiB", "--linger-ms", "5", "--partitions", "24", "--idempotent", "--consumers", "1"]
 DEFAULT_BATCHES = [*LOAD, "--batch-bytes", "16KiB"]
-WARMUP = ["--duration", "5s", "--warmup", "0s"]
+WARMUP_SECONDS = 5
+WARMUP = ["--duration", f"{WARMUP_SECONDS}s", "--warmup", "0s"]
 MEASURED = ["--duration", "8s", "--warmup", "0s"]
+# Linux starts the writeback of a page after 30 s at the latest.
+SUSTAINED = ["--duration", "35s", "--warmup", "0s"]
 # The JVM is warm when its CPU time per byte changes by less than this between two runs.
 STABLE = 0.1
 WARMUP_RUNS_MAX = 24
@@ -25,8 +28,10 @@ def report(figures: Any, name: str, result: dict[str, Any]) -> None:
 def warm_up(nodes: Sequence[Served]) -> None:
     previous = 0.0
     others = [part for node in nodes[1:] for part in ("--broker-pid", str(node.process.pid))]
+    # The nodes share a core, so each needs as much longer to compile its code.
+    duration = ["--duration", f"{WARMUP_SECONDS * len(nodes)}s", "--warmup", "0s"]
     for _ in range(WARMUP_RUNS_MAX):
-        cost = nodes[0].bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP, *others)["cpu"]["broker"]["seconds_per_gb"]
+        cost = nodes[0].bench("produce", "--rate", "max", *DEFAULT_BATCHES, *duration, *others)["cpu"]["broker"]["seconds_per_gb"]
         if abs(cost - previous) < STABLE * cost:
             return
         previous = cost
@@ -36,7 +41,7 @@ def warm_up(nodes: Sequence[Served]) -> None:
 def full_load(broker: Broker, figures: Any, name: str, load: list[str]) -> float:
     """Returns the throughput in bytes per second."""
     before = broker.metrics()
-    result = broker.bench("produce", "--rate", "max", *load, *MEASURED)
+    result = broker.bench("produce", "--rate", "max", *load)
     report(figures, name, result)
     figures.amplification(name, before, broker.metrics())
     return float(result["payload_bytes_per_second"])
@@ -48,19 +53,20 @@ def batches(machine: Machine, figures: Any, options: argparse.Namespace) -> None
     if options.kafka_jars:
         with Kafka(machine, options.kafka_jars) as kafka:
             warm_up([kafka])
-            # Linux starts the writeback of a page after 30 s at the latest.
-            sustained = kafka.bench("produce", "--rate", "max", *DEFAULT_BATCHES, "--duration", "35s", "--warmup", "0s")
+            sustained = kafka.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *SUSTAINED)
             report(figures, "16 KiB batches: Apache Kafka", sustained)
     with ExitStack() as stack:
         # The brokers alternate, because the disk's speed drifts within a minute.
         brokers = {mode: stack.enter_context(machine.broker("--memory", "1G", "--set", f"journal_bypass={mode}")) for mode in ("off", "always", "auto")}
         for broker in brokers.values():
             broker.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP)
-        large = full_load(brokers["off"], figures, "900 KiB batches", [*LOAD, "--batch-bytes", "900KiB"])
+        large = full_load(brokers["off"], figures, "900 KiB batches", [*LOAD, "--batch-bytes", "900KiB", *MEASURED])
         for producers in (1, 4):
             for mode, broker in brokers.items():
                 name = f"16 KiB batches, producers: {producers}, journal_bypass={mode}"
-                rate = full_load(broker, figures, name, [*DEFAULT_BATCHES, "--producers", str(producers)])
+                # The default runs as long as Kafka. That includes its measurements of the journal.
+                duration = SUSTAINED if (mode, producers) == ("auto", 1) else MEASURED
+                rate = full_load(broker, figures, name, [*DEFAULT_BATCHES, "--producers", str(producers), *duration])
                 figures.add(f"{name}, relative to 900 KiB batches", rate / large, "")
         if sustained:
             paced = brokers["auto"].bench("produce", "--rate", str(round(sustained["records_per_second"])), *DEFAULT_BATCHES, *MEASURED)

@@ -19,7 +19,7 @@ from machine import Machine, Served
 RECORD_BYTES = 1024
 PARTITIONS = 24
 # By number of nodes: the records of the unthrottled run, which outlasts Linux's writeback delay of 30 s, and a rate that leaves Kafka idle CPU time.
-LOADS = {1: (3_500_000, 20_000), 3: (1_500_000, 10_000)}
+LOADS = {1: (3_500_000, 20_000), 3: (1_500_000, 5_000)}
 PACED_WARMUP_SECONDS, PACED_SECONDS = 8, 10
 PRODUCER_SUMMARY = re.compile(r"([\d.]+) records/sec .* (\d+) ms 50th, \d+ ms 95th, (\d+) ms 99th")
 

@@ -1,9 +1,10 @@
 """Costs that grow with the number of shards. The shards share the broker's cores, so compare counts and CPU time."""
 
 import argparse
+import statistics
 from typing import Any
 
-from machine import Broker, Machine
+from machine import Broker, Machine, finished, start
 
 TOPIC_PARTITIONS = 10_000
 
@@ -28,11 +29,13 @@ def lagging_consumer(machine: Machine, figures: Any, shards: int) -> None:
         figures.throughput(f"lagging consumer, shards: {shards}", read)
 
 
-def cpu_per_record(machine: Machine, shards: int) -> float:
-    """Each shard gets the same number of requests, batches and records: one producer's. Nanoseconds."""
+def cpu_per_record(machine: Machine, shards: int, partitions: int) -> float:
+    """One producer per shard, each with a topic of its own. A request has a batch for each partition. Nanoseconds."""
     with broker_with(machine, shards) as broker:
-        load = ["--rate", f"{10 * shards}k", "--size", "100", "--linger-ms", "5", "--partitions", "32", "--producers", str(shards)]
-        return float(broker.bench("produce", *load, "--duration", "4s", "--warmup", "1s")["cpu"]["broker"]["ns_per_record"])
+        load = ["--rate", "10k", "--size", "100", "--linger-ms", "5", "--partitions", str(partitions), "--duration", "8s", "--warmup", "3s"]
+        producers = [start(broker.command("produce", "--topic", f"t{index}", *load)) for index in range(shards)]
+        # Each producer reports the CPU time of the whole broker.
+        return statistics.mean(float(finished(producer)["cpu"]["broker"]["ns_per_record"]) for producer in producers) / shards
 
 
 def many_partitions(machine: Machine, figures: Any) -> None:
@@ -52,8 +55,10 @@ def shards(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Disk reads of a lagging consumer, CPU time per record, and the cost of 100,000 partitions, with 1 to 8 shards."""
     for count in (1, 2, 8):
         lagging_consumer(machine, figures, count)
-    costs = {count: cpu_per_record(machine, count) for count in (1, 8)}
-    for count, cost in costs.items():
-        figures.add(f"CPU time per record, shards: {count}", cost / 1e3, "µs")
-    figures.add("CPU time per record on 8 shards relative to 1", costs[8] / costs[1], "")
+    for partitions in (1, 32):
+        name = f"CPU time per record, partitions per request: {partitions}"
+        costs = {count: cpu_per_record(machine, count, partitions) for count in (1, 8)}
+        for count, cost in costs.items():
+            figures.add(f"{name}, shards: {count}", cost / 1e3, "µs")
+        figures.add(f"{name}, 8 shards relative to 1", costs[8] / costs[1], "")
     many_partitions(machine, figures)
