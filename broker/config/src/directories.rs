@@ -101,6 +101,11 @@ impl DirectoryMarker {
         read(&directory.join(MARKER_FILE))
     }
 
+    /// Whether the directory has a valid one.
+    pub fn is_in(directory: &Path) -> bool {
+        Self::read(directory).is_ok_and(|marker| marker.is_some())
+    }
+
     /// Replaces the file, atomically and durably.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         write(directory, MARKER_FILE, self)

@@ -47,16 +47,15 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     let primary = &config.data_dir;
     let extras: Vec<PathBuf> = config.extra_data_dirs.0.iter().map(|path| normalize(path)).collect();
     let mut dirs = DataDirs::new(primary.clone());
-    if DirectoryMarker::read(primary).is_ok_and(|marker| marker.is_some()) {
+    if DirectoryMarker::is_in(primary) {
         return Err(unsuitable(
             primary,
             "is one of a node's extra_data_dirs; data_dir, or the first entry of log.dirs, must be the directory with metadata.log",
         ));
     }
     // Before anything is written to what may be an empty mount point.
-    let is_marked = |path: &&PathBuf| DirectoryMarker::read(path).is_ok_and(|marker| marker.is_some());
     if read_list(primary)?.is_none()
-        && let Some(marked) = extras.iter().find(is_marked)
+        && let Some(marked) = extras.iter().find(|path| DirectoryMarker::is_in(path))
     {
         let problem = format!(
             "does not list {}, which has data; mount the right disk, or empty all data directories to start as a new node",

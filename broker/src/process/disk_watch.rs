@@ -60,7 +60,7 @@ pub(super) fn hanging(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<
     for path in paths.iter().cloned() {
         let done = done.clone();
         spawn(move || {
-            if DirectoryMarker::read(&path).is_ok_and(|marker| marker.is_some()) {
+            if DirectoryMarker::is_in(&path) {
                 // Opening the directory reports errors.
                 let _ = check_of(&path)();
             }

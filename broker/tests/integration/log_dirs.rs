@@ -89,6 +89,14 @@ fn move_all(broker: &RunningBroker, topic: &str, path: &Path) {
     wait_until(|| placement(broker, topic) == BTreeMap::from([(name.clone(), partitions.clone())]));
 }
 
+/// Puts a partition of topic `t` in `source`, and sets a rate at which its move does not finish.
+fn prepare_throttled_move(broker: &RunningBroker, source: &Path) {
+    brokerctl(broker, "topic create t --partitions 1", "");
+    brokerctl(broker, "produce t", &numbers(1..=50_000));
+    move_all(broker, "t", source);
+    brokerctl(broker, &format!("config set broker 1 {RATE}=1"), "");
+}
+
 fn consumed(broker: &RunningBroker, topic: &str) -> String {
     let text = brokerctl(broker, &format!("consume {topic}"), "");
     let mut values: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
@@ -177,10 +185,7 @@ fn deleting_a_topic_ends_its_throttled_move() {
     let home = home();
     let [data, second] = ["data", "b"].map(|name| home.path().join(name));
     let broker = start(home.path(), "b");
-    brokerctl(&broker, "topic create t --partitions 1", "");
-    brokerctl(&broker, "produce t", &numbers(1..=50_000));
-    move_all(&broker, "t", &data);
-    brokerctl(&broker, &format!("config set broker 1 {RATE}=1"), "");
+    prepare_throttled_move(&broker, &data);
     assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::NONE]);
     brokerctl(&broker, "topic delete t", "");
     wait_until(|| fs::read_dir(second.join("moves")).unwrap().count() == 0);
@@ -257,10 +262,7 @@ fn a_throttled_move_can_be_cancelled_and_continues_after_a_crash() {
     let home = home();
     let [data, second] = ["data", "b"].map(|name| home.path().join(name));
     let broker = start(home.path(), "b");
-    brokerctl(&broker, "topic create t --partitions 1", "");
-    brokerctl(&broker, "produce t", &numbers(1..=50_000));
-    move_all(&broker, "t", &data);
-    brokerctl(&broker, &format!("config set broker 1 {RATE}=1"), "");
+    prepare_throttled_move(&broker, &data);
     assert_eq!(
         alter(&broker, "t", &[0, 1], &second),
         [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]

@@ -21,9 +21,6 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     /// The replicas that it is moving to other directories.
     fn moves(&self) -> &Moves;
 
-    /// Stops the broker because the disk of this shard has failed.
-    fn fail_disk(&self, reason: String);
-
     /// The memory that its group and transaction coordinators use, in bytes.
     fn coordinator_bytes(&self) -> usize;
 

@@ -21,9 +21,6 @@ use futures::future::LocalBoxFuture;
 use storage::TopicIdPartition;
 
 use crate::shard::Shard;
-use crate::shard::event::Event;
-
-const LOGGER: &str = "broker::shard::state";
 
 impl AppendHost for Shard {
     fn append_queue(&self) -> &AppendQueue<Self> {
@@ -95,14 +92,6 @@ impl LogsHost for Shard {
 
     fn moves(&self) -> &Moves {
         &self.moves
-    }
-
-    fn fail_disk(&self, reason: String) {
-        if self.directory() == 0 {
-            return self.fail(reason);
-        }
-        broker_log::error!(shard = self.id.0, %reason, "disk failure; stopping the broker");
-        let _ = self.events.send(Event::DiskFailed(self.directory(), reason));
     }
 
     fn coordinator_bytes(&self) -> usize {

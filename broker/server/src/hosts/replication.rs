@@ -107,9 +107,10 @@ impl Host for Shard {
     }
 
     fn fail_store(&self, what: &str, error: &storage::StorageError) {
-        match error.is_disk_failure() {
-            true => broker_engine::logs::LogsHost::fail_disk(self, format!("{what}: {error}")),
-            false => Shard::fail(self, format!("{what}: {error}")),
+        let reason = format!("{what}: {error}");
+        match self.directory() {
+            position @ 1.. if error.is_disk_failure() => self.fail_disk(position, reason),
+            _ => Shard::fail(self, reason),
         }
     }
 }

@@ -134,6 +134,12 @@ impl Shard {
         let _ = self.events.send(Event::Failed(self.id, reason.to_string()));
     }
 
+    /// Stops the broker because the disk of the additional data directory at `position` has failed.
+    pub(crate) fn fail_disk(&self, position: usize, reason: String) {
+        broker_log::error!(shard = self.id.0, %reason, "disk failure; stopping the broker");
+        let _ = self.events.send(Event::DiskFailed(position, reason));
+    }
+
     /// The partition logs.
     ///
     /// # Panics
