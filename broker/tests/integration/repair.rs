@@ -151,10 +151,12 @@ fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
     flip(&files(&log, ".log")[0]);
     let broker = RunningBroker::start_in(dir, &[]);
     assert_eq!(try_brokerctl(&broker, "log verify t", "").unwrap_err().0, 1);
-    wait_until(|| json(&broker, "cluster")["damaged_replicas"][0]["ranges"][0]["kind"] == "missing");
+    // At once, while the broker is still salvaging the segment.
+    let plan = brokerctl(&broker, "log repair", "");
+    assert!(plan.contains("offsets 10 to 19 are missing") && plan.contains("No changes were made"), "{plan}");
+    assert_eq!(json(&broker, "cluster")["damaged_replicas"][0]["ranges"][0]["kind"], "missing");
     let (_, problem) = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
     assert!(problem.contains("offsets 10 to 19 are missing") && problem.contains("log repair"), "{problem}");
-    assert!(brokerctl(&broker, "log repair", "").contains("No changes were made"));
     assert_eq!(broker.metric("broker_log_damaged_partitions"), 1.0);
 
     brokerctl(&broker, "log repair --execute", "");

@@ -53,6 +53,11 @@ pub async fn accept_loss<H: ControllerHost>(shard: Rc<H>, loss: Loss) -> Result<
     let damage = log.damage();
     let is_tail = damage.is_incomplete && loss.start == log.offsets().log_end_offset;
     if !is_tail {
+        // The rewrite of that segment decides what is missing, and would undo the acceptance.
+        if damage.corrupt.iter().any(|corrupt| corrupt.start < loss.end && loss.start < corrupt.end) {
+            let why = "The intact records of the corrupt segment are not salvaged yet; see the broker's log.";
+            return Err((ErrorCode::REPLICA_NOT_AVAILABLE, why.to_owned()));
+        }
         if !damage.missing.contains(&(loss.start..loss.end)) {
             return Err((ErrorCode::INVALID_REQUEST, "These offsets are not missing.".to_owned()));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use protocol::error::ErrorCode;
@@ -12,6 +13,8 @@ use super::group::TopicChoice;
 use super::table::{count_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, DamageKind, DamagedRange, DamagedReplica, Topic, TopicPartition};
+
+const SALVAGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options of `log verify`.
 #[derive(Debug, Args)]
@@ -105,6 +108,28 @@ fn damaged(
     Ok(damaged)
 }
 
+/// The same once the leaders have salvaged their corrupt segments, or after `timeout`. Until then it is unknown which records are lost.
+fn damaged_after_salvage(
+    client: &mut Client,
+    replicas: &[(TopicPartition, i32)],
+    timeout: Duration,
+) -> Result<Vec<DamagedReplica>, ClientError> {
+    let began = Instant::now();
+    loop {
+        let damaged = damaged(client, replicas)?;
+        if !damaged.iter().any(is_salvaging) || began.elapsed() >= timeout {
+            return Ok(damaged);
+        }
+        std::thread::sleep(SALVAGE_POLL_INTERVAL);
+    }
+}
+
+fn is_salvaging(replica: &DamagedReplica) -> bool {
+    replica.is_leader
+        && replica.offline_reason.is_none()
+        && replica.ranges.iter().any(|range| range.kind == DamageKind::Corrupt)
+}
+
 /// Runs `log verify`.
 pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
@@ -184,7 +209,7 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
 pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let replicas = replicas(&mut client, &args.topics)?;
-    let damaged = damaged(&mut client, &replicas)?;
+    let damaged = damaged_after_salvage(&mut client, &replicas, Duration::from_secs(global.timeout))?;
     // Followers copy what the leader has, including its gaps.
     let mut outcomes: Vec<(&DamagedReplica, DamagedRange, Option<String>)> = Vec::new();
     for leader in damaged.iter().filter(|replica| replica.is_leader) {
@@ -215,6 +240,9 @@ pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     }
     match outcomes.iter().filter(|(.., refusal)| refusal.is_some()).count() {
         0 => Ok(()),
+        _ if damaged.iter().any(is_salvaging) => Err(CtlError::Refused(
+            "a corrupt segment is not salvaged yet; see the broker's log, and try again".to_owned(),
+        )),
         count => Err(CtlError::Refused(format!(
             "{} cannot be given up; start any broker that is down and try again, or add --force if it is gone for good",
             count_text(count, "offset range")
