@@ -13,6 +13,7 @@ use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -40,8 +41,6 @@ pub(crate) struct Turns {
     pub timers: Timers,
     ready: RefCell<VecDeque<Runnable>>,
     remote: Arc<Remote>,
-    /// The eventfd that ends a sleep in glommio.
-    signal: File,
     /// glommio's task, while it sleeps there.
     sleeper: Cell<Option<Waker>>,
     glommio_operations: Cell<usize>,
@@ -51,7 +50,11 @@ pub(crate) struct Turns {
 struct Remote {
     /// What is left when the shard has ended is not dropped: only its thread may do that.
     woken: Mutex<Vec<ManuallyDrop<Runnable>>>,
+    /// The eventfd that the shard's ring polls.
     signal: File,
+    /// The eventfd that ends a sleep in glommio.
+    glommio_signal: File,
+    sleeps_in_glommio: AtomicBool,
 }
 
 /// Those of this thread, which has to be an executor's.
@@ -99,6 +102,10 @@ impl Remote {
         drop(woken);
         if is_first {
             raise(&self.signal);
+            // The ring would pass it on, but Linux defers an eventfd signal that is caused by another one for an RCU grace period: about 10 ms.
+            if self.sleeps_in_glommio.load(SeqCst) {
+                raise(&self.glommio_signal);
+            }
         }
     }
 }
@@ -113,8 +120,12 @@ impl Turns {
             ring: Ring::new(signal.as_raw_fd(), defers_results)?,
             timers: Timers::default(),
             ready: RefCell::default(),
-            remote: Arc::new(Remote { woken: Mutex::default(), signal: eventfd(libc::EFD_NONBLOCK)? }),
-            signal,
+            remote: Arc::new(Remote {
+                woken: Mutex::default(),
+                signal: eventfd(libc::EFD_NONBLOCK)?,
+                glommio_signal: signal,
+                sleeps_in_glommio: AtomicBool::new(false),
+            }),
             sleeper: Cell::new(None),
             glommio_operations: Cell::new(0),
         });
@@ -206,6 +217,7 @@ impl Turns {
     /// Lets glommio look at its rings, and sleep until something happens there or in ours.
     async fn sleep_in_glommio(&self, patience: Duration) {
         // In this order: a result is either found now, or signalled.
+        self.remote.sleeps_in_glommio.store(true, SeqCst);
         self.ring.signal_results(true);
         self.ring.enter(Duration::ZERO);
         let mut timer = pin!(glommio::timer::sleep(patience));
@@ -216,13 +228,14 @@ impl Turns {
             }
             // glommio does not look while a task is ready, so this one is woken through its ring.
             if patience.is_zero() || !self.is_idle() || timer.as_mut().poll(cx).is_ready() {
-                raise(&self.signal);
+                raise(&self.remote.glommio_signal);
             }
             self.sleeper.set(Some(cx.waker().clone()));
             Poll::Pending
         })
         .await;
         self.sleeper.take();
+        self.remote.sleeps_in_glommio.store(false, SeqCst);
         self.ring.signal_results(false);
         self.ring.enter(Duration::ZERO);
     }
@@ -252,5 +265,25 @@ impl Turns {
             self.ring.enter(GLOMMIO_IDLE);
         }
         CURRENT.take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_thread_signals_glommio_directly_only_while_the_shard_sleeps_there() {
+        for sleeps in [false, true] {
+            let [signal, glommio_signal] = [(); 2].map(|()| eventfd(libc::EFD_NONBLOCK).unwrap());
+            let sleeps_in_glommio = AtomicBool::new(sleeps);
+            let remote =
+                Arc::new(Remote { woken: Mutex::default(), signal, glommio_signal, sleeps_in_glommio });
+            let (runnable, _task) = async_task::spawn(async {}, |_| {});
+            remote.schedule(runnable);
+            let is_raised = |mut eventfd: &File| eventfd.read(&mut [0; 8]).is_ok();
+            assert_eq!((is_raised(&remote.signal), is_raised(&remote.glommio_signal)), (true, sleeps));
+            ManuallyDrop::into_inner(remote.woken.lock().unwrap().remove(0)).run();
+        }
     }
 }
