@@ -1,5 +1,6 @@
 //! Which logs a shard has: those of the partitions that the metadata gives to it. They come and go with what is committed.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
@@ -141,7 +142,8 @@ impl<'a> NewLogs<'a> {
         partitions: &[Arc<PartitionImage>],
     ) -> Vec<PartitionSpec> {
         let name: Rc<str> = Rc::from(self.name);
-        let config = topic_log_config(host, self.name, self.configs);
+        // Every shard sees every change, and most own none of its partitions.
+        let config = LazyCell::new(|| topic_log_config(host, self.name, self.configs));
         let indexed =
             (first..).map(|index| PartitionId(index as i32)).zip(partitions.iter().map(Arc::as_ref));
         let is_mine = |(partition, image): &(PartitionId, &PartitionImage)| {
@@ -153,7 +155,7 @@ impl<'a> NewLogs<'a> {
             topic: name.clone(),
             partition,
             leader_epoch: image.leader_epoch,
-            config: config.clone(),
+            config: Rc::clone(&config),
             high_watermark: high_watermark_mode(image),
         };
         indexed.filter(is_mine).map(spec).collect()
@@ -222,7 +224,9 @@ pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> R
             NewLogs::of(topic).specs(host, first_partition.0.max(0) as usize, partitions)
         }
         // This broker may have become one of its replicas.
-        MetadataRecord::PartitionChange { topic_id, partition, state } => {
+        MetadataRecord::PartitionChange { topic_id, partition, state }
+            if host.store().partition(&TopicIdPartition::new(*topic_id, *partition)).is_none() =>
+        {
             let image = host.image();
             let Some(topic) = image.topic_by_id(*topic_id) else { return Ok(()) };
             NewLogs::of(topic).specs(host, partition.0.max(0) as usize, std::slice::from_ref(state))
