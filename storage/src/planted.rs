@@ -4,7 +4,7 @@
 //! Only tests and the feature `planted-bugs` can switch one on; in everything else [`Planted`] is empty and every question to it is `false` at
 //! compile time.
 
-/// A rule that is left out. Those of replication come first, then those of transactions, znodes and repair.
+/// A rule that is left out. Those of replication come first, then those of transactions, znodes, repair and moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlantedBug {
     /// A follower acknowledges what it has not synced.
@@ -100,11 +100,15 @@ pub enum PlantedBug {
     RestoreUnnoticed,
     /// The health check passes although replicas are out of sync.
     HealthIgnoresReplicas,
+    /// A move to another directory switches to a copy that is not synced.
+    MoveSwitchesBeforeSync,
+    /// A move leaves the producer state behind.
+    MoveForgetsProducers,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 46] = [
+    pub const ALL: [PlantedBug; 48] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -151,6 +155,8 @@ impl PlantedBug {
         PlantedBug::IncompleteStaysEligible,
         PlantedBug::RestoreUnnoticed,
         PlantedBug::HealthIgnoresReplicas,
+        PlantedBug::MoveSwitchesBeforeSync,
+        PlantedBug::MoveForgetsProducers,
     ];
 
     /// Whether it is a rule of replication.
@@ -163,7 +169,7 @@ impl PlantedBug {
         self >= PlantedBug::ZnodeAnsweredBeforeCommit && !self.is_of_repair()
     }
 
-    /// Whether it is a rule of repair or of the health check.
+    /// Whether it is a rule of repair, of the health check or of moves between directories.
     pub fn is_of_repair(self) -> bool {
         self >= PlantedBug::ChecksumNotVerified
     }

@@ -290,8 +290,13 @@ impl SimDisk {
 
     /// The disk after a power failure at this moment. Handles of the old disk fail from now on.
     pub fn crash(&self, survival: Survival, seed: u64) -> SimDisk {
-        let old = &mut *self.state.borrow_mut();
-        old.stopped = true;
+        self.state.borrow_mut().stopped = true;
+        self.after_power_loss(survival, seed)
+    }
+
+    /// What a power loss at this moment would leave. This disk keeps working.
+    pub fn after_power_loss(&self, survival: Survival, seed: u64) -> SimDisk {
+        let old = &*self.state.borrow();
         let mut chance = State { seed, ..Self::new(seed).take_state() };
         let survives = |coin: u64| match survival {
             Survival::Nothing => false,

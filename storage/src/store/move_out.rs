@@ -13,6 +13,7 @@ use crate::{
         log::PartitionLog,
         segment::{file_name, parse_file_name},
     },
+    planted::PlantedBug,
     record_log::encode_file,
     store::{
         checkpoint::{PartitionCheckpoint, RecordBuilder},
@@ -130,7 +131,10 @@ impl<D: Disk> LogMove<D> {
             if !log.state.borrow().is_sealed {
                 return Err(MoveError::Cancelled);
             }
-            let checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+            let mut checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+            if self.log.config().planted.has(PlantedBug::MoveForgetsProducers) {
+                checkpoint.producers.clear();
+            }
             self.copy_changes(&async |_, _| true, true).await?;
             checkpoint
         };
@@ -258,7 +262,9 @@ impl<D: Disk> LogMove<D> {
         copy.truncate(file.bytes).await?;
         // Retention uses it for segments without timestamps.
         disk.set_modified(&path, file.modified_ms).await?;
-        copy.sync_data().await?;
+        if !self.log.config().planted.has(PlantedBug::MoveSwitchesBeforeSync) {
+            copy.sync_data().await?;
+        }
         copy.close().await?;
         source.close().await?;
         Ok(true)

@@ -77,6 +77,9 @@ impl World {
         if active.metadata().applied.index() != self.oracle.truth_index() {
             return Some((None, "the active controller has not applied all metadata".to_owned()));
         }
+        if self.nodes.iter().any(|node| node.shard.is_moving()) {
+            return Some((None, "a move to another directory is not finished".to_owned()));
+        }
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         let mut replicas = running.flat_map(|node| node.shard.shard().replicas().all());
         let proposing = replicas.find(|replica| replica.awaits_controller())?;

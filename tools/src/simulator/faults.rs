@@ -87,6 +87,8 @@ pub enum Fault {
     FullDisk(usize, u64),
     /// After so many more of these operations the logs' disk fails, until the process has ended.
     FailDisk(usize, SimOp, u64),
+    /// An operator moves one of its replicas to another data directory.
+    MoveReplica(usize),
     /// A connection breaks.
     Break(BrokerId, BrokerId),
     /// Nothing gets through in one direction.
@@ -106,7 +108,7 @@ impl World {
         let pace_us = self.profile.fault_pace_us;
         let next_us = self.now_us + self.random.between(pace_us / 8, pace_us * 2);
         self.at(next_us, Event::NextFault);
-        let kind = self.random.below(24);
+        let kind = self.random.below(27);
         if !self.profile.allows(kind) {
             return;
         }
@@ -142,6 +144,7 @@ impl World {
             19..=20 => self.flip_bytes(kind == 20),
             // Of few nodes, so that a backup is soon followed by its restore.
             21..=23 => self.back_up_or_restore(if node < 3 { 1 } else { 3 }),
+            24..=26 => self.fault(Fault::MoveReplica(node)),
             12..=14 => {
                 // One direction, both, or everything to or from one broker.
                 let until_us = for_a_while(&mut self.random);
@@ -246,6 +249,7 @@ impl World {
                     self.nodes[node].shard.fail_disk(op, after);
                 }
             }
+            Fault::MoveReplica(node) => self.nodes[node].shard.move_replica(),
             Fault::Break(a, b) => self.break_connection(a, b, None),
             Fault::Block(from, to) => self.network.block(from, to),
             Fault::Unblock(from, to) => self.network.unblock(from, to),

@@ -59,6 +59,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "flipped bytes",
         "damaged data directories",
         "repaired nodes",
+        "replicas copied to another directory",
     ];
     for what in some {
         assert!(totals.get(what).copied().unwrap_or(0) > 0, "{what}: {totals:?}");

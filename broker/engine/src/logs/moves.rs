@@ -201,7 +201,7 @@ fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
 }
 
 /// Suspends or resumes the replica, in `directory` or where it is. Returns when the shard's image shows that, the replica is gone, or the shard closes.
-async fn set_directory<H: LogsHost + ControllerHost>(
+pub async fn set_directory<H: ControllerHost>(
     shard: &Rc<H>,
     id: TopicIdPartition,
     is_suspended: bool,

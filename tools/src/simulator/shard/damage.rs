@@ -6,6 +6,7 @@ use futures::executor::block_on;
 use storage::disk::{Disk, DiskFile, OpenMode, SimDisk};
 
 use super::content::StoredBatch;
+use super::life::data_dir;
 use crate::simulator::random::Random;
 
 /// The base offset, length and leader epoch. In a compacted log, a change there can leave a plausible batch.
@@ -20,7 +21,7 @@ pub(super) fn flip_in_batch(
 ) -> bool {
     let bytes = &batch.bytes[..];
     let position = |path: &Path| disk.content(path)?.windows(bytes.len()).position(|window| window == bytes);
-    let mut segments = disk.files().into_iter().filter(|path| has_extension(path, "log"));
+    let mut segments = data_files(disk).filter(|path| has_extension(path, "log"));
     let Some((position, path)) = segments.find_map(|path| Some((position(&path)?, path))) else {
         return false;
     };
@@ -38,7 +39,7 @@ pub(super) fn flip_in_batch(
 /// The loss of the journal's last commit looks like a torn write, so a node that `is_relied_on` loses its whole journal or none of it.
 pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Random) -> String {
     // A broker rebuilds the layout file before it has a disk of this kind.
-    let files: Vec<PathBuf> = disk.files().into_iter().filter(|path| !path.ends_with("layout")).collect();
+    let files: Vec<PathBuf> = data_files(disk).filter(|path| !path.ends_with("layout")).collect();
     // Each kind is as likely as any other, however many files it has.
     let kind = |path: &PathBuf| path.extension().or(path.file_name()).map(ToOwned::to_owned);
     let mut kinds: Vec<_> = files.iter().map(kind).collect();
@@ -78,6 +79,11 @@ pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Rando
             format!("truncated {} to {length} of {used} bytes", path.display())
         }
     }
+}
+
+/// Without the copies that moves make.
+fn data_files(disk: &SimDisk) -> impl Iterator<Item = PathBuf> {
+    disk.files().into_iter().filter(|path| path.starts_with(data_dir()))
 }
 
 fn remove(disk: &SimDisk, path: &Path) {

@@ -9,7 +9,8 @@ use coord::quorum::{CommittedEntry, LeaderChange, LogPosition};
 use coord::replica::Role;
 use coord::types::LeaderEpoch;
 use protocol::ErrorCode;
-use storage::{AbortedTransaction, Offset, TopicIdPartition};
+use storage::disk::SimDisk;
+use storage::{AbortedTransaction, Offset, PartitionLog, TopicIdPartition};
 
 use super::content::{Content, StoredBatch};
 use crate::simulator::message::{Address, Message};
@@ -46,7 +47,7 @@ pub enum Event {
     Durable(TopicIdPartition, Offset),
     /// Everything below an offset was compacted: what is left of it.
     Cleaned(TopicIdPartition, Content),
-    /// The committed part of a repaired log that is not compacted.
+    /// The committed part of a repaired or moved log that is not compacted.
     Verified(TopicIdPartition, Content),
     /// A log is about to be cut: a crash leaves either of two logs.
     CutBegins(TopicIdPartition),
@@ -92,6 +93,16 @@ pub enum Event {
     Note(TopicIdPartition, String),
     /// For the statistics.
     Count(&'static str),
+}
+
+impl Event {
+    /// Has the oracle check what was read of a log below its high watermark.
+    pub(super) fn committed_content(log: &PartitionLog<SimDisk>, content: Content) -> Self {
+        match log.config().cleanup_compact {
+            true => Event::Cleaned(log.id(), content),
+            false => Event::Verified(log.id(), content),
+        }
+    }
 }
 
 /// See the module.

@@ -20,7 +20,7 @@ use super::event::{ClientRequest, Event};
 use super::host::{Character, Shard};
 use super::logs::Disks;
 use super::timers::Timers;
-use super::{cleaning, scrub};
+use super::{cleaning, moves, scrub};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 2_000;
@@ -32,6 +32,7 @@ pub(super) struct Life {
     pool: LocalPool,
     pub shard: Rc<Shard>,
     is_maintaining: Rc<Cell<bool>>,
+    is_moving: Rc<Cell<bool>>,
 }
 
 impl Life {
@@ -46,7 +47,7 @@ impl Life {
         let pool = LocalPool::new();
         let shard =
             Shard::new(character, controller_config, disks, log_config, timers, pool.spawner(), now_us);
-        Life { shard, pool, is_maintaining: Rc::default() }
+        Life { shard, pool, is_maintaining: Rc::default(), is_moving: Rc::default() }
     }
 
     /// Lets all tasks go on as far as they can.
@@ -128,6 +129,23 @@ impl Life {
             is_maintaining.set(false);
             shard.events.push(Event::Trimmed);
         });
+    }
+
+    /// Starts to move a replica, unless the shard is starting or already moving one.
+    pub fn move_replica(&self, config: StoreConfig) {
+        if self.shard.replicas().broker_epoch().is_none() || self.is_moving.replace(true) {
+            return;
+        }
+        let (shard, is_moving) = (self.shard.clone(), self.is_moving.clone());
+        self.spawn(async move {
+            moves::move_replica(&shard, config).await;
+            is_moving.set(false);
+        });
+    }
+
+    /// Whether a move is in progress.
+    pub fn is_moving(&self) -> bool {
+        self.is_moving.get()
     }
 
     /// Tells the store the time alone: it looks whether there is room.

@@ -228,6 +228,18 @@ impl Logs {
         self.life().maintain();
     }
 
+    /// Starts to move a replica to another data directory, if the broker is running.
+    pub fn move_replica(&self) {
+        if let Some(life) = &self.life {
+            life.move_replica(self.config.clone());
+        }
+    }
+
+    /// Whether such a move is in progress.
+    pub fn is_moving(&self) -> bool {
+        self.life.as_ref().is_some_and(Life::is_moving)
+    }
+
     /// Time has passed, or the disk is another.
     pub fn update(&mut self, conditions: Conditions) {
         let Some(life) = &self.life else { return };

@@ -9,6 +9,7 @@
 //! | [`metadata`] | what it is to the broker's code that follows the metadata |
 //! | [`coordinators`], [`transactions`], [`znodes`] | what it is to the broker's coordinators of groups and of transactions, and to the tree of znodes |
 //! | [`cleaning`], [`scrub`] | compaction and the scrub |
+//! | [`moves`] | moves of replicas between data directories |
 //! | [`damage`] | what faults do to its files |
 //! | [`link`], [`asking`] | links to other brokers, and what is asked of them about transactions |
 //! | [`event`] | what the shard tells of itself |
@@ -28,6 +29,7 @@ mod life;
 mod link;
 mod logs;
 mod metadata;
+mod moves;
 mod scrub;
 #[cfg(test)]
 mod tests;

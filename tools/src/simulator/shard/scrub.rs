@@ -46,10 +46,7 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
         if log.is_damaged() {
             return;
         }
-        shard.tell(match log.config().cleanup_compact {
-            true => Event::Cleaned(log.id(), content),
-            false => Event::Verified(log.id(), content),
-        });
+        shard.tell(Event::committed_content(&log, content));
     }
     if shard.disks.damages.get() == damages {
         shard.disks.damages.set(0);
