@@ -27,6 +27,18 @@ def lagging_consumer(machine: Machine, figures: Any, shards: int) -> None:
         metrics = broker.metrics()
         figures.add(f"lagging consumer, shards: {shards}: disk reads per byte delivered", metrics["broker_cold_read_bytes_total"] / metrics["broker_log_bytes"], "")
         figures.throughput(f"lagging consumer, shards: {shards}", read)
+        produce_during_catch_up(broker, figures, shards)
+
+
+def produce_during_catch_up(broker: Broker, figures: Any, shards: int) -> None:
+    """One shard commits while all of them read from the disk."""
+    paced = ["--topic", "paced", "--partitions", "1", "--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--duration", "6s", "--warmup", "1s"]
+    producer = start(broker.command("produce", *paced))
+    rates = []
+    while producer.poll() is None:
+        rates.append(finished(broker.bench_aside("consume", "--from", "beginning", "--no-verify"))["payload_bytes_per_second"])
+    figures.latency(f"produce during a catch-up read, shards: {shards}", finished(producer))
+    figures.add(f"catch-up read during produce, shards: {shards}", statistics.median(rates) / 1e9, "GB/s")
 
 
 def cpu_per_record(machine: Machine, shards: int, partitions: int) -> float:
@@ -36,6 +48,13 @@ def cpu_per_record(machine: Machine, shards: int, partitions: int) -> float:
         producers = [start(broker.command("produce", "--topic", f"t{index}", *load)) for index in range(shards)]
         # Each producer reports the CPU time of the whole broker.
         return statistics.mean(float(finished(producer)["cpu"]["broker"]["ns_per_record"]) for producer in producers) / shards
+
+
+def busy_partitions(machine: Machine, figures: Any, shards: int) -> None:
+    """The run outlasts the 30 s after which the flusher writes every partition."""
+    with machine.broker("--memory", "2G", "--set", f"shards={shards}") as broker:
+        result = broker.bench("produce", "--partitions", str(TOPIC_PARTITIONS), "--size", "1KiB", "--rate", "20k", "--duration", "35s", "--warmup", "0s")
+        figures.latency(f"10,000 partitions, 20,000/s, shards: {shards}", result)
 
 
 def many_partitions(machine: Machine, figures: Any) -> None:
@@ -62,3 +81,5 @@ def shards(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
             figures.add(f"{name}, shards: {count}", cost / 1e3, "µs")
         figures.add(f"{name}, 8 shards relative to 1", costs[8] / costs[1], "")
     many_partitions(machine, figures)
+    for count in (1, 8):
+        busy_partitions(machine, figures, count)
