@@ -120,7 +120,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
     async fn read(&self, position: u64, len: usize) -> Result<Bytes, StorageError> {
         let len = usize::try_from(self.size.saturating_sub(position)).map_or(len, |rest| rest.min(len));
         let Some(file) = self.file.as_ref().filter(|_| len > 0) else { return Ok(Bytes::new()) };
-        let _pass = self.log.shared.gates.reads.enter(len).await;
+        let _pass = self.log.shared.gates.read(len).await;
         match file.read_at(position, len).await {
             Err(error) if error.is_unreadable() => {}
             read => return Ok(read?),

@@ -349,11 +349,10 @@ impl<D: Disk> SegmentRead<'_, D> {
 
     /// The reading of a part of the segment, for whoever polls it.
     fn begin(&self, start: u64, end: u64) -> LocalBoxFuture<'static, DiskResult<Bytes>> {
-        let (file, gate, len) =
-            (self.file.clone(), self.log.shared.gates.reads.clone(), (end - start) as usize);
+        let (file, gate, len) = (self.file.clone(), self.log.shared.gates.clone(), (end - start) as usize);
         add(&self.log.shared.counters.cold_read_bytes, len as u64);
         async move {
-            let _pass = gate.enter(len).await;
+            let _pass = gate.read(len).await;
             file.read_at(start, len).await
         }
         .boxed_local()

@@ -168,7 +168,7 @@ impl<D: Disk> ShardStore<D> {
                 return Ok(false);
             }
             let Rewrite { output, outcome, has_abort_marker, .. } = rewrite;
-            let (new, index) = output.finish(&self.shared.gates.writes).await?;
+            let (new, index) = output.finish(&self.shared.gates).await?;
             let mut new =
                 SegmentMeta { created_ms: segment.created_ms, modified_ms: segment.modified_ms, ..new };
             if new.needs_modification_time() {
@@ -436,6 +436,6 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         self.rest.start = Offset(batch.next_offset());
         self.has_abort_marker |= ProducerBatch::of(batch)
             .is_some_and(|batch| matches!(batch.kind, BatchKind::Marker(marker) if !marker.committed));
-        Ok(self.output.add_batch(batch, &self.log.shared.gates.writes).await?)
+        Ok(self.output.add_batch(batch, &self.log.shared.gates).await?)
     }
 }

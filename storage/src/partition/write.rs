@@ -11,9 +11,8 @@ use crate::{
         segment::{self, SegmentMeta, reserve_step},
         tail::TailBatch,
     },
-    store::{cache::LargeBatchBuffer, shared::add},
+    store::{cache::LargeBatchBuffer, disk_gates::IoPermit, shared::add},
     types::Offset,
-    wake::ByteGateGuard,
 };
 use bytes::Bytes;
 use futures::lock::MutexGuard;
@@ -300,11 +299,11 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Waits until so much more may be under way to the disk.
-    async fn pass(&self, mode: WriteMode, bytes: usize) -> ByteGateGuard<'_> {
+    async fn pass(&self, mode: WriteMode, bytes: usize) -> IoPermit<'_> {
         let shared = &self.shared;
         match mode {
-            WriteMode::Flush => shared.gates.writes.enter(bytes).await,
-            WriteMode::Durable => shared.large_batches.gate.enter(bytes).await,
+            WriteMode::Flush => shared.gates.write(bytes).await,
+            WriteMode::Durable => shared.large_batches.gate.enter(bytes).await.into(),
         }
     }
 

@@ -5,10 +5,10 @@ use crate::{
     data_dir::FormatVersion,
     journal::{Durability, JournalConfig},
     partition::config::LogConfig,
-    store::JournalBypass,
+    store::{Device, JournalBypass},
     types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
 };
-use std::{path::PathBuf, rc::Rc};
+use std::{path::PathBuf, rc::Rc, sync::Arc};
 use uuid::Uuid;
 
 /// What the cluster's metadata says of a topic id that the disk holds data of.
@@ -52,6 +52,8 @@ pub struct StoreConfig {
     pub shard: u32,
     /// How many shards there are.
     pub shards: u32,
+    /// The limits that it shares with the other shards on its disk, if there are any.
+    pub device: Option<Arc<Device>>,
     /// The shard's journal.
     pub journal: JournalConfig,
     /// What an acknowledgement means, unless a topic's configuration says otherwise.
@@ -106,6 +108,7 @@ impl StoreConfig {
             data_dir: data_dir.into(),
             shard,
             shards,
+            device: None,
             journal: JournalConfig::new(new_journal_id, shard),
             durability: Durability::Sync,
             cache_bytes: 256 << 20,

@@ -5,8 +5,16 @@
 //! before each of them. To be behind a single read of 256 KiB still doubles the latency of a commit; no program on such
 //! a disk avoids that.
 
-use crate::{store::read_ahead::PIECE_BYTES_MAX, wake::ByteGate};
-use std::{cell::Cell, rc::Rc};
+use crate::{
+    store::{
+        device::{BYTES_BESIDE_COMMITS, Device},
+        read_ahead::PIECE_BYTES_MAX,
+    },
+    wake::{ByteGate, ByteGateGuard, Notify},
+};
+use futures::future::{Either, select};
+use std::{cell::Cell, pin::pin, sync::Arc};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Bytes of reads under way at once: enough to keep a disk busy.
 const READ_BYTES: usize = 4 << 20;
@@ -18,34 +26,110 @@ const READ_BYTES_BESIDE_COMMITS: usize = PIECE_BYTES_MAX;
 const WRITE_BYTES: usize = 3 << 20;
 /// The same while commits follow each other closely and there is room for what they bring meanwhile: with 3 MiB, the 64 MiB of a round made a tenth of all commits
 /// wait for 2 to 4 ms.
-const WRITE_BYTES_BESIDE_COMMITS: usize = 256 << 10;
+const WRITE_BYTES_BESIDE_COMMITS: usize = BYTES_BESIDE_COMMITS;
 /// So many commits in about a second follow each other closely.
 const MANY_COMMITS: u32 = 20;
+/// After so many ticks without a permit of the [`Device`], an operation proceeds without one.
+const DEVICE_TIMEOUT_TICKS: u64 = 2;
 
 /// Lets in what readers, the flusher and compaction ask of the disk.
 #[derive(Debug)]
 pub(crate) struct DiskGates {
-    /// What readers read from segment files.
-    pub reads: Rc<ByteGate>,
-    /// What the flusher and compaction write to segment files.
-    pub writes: ByteGate,
+    reads: ByteGate,
+    writes: ByteGate,
     commits_lately: CommitsLately,
+    device: Option<Arc<Device>>,
+    /// Whether the device counts this shard as committing.
+    is_counted: Cell<bool>,
+    is_pressed: Cell<bool>,
+    is_closed: Cell<bool>,
+    ticks: Cell<u64>,
+    /// Wakes the operations that wait for the device.
+    changed: Notify,
 }
 
-impl Default for DiskGates {
-    fn default() -> Self {
-        Self {
-            reads: Rc::new(ByteGate::new(READ_BYTES)),
-            writes: ByteGate::new(WRITE_BYTES),
-            commits_lately: CommitsLately::default(),
-        }
+/// Held while an operation is in flight.
+#[derive(Debug)]
+pub(crate) struct IoPermit<'a> {
+    _shard: ByteGateGuard<'a>,
+    _device: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
+    fn from(guard: ByteGateGuard<'a>) -> Self {
+        IoPermit { _shard: guard, _device: None }
     }
 }
 
 impl DiskGates {
+    pub fn new(device: Option<Arc<Device>>) -> Self {
+        Self {
+            reads: ByteGate::new(READ_BYTES),
+            writes: ByteGate::new(WRITE_BYTES),
+            commits_lately: CommitsLately::default(),
+            device,
+            is_counted: Cell::default(),
+            is_pressed: Cell::default(),
+            is_closed: Cell::default(),
+            ticks: Cell::default(),
+            changed: Notify::default(),
+        }
+    }
+
+    /// Waits until `bytes` may be read from a segment.
+    pub async fn read(&self, bytes: usize) -> IoPermit<'_> {
+        let shard = self.reads.enter(bytes).await;
+        IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
+    }
+
+    /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
+    pub async fn write(&self, bytes: usize) -> IoPermit<'_> {
+        let shard = self.writes.enter(bytes).await;
+        let device = self.device_permit(|device| &device.writes, bytes, || self.is_pressed.get()).await;
+        IoPermit { _shard: shard, _device: device }
+    }
+
+    /// Waits for this shard's turn to flush many logs, at the longest until `urgent` completes.
+    pub async fn round(&self, urgent: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
+        acquire_unless(&self.busy_device()?.rounds, 1, urgent).await
+    }
+
+    async fn device_permit(
+        &self,
+        limit: fn(&Device) -> &Semaphore,
+        bytes: usize,
+        is_urgent: impl Fn() -> bool,
+    ) -> Option<SemaphorePermit<'_>> {
+        let (device, deadline) = (self.busy_device()?, self.ticks.get() + DEVICE_TIMEOUT_TICKS);
+        let urgent =
+            self.changed.wait_until(|| is_urgent() || self.is_closed.get() || self.ticks.get() >= deadline);
+        acquire_unless(limit(device), bytes.min(BYTES_BESIDE_COMMITS) as u32, urgent).await
+    }
+
+    /// The shared disk, while any of its shards commits frequently.
+    fn busy_device(&self) -> Option<&Device> {
+        self.device.as_deref().filter(|device| device.expects_commit())
+    }
+
+    /// The store is closing or has failed, so there may be no more ticks: nothing waits for other shards from now on.
+    pub fn close(&self) {
+        self.is_closed.set(true);
+        self.report_commits();
+        self.changed.notify_all();
+    }
+
+    fn report_commits(&self) {
+        let Some(device) = &self.device else { return };
+        let is_committing = self.commits_lately.are_many() && !self.is_closed.get();
+        if self.is_counted.replace(is_committing) != is_committing {
+            device.committing_changed(is_committing);
+        }
+    }
+
     /// The journal has begun to write a commit.
     pub fn commit_began(&self) {
         self.commits_lately.note();
+        self.report_commits();
         self.reads.set_limit(READ_BYTES_BESIDE_COMMITS);
     }
 
@@ -54,9 +138,9 @@ impl DiskGates {
         self.widen_reads();
     }
 
-    /// Whether commits follow each other closely.
+    /// Whether commits follow each other closely, on any shard of the disk.
     pub fn expects_commit(&self) -> bool {
-        self.commits_lately.are_many()
+        self.commits_lately.are_many() || self.busy_device().is_some()
     }
 
     /// Unless the next commit is to be expected soon.
@@ -69,16 +153,31 @@ impl DiskGates {
     /// To be called about every second.
     pub fn tick(&self, is_pressed: bool) {
         self.commits_lately.tick();
+        self.report_commits();
+        self.ticks.update(|ticks| ticks + 1);
+        self.changed.notify_all();
         self.widen_reads();
         self.limit_writes(is_pressed);
     }
 
     /// How many bytes of segments may be written at once. `is_pressed` says that appends will soon have to wait for the flusher.
     pub fn limit_writes(&self, is_pressed: bool) -> usize {
-        let is_gentle = self.commits_lately.are_many() && !is_pressed;
+        self.is_pressed.set(is_pressed);
+        let is_gentle = self.expects_commit() && !is_pressed;
         let limit = if is_gentle { WRITE_BYTES_BESIDE_COMMITS } else { WRITE_BYTES };
         self.writes.set_limit(limit);
         limit
+    }
+}
+
+async fn acquire_unless(
+    semaphore: &Semaphore,
+    permits: u32,
+    urgent: impl Future<Output = ()>,
+) -> Option<SemaphorePermit<'_>> {
+    match select(pin!(semaphore.acquire_many(permits)), pin!(urgent)).await {
+        Either::Left((permit, _)) => permit.ok(),
+        Either::Right(_) => None,
     }
 }
 
@@ -109,6 +208,45 @@ impl CommitsLately {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
+
+    /// Three shards on one disk. The first commits frequently.
+    fn shards() -> [DiskGates; 3] {
+        let device = Arc::new(Device::new(3));
+        let shards = [(); 3].map(|()| DiskGates::new(Some(device.clone())));
+        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began());
+        shards
+    }
+
+    #[test]
+    fn the_commits_of_one_shard_limit_the_reads_of_all_until_they_stop() {
+        let [committing, one, other] = shards();
+        let first = one.read(4 << 20).now_or_never().expect("a read above the limit runs alone");
+        let mut second = pin!(other.read(BYTES_BESIDE_COMMITS));
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(first);
+        let _second = second.now_or_never().expect("it is its turn");
+        assert!(one.read(1).now_or_never().is_none());
+        (0..2).for_each(|_| committing.tick(false));
+        assert!(one.read(1).now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_shard_that_keeps_its_permit_does_not_stop_the_others() {
+        let escapes: [fn(&DiskGates); 3] = [
+            DiskGates::close,
+            |gates| gates.tick(true),
+            |gates| (0..DEVICE_TIMEOUT_TICKS).for_each(|_| gates.tick(false)),
+        ];
+        for escape in escapes {
+            let [_committing, stalled, other] = shards();
+            let _kept = stalled.write(BYTES_BESIDE_COMMITS).now_or_never().expect("the disk is idle");
+            let mut waiting = pin!(other.write(1));
+            assert!(waiting.as_mut().now_or_never().is_none());
+            escape(&other);
+            assert!(waiting.now_or_never().is_some());
+        }
+    }
 
     #[test]
     fn commits_follow_each_other_closely_until_a_whole_second_had_few() {
@@ -126,7 +264,7 @@ mod tests {
 
     #[test]
     fn segments_are_written_gently_beside_many_commits_as_long_as_there_is_room() {
-        let gates = DiskGates::default();
+        let gates = DiskGates::new(None);
         assert_eq!(gates.limit_writes(false), WRITE_BYTES);
         (0..MANY_COMMITS).for_each(|_| gates.commit_began());
         assert_eq!(gates.limit_writes(false), WRITE_BYTES_BESIDE_COMMITS);

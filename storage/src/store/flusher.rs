@@ -44,6 +44,10 @@ pub(crate) async fn run<D: Disk>(
     loop {
         let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
         shared.flush_wanted.wait_until(|| is_over() || shared.needs_flush()).await;
+        // Shards take turns with many logs: a commit would otherwise wait behind the new inodes and the syncs of all of them.
+        let has_many = shared.dirty.borrow().len() >= shared.config.sync_together_from;
+        let urgent = shared.flush_wanted.wait_until(|| is_over() || shared.is_pressed());
+        let _turn = if has_many { shared.gates.round(urgent).await } else { None };
         shared.check_healthy()?;
         if shared.switches.closing.get() {
             return Ok(());

@@ -16,7 +16,7 @@
 //! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
 //! | `compaction` | which log is compacted next |
 //! | `unstable` | logs with transactions that have not ended |
-//! | `disk_gates` | how much may be under way to the disk beside commits |
+//! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
 //! | `producers` | expiry of producer state, and the limit on it |
 //! | `pacing` | how fast appends go on when there is little room |
 //! | `format` | the format version; keeping older releases out |
@@ -31,6 +31,7 @@ mod checkpoint_log;
 mod commits;
 mod compaction;
 pub(crate) mod config;
+mod device;
 mod dirty;
 pub(crate) mod disk_gates;
 pub(crate) mod flusher;
@@ -58,6 +59,7 @@ pub use bypass::JournalBypass;
 pub use config::{
     CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
+pub use device::Device;
 pub use move_in::{StagedLog, remove_staged, staged_logs};
 pub use move_out::{LogMove, MoveError};
 pub use producers::PRODUCER_STATE_BYTES;

@@ -435,6 +435,7 @@ impl<D: Disk> ShardStore<D> {
     pub async fn shutdown(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         shared.switches.closing.set(true);
+        shared.gates.close();
         shared.room.notify_all();
         self.durable(shared.journal.last_appended()).await?;
         shared.flush_wanted.notify_all();

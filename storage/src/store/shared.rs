@@ -100,7 +100,7 @@ pub(crate) struct Shared<D: Disk> {
     pub pieces_wanted: RefCell<Vec<PieceRead>>,
     /// Wakes the loop that reads ahead.
     pub piece_wanted: Notify,
-    pub gates: DiskGates,
+    pub gates: Rc<DiskGates>,
     pub switches: Switches,
     /// Counts the changes of the logs' damage, and tells of them.
     pub damage_changes: Cell<u64>,
@@ -172,7 +172,7 @@ impl<D: Disk> Shared<D> {
             spares: RefCell::default(),
             pieces_wanted: RefCell::default(),
             piece_wanted: Notify::default(),
-            gates: DiskGates::default(),
+            gates: Rc::new(DiskGates::new(config.device.clone())),
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
             external_bytes: Cell::new(0),
@@ -285,6 +285,7 @@ impl<D: Disk> Shared<D> {
     /// A failure after which nothing may be acknowledged any more.
     pub fn fail(&self, error: &StorageError) {
         self.switches.failed.borrow_mut().get_or_insert_with(|| error.clone());
+        self.gates.close();
         self.flush_wanted.notify_all();
         self.piece_wanted.notify_all();
         self.room.notify_all();

@@ -3,11 +3,12 @@
 use crate::harness::*;
 use futures::FutureExt;
 use protocol::records::BatchOptions;
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, sync::Arc};
 use storage::clock::{MonotonicMs, ProvenWallClockMs};
 use storage::{
     LogConfig, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::SimOp},
+    store::Device,
     wake::yield_now,
 };
 
@@ -26,7 +27,11 @@ struct Store {
 
 impl Store {
     fn open() -> Self {
-        let mut config = StoreConfig { cache_bytes: 64 << 20, ..small_store_config(0, 1) };
+        Self::open_with(small_store_config(0, 1))
+    }
+
+    fn open_with(config: StoreConfig) -> Self {
+        let mut config = StoreConfig { cache_bytes: 64 << 20, ..config };
         config.journal.file_bytes = 16 << 20;
         config.journal.max_commit_bytes = 1 << 20;
         let log_config = Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() });
@@ -66,6 +71,14 @@ impl Store {
         }
     }
 
+    /// Makes a round of the flusher due, and returns how many it has completed by the time that the store is idle.
+    fn rounds_after_a_minute(&mut self) -> u64 {
+        let (before, now) = (self.run.store.stats().flush_rounds, NOW + 60_000);
+        self.run.pool.run_until(self.run.store.tick(MonotonicMs(now), ProvenWallClockMs(now))).unwrap();
+        self.run.settle();
+        self.run.store.stats().flush_rounds - before
+    }
+
     fn most_writes_of_a_flush(&mut self) -> usize {
         let flushed = self.run.store.stats().flushed_bytes;
         self.most_writing.set(0);
@@ -98,4 +111,35 @@ fn the_flusher_leaves_the_disk_to_commits_that_follow_each_other_closely() {
             .unwrap();
     }
     assert_eq!(store.most_writes_of_a_flush(), LOGS, "there were few in the last second");
+}
+
+/// Two shards on one disk. The first hangs in the sync of a round, and the second waits for its turn.
+fn hanging_and_waiting() -> [Store; 2] {
+    let device = Some(Arc::new(Device::new(2)));
+    let config = StoreConfig { device, sync_together_from: LOGS, ..small_store_config(0, 1) };
+    let mut shards = [(); 2].map(|()| Store::open_with(config.clone()));
+    shards.iter_mut().for_each(Store::commit);
+    shards[0].run.store.disk().set_pace(|op| match op {
+        SimOp::Sync => futures::future::pending().boxed_local(),
+        _ => async {}.boxed_local(),
+    });
+    assert_eq!(shards.each_mut().map(Store::rounds_after_a_minute), [0, 0]);
+    shards
+}
+
+#[test]
+fn shards_on_one_disk_take_turns_to_flush_many_logs() {
+    let [hanging, mut waiting] = hanging_and_waiting();
+    drop(hanging);
+    assert_eq!(waiting.rounds_after_a_minute(), 1);
+}
+
+#[test]
+fn a_shard_does_not_wait_for_its_turn_when_it_needs_room_or_closes() {
+    let [_hanging, mut waiting] = hanging_and_waiting();
+    let before = waiting.run.store.stats().flush_rounds;
+    // More than its cache can pin.
+    (0..22).for_each(|_| waiting.commit());
+    assert!(waiting.run.store.stats().flush_rounds > before);
+    waiting.run.shutdown();
 }

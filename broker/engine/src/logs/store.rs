@@ -124,6 +124,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
         number(shard.log_dirs().shards_at(position, shard.count())),
         Uuid::new_v4(),
     );
+    store.device.clone_from(&shard.info().devices[position]);
     store.journal = JournalConfig {
         file_bytes: config.journal_file_bytes.0,
         max_files: config.journal_files_max as usize,

@@ -1,9 +1,13 @@
 //! The data directories that this process has found at startup.
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use broker_config::directories::normalize;
 use coord::metadata::LogDirs;
+use storage::store::Device;
 use uuid::Uuid;
 
 /// An online directory other than the primary one.
@@ -65,6 +69,22 @@ impl DataDirs {
     /// The paths of the online directories, by position.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         (0..self.ids.count()).map(|position| self.path(position))
+    }
+
+    /// The I/O limits of each online directory, by position. Directories on one file system share them; a shard that has one to itself needs none.
+    pub fn devices(&self, shards: usize) -> Vec<Option<Arc<Device>>> {
+        let mut file_systems: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for (position, path) in self.paths().enumerate() {
+            let file_system = path.metadata().map(|metadata| metadata.dev()).map_err(|_| position);
+            file_systems.entry(file_system).or_default().push(position);
+        }
+        let mut devices = vec![None; self.ids.count()];
+        for positions in file_systems.into_values() {
+            let sharing: usize = positions.iter().map(|position| self.ids.shards_at(*position, shards)).sum();
+            let device = (sharing > 1).then(|| Arc::new(Device::new(sharing)));
+            positions.into_iter().for_each(|position| devices[position].clone_from(&device));
+        }
+        devices
     }
 
     /// The position of the online directory with this absolute path.

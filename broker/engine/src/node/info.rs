@@ -11,6 +11,7 @@ use broker_runtime::clock::DeletionClock;
 use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
+use storage::store::Device;
 
 use super::{Budgets, DataDirs};
 use crate::metrics::history::History;
@@ -30,6 +31,8 @@ pub struct BrokerInfo {
     pub config: Config,
     /// Where the data is.
     pub data_dirs: DataDirs,
+    /// See [`DataDirs::devices`].
+    pub devices: Vec<Option<Arc<Device>>>,
     /// Limits that the shards share.
     pub budgets: Budgets,
     /// The cores that the shards run on, by shard.

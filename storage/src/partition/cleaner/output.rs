@@ -7,8 +7,8 @@ use crate::{
         index::{IndexedBatch, SegmentIndex},
         segment::SegmentMeta,
     },
+    store::disk_gates::DiskGates,
     types::Offset,
-    wake::ByteGate,
 };
 use protocol::records::BatchView;
 use std::path::Path;
@@ -56,16 +56,21 @@ impl<D: Disk> Output<D> {
     }
 
     /// Adds batches. `gate` bounds what is on its way to the disk.
-    pub async fn add(&mut self, filtered: &Filtered, gate: &ByteGate) -> DiskResult<()> {
+    pub async fn add(&mut self, filtered: &Filtered, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&filtered.batches, &filtered.bytes, gate).await
     }
 
     /// Adds one batch as it is.
-    pub async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &ByteGate) -> DiskResult<()> {
+    pub async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&[IndexedBatch::of(0, batch)], batch.bytes(), gate).await
     }
 
-    async fn add_bytes(&mut self, batches: &[IndexedBatch], bytes: &[u8], gate: &ByteGate) -> DiskResult<()> {
+    async fn add_bytes(
+        &mut self,
+        batches: &[IndexedBatch],
+        bytes: &[u8],
+        gate: &DiskGates,
+    ) -> DiskResult<()> {
         for batch in batches {
             let placed = IndexedBatch { position: self.segment.size, ..*batch };
             self.index.note(self.segment.base_offset, placed, self.index_interval_bytes);
@@ -80,7 +85,7 @@ impl<D: Disk> Output<D> {
     }
 
     /// Writes the rest and makes the file durable; its name is not.
-    pub async fn finish(mut self, gate: &ByteGate) -> DiskResult<(SegmentMeta, SegmentIndex)> {
+    pub async fn finish(mut self, gate: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
         if !self.pending.is_empty() {
             self.write(self.pending.len(), gate).await?;
         }
@@ -92,9 +97,9 @@ impl<D: Disk> Output<D> {
     }
 
     /// Writes the first `len` pending bytes, which end a block or the segment.
-    async fn write(&mut self, len: usize, gate: &ByteGate) -> DiskResult<()> {
+    async fn write(&mut self, len: usize, gate: &DiskGates) -> DiskResult<()> {
         let aligned = block_align(len);
-        let _pass = gate.enter(aligned).await;
+        let _pass = gate.write(aligned).await;
         let mut buffer = self.disk.alloc(aligned);
         buffer[..len].copy_from_slice(&self.pending[..len]);
         buffer[len..aligned].fill(0);

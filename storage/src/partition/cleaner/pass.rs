@@ -436,7 +436,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             if is_unchanged && taken == 1 {
                 return Ok((taken, None));
             }
-            let (new, index) = output.finish(&self.shared().gates.writes).await?;
+            let (new, index) = output.finish(&self.shared().gates).await?;
             let (end, newest) = (ends[taken - 1], &rest[taken - 1]);
             let new = SegmentMeta { created_ms: base.created_ms, modified_ms: newest.modified_ms, ..new };
             if new.needs_modification_time() {
@@ -530,7 +530,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             return Err(Stop::Uncleanable(what));
         }
         self.host.pace(filtered.bytes.len()).await;
-        output.add(&filtered, &self.shared().gates.writes).await?;
+        output.add(&filtered, &self.shared().gates).await?;
         *stats += filtered.stats;
         add(&self.shared().counters.cleaner_written_bytes, filtered.bytes.len() as u64);
         Ok(())

@@ -1,0 +1,48 @@
+//! What the shards on one disk share, because the background I/O of each delays the commits of all.
+//!
+//! Nothing here is needed for correctness, and a commit never waits for it. A shard proceeds without its permit when it runs out of journal space or
+//! closes, so a stalled shard cannot stop the others.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::sync::Semaphore;
+
+/// Background reads, and background writes, that one shard may have in flight while commits are frequent. Bytes.
+pub(super) const BYTES_BESIDE_COMMITS: usize = 256 << 10;
+
+/// The limits of one disk.
+#[derive(Debug)]
+pub struct Device {
+    /// The shards whose commits are frequent at present.
+    committing_shards: AtomicUsize,
+    /// One permit per byte.
+    pub(super) reads: Semaphore,
+    pub(super) writes: Semaphore,
+    /// One permit per flusher round that syncs many logs.
+    pub(super) rounds: Semaphore,
+}
+
+impl Device {
+    /// For a disk that `shards` shards use. The byte limits grow with the square root of that number: larger machines have disks that need deeper queues.
+    pub fn new(shards: usize) -> Self {
+        let bytes = BYTES_BESIDE_COMMITS * shards.max(1).isqrt();
+        Device {
+            committing_shards: AtomicUsize::new(0),
+            reads: Semaphore::new(bytes),
+            writes: Semaphore::new(bytes),
+            rounds: Semaphore::new(1),
+        }
+    }
+
+    /// Whether any shard commits frequently.
+    pub(super) fn expects_commit(&self) -> bool {
+        self.committing_shards.load(Relaxed) > 0
+    }
+
+    /// A shard has started or stopped committing frequently.
+    pub(super) fn committing_changed(&self, is_committing: bool) {
+        match is_committing {
+            true => self.committing_shards.fetch_add(1, Relaxed),
+            false => self.committing_shards.fetch_sub(1, Relaxed),
+        };
+    }
+}
