@@ -33,6 +33,10 @@ pub struct Replicas<D: Disk> {
     /// Nothing is led or followed before the broker is registered.
     config: Cell<Option<ReplicaConfig>>,
     table: RefCell<AHashMap<TopicIdPartition, Rc<Hosted<D>>>>,
+    /// Replicas that cannot start yet, with the states that they have missed.
+    starting: RefCell<BTreeMap<TopicIdPartition, Vec<PartitionState>>>,
+    /// Removed replicas whose last operation on the log is still in progress.
+    stopping: RefCell<BTreeSet<TopicIdPartition>>,
     outboxes: RefCell<BTreeMap<BrokerId, Rc<Outbox>>>,
     /// Replicas to which time matters.
     watched: RefCell<Vec<TopicIdPartition>>,
@@ -59,6 +63,8 @@ impl<D: Disk> Replicas<D> {
         Replicas {
             config: Cell::new(None),
             table: RefCell::default(),
+            starting: RefCell::default(),
+            stopping: RefCell::default(),
             outboxes: RefCell::default(),
             watched: RefCell::default(),
             watch_wanted: WakeSignal::new(),
@@ -127,7 +133,11 @@ impl<D: Disk> Replicas<D> {
 
     /// The partition is gone for ever. Returns the way to its leader.
     pub fn forget(&self, id: &TopicIdPartition) -> Option<Heard> {
+        self.starting.borrow_mut().remove(id);
         let hosted = self.table.borrow_mut().remove(id)?;
+        if hosted.is_busy.get() {
+            self.stopping.borrow_mut().insert(*id);
+        }
         hosted.dismiss_waiters();
         hosted.heard.get()
     }
@@ -255,34 +265,46 @@ pub(super) fn send_replies<H: Host>(host: &Rc<H>) {
 /// The controller's word about a partition of which this broker is to have a replica; its log is here.
 pub fn state_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition, state: PartitionState) {
     let replicas = host.replicas();
-    let Some(config) = replicas.config.get() else { return };
-    let hosted = match replicas.get(id) {
-        Some(hosted) => hosted,
-        None => {
-            let Some(log) = host.store().partition(id) else { return };
-            let offsets = log.offsets();
-            if offsets.durable_end_offset < offsets.log_end_offset {
-                // It was the only replica until now: what it has appended is on its way to the disk.
-                return state_changed_later(host, *id, state);
-            }
-            let hosted = Hosted::new(config, log);
-            hosted.heard.set(replicas.early.borrow_mut().remove(id));
-            replicas.table.borrow_mut().insert(*id, Rc::clone(&hosted));
-            hosted
-        }
+    if let Some(hosted) = replicas.get(id) {
+        storing::enqueue(host, &hosted, Work::State(state));
+        send_replies(host);
+    } else {
+        replicas.starting.borrow_mut().entry(*id).or_default().push(state);
+        start(host, *id);
+    }
+}
+
+/// Starts a replica that is still wanted, as soon as its log is durable and no former replica can change it.
+fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
+    let replicas = host.replicas();
+    let (Some(config), Some(log)) = (replicas.config.get(), host.store().partition(&id)) else {
+        return drop(replicas.starting.borrow_mut().remove(&id));
     };
-    storing::enqueue(host, &hosted, Work::State(state));
+    if replicas.stopping.borrow().contains(&id) || !replicas.starting.borrow().contains_key(&id) {
+        return;
+    }
+    let offsets = log.offsets();
+    if offsets.durable_end_offset < offsets.log_end_offset {
+        let (durable, later) = (host.store().all_durable(), Rc::clone(host));
+        return host.spawn(Box::pin(async move {
+            if durable.await.is_ok() {
+                start(&later, id);
+            }
+        }));
+    }
+    let hosted = Hosted::new(config, log);
+    hosted.heard.set(replicas.early.borrow_mut().remove(&id));
+    replicas.table.borrow_mut().insert(id, Rc::clone(&hosted));
+    let states = replicas.starting.borrow_mut().remove(&id).unwrap_or_default();
+    states.into_iter().for_each(|state| storing::enqueue(host, &hosted, Work::State(state)));
     send_replies(host);
 }
 
-fn state_changed_later<H: Host>(host: &Rc<H>, id: TopicIdPartition, state: PartitionState) {
-    let durable = host.store().all_durable();
-    let later = Rc::clone(host);
-    host.spawn(Box::pin(async move {
-        if durable.await.is_ok() {
-            state_changed(&later, &id, state);
-        }
-    }));
+/// A replica's work queue is empty. If it was removed meanwhile, its successor may start.
+pub(super) fn work_ended<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
+    if host.replicas().stopping.borrow_mut().remove(&id) {
+        start(host, id);
+    }
 }
 
 /// Why a leader does not append.

@@ -13,7 +13,7 @@ use storage::{AppendError, LeaderEpoch, Offset, ReadError, TopicIdPartition};
 use super::host::{Heard, Host, Route};
 use super::hosted::{Arrived, Hosted, Work};
 use super::message::PartitionAppends;
-use super::replicas::{carry_out, input, send_replies, update_log_start};
+use super::replicas::{carry_out, input, send_replies, update_log_start, work_ended};
 use super::witness::Seen;
 use super::{aside, log_start};
 
@@ -61,6 +61,9 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
             None => break,
             Some(Work::State(state)) => {
                 aside::review(host, hosted, &state).await;
+                if !is_current(host, hosted) {
+                    continue;
+                }
                 #[cfg(feature = "planted-bugs")]
                 let known_epoch = hosted.leader_epoch();
                 input(host, hosted, |replica, now_ms, effects| {
@@ -78,6 +81,7 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
         }
     }
     hosted.is_busy.set(false);
+    work_ended(host, hosted.id);
     send_replies(host);
 }
 
@@ -113,13 +117,17 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     if !batches.is_empty() {
         host.store().wait_for_room().await;
     }
+    let heard = Heard { epoch: append.leader_epoch, round: append.round, route: *route };
+    if !is_current(host, hosted) {
+        return host.replicas().note_early(hosted.id, heard);
+    }
     if let Err(error) = hosted.log.writable(&[]) {
         // Nothing is stored that could not be: the leader says it again with the next link.
         broker_log::debug!(partition = %hosted.id, %error, "cannot store records from the leader");
         return host.break_link(*route);
     }
     let mut effects = Vec::new();
-    hosted.note_heard(Heard { epoch: append.leader_epoch, round: append.round, route: *route });
+    hosted.note_heard(heard);
     if hosted.log.writable(&batches).is_err() {
         // Only the reserve is left. The link stays up for internal topics and markers.
         host.replicas().resend_when_writable(*route);
@@ -301,13 +309,13 @@ pub(super) async fn retry_while_full<H: Host, T>(
     }
 }
 
-/// Appends one batch, however long it takes until there is room.
+/// Appends one batch, however long it takes until there is room, unless the replica is removed.
 async fn append_one<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
     batch: &CheckedBatch<'_>,
 ) -> Result<(), ReadError> {
-    loop {
+    while is_current(host, hosted) {
         let error = match hosted.log.append_replica(batch, host.wall_clock_ms()) {
             Ok(_) => return Ok(()),
             Err(error) => error,
@@ -329,6 +337,7 @@ async fn append_one<H: Host>(
             }
         }
     }
+    Err(ReadError::Deleted)
 }
 
 /// The log is not what the replica believes it to be: with a log that is gone nobody asks, one that is offline says so, and all else ends the process.

@@ -42,6 +42,7 @@ mod append_queue;
 mod aside;
 mod large;
 mod low_space;
+mod removed;
 mod stale_leader;
 mod unclean;
 

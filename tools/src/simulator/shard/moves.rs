@@ -33,8 +33,9 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
     // Faults make moves fail.
     if let Ok(mut copy) = copy_live(shard, &log).await {
         set_directory(shard, id, true, None).await;
-        // A copy has the undetected damage of its source.
+        // A copy has the undetected damage of its source, and a reassignment may have deleted the source by now.
         if copy.finish().await.is_ok()
+            && log.is_movable()
             && was_intact
             && shard.disks.damages.get() == 0
             && shard.store().stats().repaired_segments == repaired
