@@ -12,6 +12,7 @@ use crate::{
     error::StorageError,
     partition::{
         error::ReadError,
+        index::first_offset,
         log::LogInner,
         read::{ReadOutcome, Wanted},
         scan::batch_size_at,
@@ -32,13 +33,15 @@ use futures::{
     future::{LocalBoxFuture, select},
     stream::FuturesUnordered,
 };
-use protocol::records::BatchView;
+use protocol::records::{BatchView, iter_batches};
 use std::{ops::Range, pin::pin, rc::Rc};
 
 /// Most bytes that one read of a stranger takes from a segment, unless a single batch is larger.
 const STRANGER_BYTES_MAX: usize = 2 << 20;
 /// Least bytes that it takes: smaller reads cost as much.
 const STRANGER_BYTES_MIN: usize = 64 << 10;
+/// Read to find a batch's header from the index entry before it.
+const HEADER_SEARCH_BYTES: u64 = 8 << 10;
 
 /// Part of a segment in memory.
 pub(crate) struct Chunk {
@@ -163,11 +166,17 @@ impl<D: Disk> LogInner<D> {
         };
         let left_off = shared.read_ahead.borrow_mut().take_reader(self.index, wanted.from);
         let mut window = left_off.as_ref().map_or(0, |reader| reader.window);
-        let known = left_off.and_then(|reader| match reader.segment == read.key {
+        let known = left_off.as_ref().and_then(|reader| match reader.segment == read.key {
             true => Some(reader.position),
             // It has come to the end of the segment before.
             false => (wanted.from <= segment.base_offset).then_some(0),
         });
+        if !wanted.at_least_one && read.next_batch_exceeds(known, wanted).await? {
+            if let Some(reader) = left_off.filter(|_| !read.is_outdated()) {
+                shared.read_ahead.borrow_mut().put_reader(reader, read.now_ms);
+            }
+            return Ok(Some(ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() }));
+        }
         let (mut position, mut chunk) = match known {
             Some(position) if position >= segment.size => return Ok(None),
             Some(position) => {
@@ -229,6 +238,41 @@ impl<D: Disk> SegmentRead<'_, D> {
     /// would take for the segment's: what the log had left of others was forgotten when that began.
     fn is_outdated(&self) -> bool {
         self.log.was_disturbed(self.swaps)
+    }
+
+    /// Whether the wanted batch, at `known` or where the index says, is a large one that exceeds the reader's limit. Reads only its header: a fetch returns
+    /// one such batch, however many of its partitions have one.
+    async fn next_batch_exceeds(&self, known: Option<u64>, wanted: Wanted) -> Result<bool, ReadError> {
+        let (segment, small_bytes) = (self.segment, wanted.max_bytes.max(PIECE_BYTES_MAX) as u64);
+        let positions = match known {
+            Some(_) => [known, None],
+            None => {
+                let near = self
+                    .log
+                    .with_index(segment, self.is_active, |i| i.near(segment.base_offset, wanted.from))
+                    .await?;
+                [near.likely.map(|(position, _)| position), Some(near.position)]
+            }
+        };
+        for position in positions.into_iter().flatten() {
+            if segment.size.saturating_sub(position) <= small_bytes || self.find(position).is_some() {
+                continue;
+            }
+            let end =
+                self.log.with_index(segment, self.is_active, |i| i.piece_end(position, 1, segment.size));
+            if end.await?.is_some_and(|end| end - position <= small_bytes) {
+                continue;
+            }
+            let bytes = self.begin(position, position + HEADER_SEARCH_BYTES).await?;
+            let earlier = iter_batches(&bytes)
+                .map_while(Result::ok)
+                .take_while(|batch| batch.base_offset() < wanted.from.0);
+            let header = &bytes[earlier.map(|batch| batch.size()).sum()..];
+            if known.is_some() || first_offset(header) == Some(wanted.from) {
+                return Ok(batch_size_at(header).is_some_and(|size| size > wanted.max_bytes));
+            }
+        }
+        Ok(false)
     }
 
     /// Begins to read the piece at `position` and those that lie in the window behind it. Answers the window that the reader may have.

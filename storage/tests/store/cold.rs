@@ -319,3 +319,31 @@ fn what_is_read_while_the_log_is_cut_is_not_served_later() {
         assert!(run.try_read_all(&log, Offset(20), 5000).unwrap() == expected, "seed {seed}");
     }
 }
+
+#[test]
+fn a_large_batch_that_exceeds_the_limit_is_not_read() {
+    let mut config = StoreConfig { cache_bytes: 8 << 20, read_ahead_bytes: 0, ..small_store_config(0, 1) };
+    config.journal.file_bytes = 4 << 20;
+    config.journal.max_commit_bytes = 1 << 20;
+    let (disk, spec) =
+        (SimDisk::new(1), spec(0, &Rc::new(LogConfig { segment_bytes: 8 << 20, ..small_log_config() })));
+    let mut run = Run::open(&disk, config.clone(), vec![spec.clone()]).unwrap();
+    for (records, value_bytes) in [(3, 200_000), (3, 200_000), (1, 100), (1, 600_000), (1, 600_000)] {
+        run.append_durably(&run.log(&spec), &batch(BatchOptions::default(), 0, records, value_bytes, NOW));
+    }
+    run.shutdown();
+    let mut run = Run::open(&disk, config, vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    let mut read = |from, max_bytes| {
+        let before = read_bytes(&run);
+        let outcome = run.pool.run_until(log.read(Offset(from), Offset(9), max_bytes, false)).unwrap();
+        (outcome.next_offset.0, read_bytes(&run) - before)
+    };
+    // First through the index, then as a sequential reader.
+    for from in [8, 7, 3, 0, 3, 8] {
+        let (next, disk_bytes) = read(from, 500_000);
+        assert!(next == from && disk_bytes <= 16 << 10, "{from}: {next}, {disk_bytes} bytes");
+        assert!(read(from, 700_000).0 > from);
+    }
+    assert_eq!(read(6, 500_000).0, 7);
+}
