@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use broker_config::Config;
@@ -22,10 +23,10 @@ const LOGGER: &str = "broker::data::compaction";
 /// What compaction reads and writes in a second, on the whole broker, while there are producers and no other rate was set: more than 100 MB of segments,
 /// each read twice. On a disk that can do a multiple of it, producers notice little.
 const CONSIDERATE_BYTES_PER_SECOND: f64 = 250e6;
-/// A producer counts for so long after its last batch.
-const PRODUCING_FOR: Duration = Duration::from_secs(1);
+/// A producer counts for so long after its last batch. Shards report theirs once per second.
+const PRODUCING_FOR: Duration = Duration::from_secs(2);
 
-/// How often a pause is interrupted to see whether the shard is being closed.
+/// How often a pause is interrupted to see whether the shard is being closed, or the rate was raised.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Cleans logs for as long as the shard lives.
@@ -131,13 +132,20 @@ impl<H: LogsHost> CleanerHost for Host<H> {
 
     async fn pace(&self, bytes: usize) {
         let now = Instant::now();
-        let set = self.shard.live().config.log_cleaner_io_max_bytes_per_second;
-        let has_producers = self.producing.borrow_mut().is_now(now, self.shard.store().appended_batches());
-        let pace = &self.shard.info().budgets.compaction_io;
+        let setting = || self.shard.live().config.log_cleaner_io_max_bytes_per_second;
+        let (set, budgets) = (setting(), &self.shard.info().budgets);
+        let has_producers = self.producing.borrow_mut().is_now(now, budgets.appended_batches.load(Relaxed));
+        let pace = || budgets.compaction_io.lock().unwrap_or_else(PoisonError::into_inner);
         let rate = rate_of_broker(set, has_producers);
-        let delay = pace.lock().unwrap_or_else(PoisonError::into_inner).delay(now, bytes, rate);
-        if !delay.is_zero() {
-            runtime::sleep(delay).await;
+        let mut delay = pace().delay(now, bytes, rate);
+        while !delay.is_zero() {
+            runtime::sleep(delay.min(TICK)).await;
+            delay = delay.saturating_sub(TICK);
+            if setting() > set {
+                // The remaining delay is that of the lower rate.
+                *pace() = Default::default();
+                return;
+            }
         }
     }
 
@@ -184,8 +192,8 @@ mod tests {
         let mut producing = Producing::default();
         assert!(!producing.is_now(at(0), 0));
         assert!(producing.is_now(at(10), 5));
-        assert!(producing.is_now(at(900), 5));
-        assert!(!producing.is_now(at(1_010), 5));
+        assert!(producing.is_now(at(1_900), 5));
+        assert!(!producing.is_now(at(2_010), 5));
         assert_eq!(rate_of_broker(f64::MAX, true), CONSIDERATE_BYTES_PER_SECOND);
         assert_eq!(rate_of_broker(f64::MAX, false), f64::MAX);
         assert_eq!([1e9, 1.0].map(|set| rate_of_broker(set, true)), [1e9, 1.0], "what was set holds");

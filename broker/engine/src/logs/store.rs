@@ -1,6 +1,7 @@
 //! A shard's partition logs by the broker's settings: opening them at start, and looking after them. Which ones there are: [`table`].
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use broker_config::identity::Identity;
@@ -91,13 +92,19 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let mut next_retention_ms = monotonic_ms() + interval_ms;
     let producer_check_interval_ms =
         i64::try_from(shard.config().producer_id_expiration_check_interval_ms).unwrap_or(i64::MAX);
-    let mut was_full = false;
+    let (mut was_full, mut reported_batches) = (false, 0);
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
         let (now_ms, proven_ms) = (monotonic_ms(), shard.info().clock.look());
         if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
             broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
+        let batches = shard.store().appended_batches();
+        shard
+            .info()
+            .budgets
+            .appended_batches
+            .fetch_add(batches - std::mem::replace(&mut reported_batches, batches), Relaxed);
         shard.store().check_producers(producer_check_interval_ms);
         shard.store().set_external_bytes(shard.coordinator_bytes());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));

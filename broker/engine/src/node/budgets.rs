@@ -1,6 +1,7 @@
 //! Limits that all shards draw on together, so that one busy shard can use what the others leave.
 
 use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use broker_config::Config;
@@ -20,6 +21,8 @@ pub struct Budgets {
     pub(crate) moves: Pace,
     /// Reads and writes of compaction.
     pub(crate) compaction_io: Mutex<EvenPace>,
+    /// The batches that all shards have appended, as of their last ticks. Compaction slows down while it grows.
+    pub(crate) appended_batches: AtomicU64,
     /// How many shards may compact at once. Each gets an equal part of the dedupe buffer.
     pub(crate) compaction_passes: usize,
     /// One permit per pass.
@@ -34,6 +37,7 @@ impl Budgets {
             catch_up: Pace::new(config.replica_catch_up_bytes_per_second.0),
             moves: Pace::default(),
             compaction_io: Mutex::default(),
+            appended_batches: AtomicU64::new(0),
             compaction_passes,
             compaction_permits: Semaphore::new(compaction_passes),
         }
