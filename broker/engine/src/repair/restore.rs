@@ -32,7 +32,8 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
         for log in logs.iter().filter(|_| !shard.is_closing() && store.format_version() >= FormatVersion::V2)
         {
             if let Err(error) = restore(&shard, &links, log).await {
-                broker_log::warn!(partition = %log.id(), %error, "cannot repair a replica; retrying");
+                let partition = format!("{}-{}", log.topic(), log.id().partition);
+                broker_log::warn!(partition, %error, "cannot repair a replica; retrying");
             }
         }
         if !logs.is_empty() {
