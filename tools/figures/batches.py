@@ -1,6 +1,7 @@
 """Full load with the batch size of the Java producer's defaults."""
 
 import argparse
+import os
 from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -25,15 +26,18 @@ def report(figures: Any, name: str, result: dict[str, Any]) -> None:
     figures.add(f"{name}: p99", result["latency"]["p99_ns"] / 1e6, "ms")
 
 
-def warm_up(nodes: Sequence[Served]) -> None:
+def warm_up(nodes: Sequence[Served]) -> float:
+    """Returns the last rate in records/s. Leaves no dirty pages for the measurement to write."""
     previous = 0.0
     others = [part for node in nodes[1:] for part in ("--broker-pid", str(node.process.pid))]
     # The nodes share a core, so each needs as much longer to compile its code.
     duration = ["--duration", f"{WARMUP_SECONDS * len(nodes)}s", "--warmup", "0s"]
     for _ in range(WARMUP_RUNS_MAX):
-        cost = nodes[0].bench("produce", "--rate", "max", *DEFAULT_BATCHES, *duration, *others)["cpu"]["broker"]["seconds_per_gb"]
+        result = nodes[0].bench("produce", "--rate", "max", *DEFAULT_BATCHES, *duration, *others)
+        cost = result["cpu"]["broker"]["seconds_per_gb"]
         if abs(cost - previous) < STABLE * cost:
-            return
+            os.sync()
+            return float(result["records_per_second"])
         previous = cost
     raise RuntimeError("the brokers' CPU time does not stabilize")
 

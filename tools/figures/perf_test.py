@@ -18,8 +18,11 @@ from machine import Machine, Served
 
 RECORD_BYTES = 1024
 PARTITIONS = 24
-# By number of nodes: the records of the unthrottled run, which outlasts Linux's writeback delay of 30 s, and a rate that leaves Kafka idle CPU time.
-LOADS = {1: (3_500_000, 20_000), 3: (1_500_000, 5_000)}
+# The unthrottled run takes this long at the rate of the warm-up, so it outlasts Linux's writeback delay of 30 s.
+UNTHROTTLED_SECONDS = 35
+RECORDS_MAX = 5_000_000
+# By number of nodes: records/s that leave Kafka idle CPU time.
+PACED_RATES = {1: 20_000, 3: 5_000}
 PACED_WARMUP_SECONDS, PACED_SECONDS = 8, 10
 PRODUCER_SUMMARY = re.compile(r"([\d.]+) records/sec .* (\d+) ms 50th, \d+ ms 95th, (\d+) ms 99th")
 
@@ -69,15 +72,15 @@ def run_tool(machine: Machine, jars: str, nodes: Sequence[Served], tool: str, *a
 
 def measure(machine: Machine, figures: Any, jars: str, nodes: Sequence[Served], name: str) -> None:
     tool = partial(run_tool, machine, jars, nodes)
-    records, paced_rate = LOADS[len(nodes)]
+    records, paced_rate = min(round(warm_up(nodes) * UNTHROTTLED_SECONDS), RECORDS_MAX), PACED_RATES[len(nodes)]
     gigabytes = records * RECORD_BYTES / 1e9
     produce = ["ProducerPerformance", "--topic", "perf", "--record-size", str(RECORD_BYTES)]
-    warm_up(nodes)
     tool("TopicCommand", "--create", "--topic", "perf", "--partitions", str(PARTITIONS))
 
     output, cpu = tool(*produce, "--num-records", str(records), "--throughput", "-1")
     rate, _, p99 = PRODUCER_SUMMARY.findall(output)[-1]
     figures.add(f"{name}: produce", float(rate) * RECORD_BYTES / 1e6, "MB/s")
+    figures.add(f"{name}: produce, duration", records / float(rate), "s")
     figures.add(f"{name}: produce, p99", float(p99), "ms")
     figures.add(f"{name}: produce, broker CPU time", cpu / gigabytes, "s/GB")
 
@@ -105,7 +108,7 @@ def perf_test(machine: Machine, figures: Any, options: argparse.Namespace) -> No
             "this broker": partial(start_broker, machine, secret.name),
             "Apache Kafka": partial(Kafka, machine, options.kafka_jars, None),
         }
-        for size in LOADS:
+        for size in PACED_RATES:
             for system, start in systems.items():
                 with cluster(start, size) as nodes:
                     measure(machine, figures, options.perf_test_jars, nodes, f"perf-test, nodes: {size}, {system}")
