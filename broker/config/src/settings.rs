@@ -197,6 +197,9 @@ settings! {
     /// Whether busy partitions write small batches once, directly to their segments. "auto" does so under load,
     /// unless the disk is measured to be clearly faster with the journal. "always" and "off" skip the measurement.
     journal_bypass: JournalBypass = JournalBypass::Auto;
+    /// Segment reads, and background writes, that the shards on one disk may have in flight while producers are
+    /// active. Higher values favor lagging consumers over produce latency. 0: chosen from the number of shards.
+    disk_background_io_bytes: ByteSize = ByteSize(0);
     /// Free disk space below which produce requests are rejected. Fetch requests are still served.
     low_space_bytes: ByteSize = ByteSize(1 << 30);
     /// Interval between checks for segments that are eligible for deletion.

@@ -100,7 +100,7 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let clock = DeletionClock::new(proving_ms, locks.last_written());
     let broker = Arc::new(BrokerInfo {
         clock: Arc::new(clock),
-        devices: data_dirs.devices(count),
+        devices: data_dirs.devices(&config, count),
         data_dirs,
         budgets: Budgets::new(&config, count),
         listeners,

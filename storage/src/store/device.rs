@@ -22,9 +22,12 @@ pub struct Device {
 }
 
 impl Device {
-    /// For a disk that `shards` shards use. The byte limits grow with the square root of that number: larger machines have disks that need deeper queues.
-    pub fn new(shards: usize) -> Self {
-        let bytes = BYTES_BESIDE_COMMITS * shards.max(1).isqrt();
+    /// For a disk that `shards` shards use. Without `limit_bytes`, the limits grow with the square root of that number: larger machines have disks that
+    /// need deeper queues.
+    pub fn new(shards: usize, limit_bytes: Option<usize>) -> Self {
+        let bytes = limit_bytes
+            .unwrap_or(BYTES_BESIDE_COMMITS * shards.isqrt())
+            .clamp(BYTES_BESIDE_COMMITS, Semaphore::MAX_PERMITS);
         Device {
             committing_shards: AtomicUsize::new(0),
             reads: Semaphore::new(bytes),

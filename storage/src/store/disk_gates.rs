@@ -78,6 +78,10 @@ impl DiskGates {
 
     /// Waits until `bytes` may be read from a segment.
     pub async fn read(&self, bytes: usize) -> IoPermit<'_> {
+        // Equal queues give the shards equal shares of the device.
+        if self.busy_device().is_some() {
+            self.reads.set_limit(READ_BYTES_BESIDE_COMMITS);
+        }
         let shard = self.reads.enter(bytes).await;
         IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
     }
@@ -145,7 +149,7 @@ impl DiskGates {
 
     /// Unless the next commit is to be expected soon.
     fn widen_reads(&self) {
-        if !self.commits_lately.are_many() {
+        if !self.expects_commit() {
             self.reads.set_limit(READ_BYTES);
         }
     }
@@ -212,7 +216,7 @@ mod tests {
 
     /// Three shards on one disk. The first commits frequently.
     fn shards() -> [DiskGates; 3] {
-        let device = Arc::new(Device::new(3));
+        let device = Arc::new(Device::new(3, None));
         let shards = [(); 3].map(|()| DiskGates::new(Some(device.clone())));
         (0..MANY_COMMITS).for_each(|_| shards[0].commit_began());
         shards
@@ -229,6 +233,16 @@ mod tests {
         assert!(one.read(1).now_or_never().is_none());
         (0..2).for_each(|_| committing.tick(false));
         assert!(one.read(1).now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_shard_without_commits_gets_no_larger_share_of_the_reads() {
+        let [committing, idle, _] = shards();
+        let first = idle.read(BYTES_BESIDE_COMMITS).now_or_never().expect("the disk is idle");
+        let mut waiting = [&idle, &committing].map(|gates| Box::pin(gates.read(BYTES_BESIDE_COMMITS)));
+        assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
+        drop(first);
+        assert_eq!(waiting.each_mut().map(|read| read.now_or_never().is_some()), [false, true]);
     }
 
     #[test]

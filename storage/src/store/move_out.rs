@@ -245,7 +245,9 @@ impl<D: Disk> LogMove<D> {
         let mut position = from;
         while position < file.bytes {
             let wanted = PIECE_BYTES.min(file.bytes - position) as usize;
+            let permit = self.log.inner.shared.gates.read(wanted).await;
             let piece = source.read_at(position, wanted).await?;
+            drop(permit);
             if piece.len() < wanted {
                 return Ok(false);
             }

@@ -115,7 +115,7 @@ fn the_flusher_leaves_the_disk_to_commits_that_follow_each_other_closely() {
 
 /// Two shards on one disk. The first hangs in the sync of a round, and the second waits for its turn.
 fn hanging_and_waiting() -> [Store; 2] {
-    let device = Some(Arc::new(Device::new(2)));
+    let device = Some(Arc::new(Device::new(2, None)));
     let config = StoreConfig { device, sync_together_from: LOGS, ..small_store_config(0, 1) };
     let mut shards = [(); 2].map(|()| Store::open_with(config.clone()));
     shards.iter_mut().for_each(Store::commit);

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use broker_config::Config;
 use broker_config::directories::normalize;
 use coord::metadata::LogDirs;
 use storage::store::Device;
@@ -72,7 +73,8 @@ impl DataDirs {
     }
 
     /// The I/O limits of each online directory, by position. Directories on one file system share them; a shard that has one to itself needs none.
-    pub fn devices(&self, shards: usize) -> Vec<Option<Arc<Device>>> {
+    pub fn devices(&self, config: &Config, shards: usize) -> Vec<Option<Arc<Device>>> {
+        let limit_bytes = Some(config.disk_background_io_bytes.0 as usize).filter(|bytes| *bytes > 0);
         let mut file_systems: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (position, path) in self.paths().enumerate() {
             let file_system = path.metadata().map(|metadata| metadata.dev()).map_err(|_| position);
@@ -81,7 +83,7 @@ impl DataDirs {
         let mut devices = vec![None; self.ids.count()];
         for positions in file_systems.into_values() {
             let sharing: usize = positions.iter().map(|position| self.ids.shards_at(*position, shards)).sum();
-            let device = (sharing > 1).then(|| Arc::new(Device::new(sharing)));
+            let device = (sharing > 1).then(|| Arc::new(Device::new(sharing, limit_bytes)));
             positions.into_iter().for_each(|position| devices[position].clone_from(&device));
         }
         devices
