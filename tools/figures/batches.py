@@ -8,6 +8,7 @@ from typing import Any
 
 from kafka import Kafka
 from machine import Broker, Machine, Served
+from synced_writes import synced_write_rate
 
 LOAD = ["--size", "1KiB", "--linger-ms", "5", "--partitions", "24", "--idempotent", "--consumers", "1"]
 DEFAULT_BATCHES = [*LOAD, "--batch-bytes", "16KiB"]
@@ -59,6 +60,9 @@ def batches(machine: Machine, figures: Any, options: argparse.Namespace) -> None
             warm_up([kafka])
             sustained = kafka.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *SUSTAINED)
             report(figures, "16 KiB batches: Apache Kafka", sustained)
+    # Five requests in flight give a partition 80 KiB, of which about half arrives during the previous commit.
+    for kib in (40, 80, 900):
+        figures.add(f"limits: synced writes of {kib} KiB to 24 files", synced_write_rate(machine, 24, kib << 10) / 1e9, "GB/s")
     with ExitStack() as stack:
         # The brokers alternate, because the disk's speed drifts within a minute.
         brokers = {mode: stack.enter_context(machine.broker("--memory", "1G", "--set", f"journal_bypass={mode}")) for mode in ("off", "always", "auto")}
