@@ -82,7 +82,7 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, source:
     if let (Some(mine), Some(registered)) = (replicas.broker_epoch(), registered)
         && mine != registered
     {
-        if !replicas.all().is_empty() {
+        if !replicas.partitions().is_empty() {
             // What its replicas have said in the name of this process does not count any more, and nothing tells them so.
             return host.fail(
                 "this broker's registration was replaced, by another process with the same id or by a new registration of this one; the broker must restart"
@@ -92,9 +92,9 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, source:
         // Replicas to come belong to the new registration: with another epoch they would never lead.
         replicas.begin(host.replica_config(registered));
     }
-    for hosted in replicas.all() {
-        if let Some(topic) = image.topic_by_id(hosted.id.topic_id) {
-            tell_partition(host, image, topic, hosted.id.partition, source);
+    for id in replicas.partitions() {
+        if let Some(topic) = image.topic_by_id(id.topic_id) {
+            tell_partition(host, image, topic, id.partition, source);
         }
     }
 }
@@ -163,9 +163,9 @@ fn is_replicated(partition: &PartitionImage) -> bool {
 }
 
 fn forget_topic<H: MetadataHost>(host: &Rc<H>, topic_id: Uuid) {
-    for hosted in host.replicas().all() {
-        if hosted.id.topic_id == topic_id {
-            host.replicas().forget(&hosted.id);
+    for id in host.replicas().partitions() {
+        if id.topic_id == topic_id {
+            host.replicas().forget(&id);
         }
     }
 }

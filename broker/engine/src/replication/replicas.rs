@@ -118,6 +118,11 @@ impl<D: Disk> Replicas<D> {
         all
     }
 
+    /// The partitions of all replicas, including those that wait to start.
+    pub fn partitions(&self) -> BTreeSet<TopicIdPartition> {
+        self.table.borrow().keys().chain(self.starting.borrow().keys()).copied().collect()
+    }
+
     /// What is to be said to a follower.
     pub fn outbox(&self, follower: BrokerId) -> Option<Rc<Outbox>> {
         self.outboxes.borrow().get(&follower).cloned()

@@ -281,7 +281,7 @@ pub(super) async fn retry_while_full<H: Host, T>(
 ) -> Result<T, ReadError> {
     let is_corrupt =
         |error: &ReadError| matches!(error, ReadError::Storage(_)) && !hosted.log.damage().corrupt.is_empty();
-    loop {
+    while is_current(host, hosted) {
         match cut().await {
             Err(error)
                 if is_corrupt(&error)
@@ -300,13 +300,11 @@ pub(super) async fn retry_while_full<H: Host, T>(
                     return Err(closing.into());
                 }
                 host.sleep(RETRY_PAUSE).await;
-                if !is_current(host, hosted) {
-                    return Err(ReadError::Deleted);
-                }
             }
             other => return other,
         }
     }
+    Err(ReadError::Deleted)
 }
 
 /// Appends one batch, however long it takes until there is room, unless the replica is removed.

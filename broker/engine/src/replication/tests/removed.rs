@@ -45,6 +45,7 @@ fn its_successor_starts_when_it_can_no_longer_change_the_log() {
     follower(&cluster).replicas.remove(&cluster.id(0));
     cluster.publish();
     assert!(follower(&cluster).replicas.get(&cluster.id(0)).is_none());
+    assert!(follower(&cluster).replicas.partitions().contains(&cluster.id(0)), "it hears of later changes");
     cluster.open_link(BrokerId(0), BrokerId(2));
     drop(stall);
     cluster.settle();
