@@ -77,6 +77,14 @@ pub fn first_offset(bytes: &[u8]) -> Option<Offset> {
     Some(Offset(header.base_offset.get()))
 }
 
+/// Whether `bytes` start with the header of a batch that holds `offset`.
+pub(crate) fn holds_offset(bytes: &[u8], offset: Offset) -> bool {
+    BatchHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| {
+        let first = header.base_offset.get();
+        (first..=first.saturating_add(header.last_offset_delta.get().into())).contains(&offset.0)
+    })
+}
+
 /// Whether an index may name the batch that begins with `bytes` by this offset.
 pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
     BatchHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| {

@@ -12,7 +12,7 @@ use crate::{
     error::StorageError,
     partition::{
         error::ReadError,
-        index::first_offset,
+        index::holds_offset,
         log::LogInner,
         read::{ReadOutcome, Wanted},
         scan::batch_size_at,
@@ -264,11 +264,11 @@ impl<D: Disk> SegmentRead<'_, D> {
                 continue;
             }
             let bytes = self.begin(position, position + HEADER_SEARCH_BYTES).await?;
-            let earlier = iter_batches(&bytes)
-                .map_while(Result::ok)
-                .take_while(|batch| batch.base_offset() < wanted.from.0);
+            let earlier = iter_batches(&bytes).map_while(Result::ok).take_while(|batch| {
+                batch.base_offset() < wanted.from.0 && !holds_offset(batch.bytes(), wanted.from)
+            });
             let header = &bytes[earlier.map(|batch| batch.size()).sum()..];
-            if known.is_some() || first_offset(header) == Some(wanted.from) {
+            if known.is_some() || holds_offset(header, wanted.from) {
                 return Ok(batch_size_at(header).is_some_and(|size| size > wanted.max_bytes));
             }
         }
@@ -308,13 +308,15 @@ impl<D: Disk> SegmentRead<'_, D> {
     /// it had to be waited for.
     async fn chunk_at(&self, position: u64) -> Result<(Chunk, bool), ReadError> {
         let shared = &self.log.shared;
-        let mut found = self.find(position);
+        let (mut found, mut len) = (self.find(position), self.read_bytes);
         if found.is_none() {
             let (bytes, size) = (self.read_bytes, self.segment.size);
             let end = self
                 .log
                 .with_index(self.segment, self.is_active, |i| i.piece_end(position, bytes as u64, size))
                 .await?;
+            // A large batch is read at once, also if it cannot be kept.
+            len = end.map_or(len, |end| len.max(end.saturating_sub(position) as usize));
             // Somebody else may have begun to read it meanwhile.
             found = self.find(position).or_else(|| {
                 let (end, ahead) = (end?, &mut *shared.read_ahead.borrow_mut());
@@ -327,7 +329,7 @@ impl<D: Disk> SegmentRead<'_, D> {
         }
         let Some(FoundPiece { start, end, read }) = found else {
             let rest = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
-            return Ok((self.read_now(position, self.read_bytes.min(rest)).await?, true));
+            return Ok((self.read_now(position, len.min(rest)).await?, true));
         };
         let has_waited = read.peek().is_none();
         if !has_waited {

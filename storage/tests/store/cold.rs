@@ -339,11 +339,14 @@ fn a_large_batch_that_exceeds_the_limit_is_not_read() {
         let outcome = run.pool.run_until(log.read(Offset(from), Offset(9), max_bytes, false)).unwrap();
         (outcome.next_offset.0, read_bytes(&run) - before)
     };
-    // First through the index, then as a sequential reader.
-    for from in [8, 7, 3, 0, 3, 8] {
+    // First through the index, also from inside a batch, then as a sequential reader.
+    for from in [8, 7, 4, 3, 1, 3, 8] {
         let (next, disk_bytes) = read(from, 500_000);
         assert!(next == from && disk_bytes <= 16 << 10, "{from}: {next}, {disk_bytes} bytes");
         assert!(read(from, 700_000).0 > from);
     }
     assert_eq!(read(6, 500_000).0, 7);
+    let before = read_bytes(&run);
+    let first = run.pool.run_until(log.read(Offset(0), Offset(9), 500_000, true)).unwrap();
+    assert_eq!(read_bytes(&run) - before, first.bytes as u64, "the first batch of a response is read once");
 }
