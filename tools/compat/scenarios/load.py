@@ -9,6 +9,7 @@ Record values are `NAME partition sequence padding`; a line of ACKLOG is `partit
 the client does not know it: librdkafka reports a batch that got an error as delivered once the next one is acknowledged.
 """
 
+import json
 import os
 import sys
 import threading
@@ -24,11 +25,12 @@ PADDING = "x" * 100
 
 def main(name, topic, partitions, rate, path):
     partitions, rate = int(partitions), float(rate)
-    failed = []
+    failed, epochs = [], set()
     with open(path, "w", buffering=1) as log:
         debug = {"debug": os.environ["LOAD_DEBUG"]} if "LOAD_DEBUG" in os.environ else {}
         backoff = {} if "LOAD_DEFAULT_BACKOFF" in os.environ else {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20}
-        producer = quiet(Producer, debug | backoff | {"bootstrap.servers": os.environ["BOOTSTRAP"], **LIBRDKAFKA, "enable.idempotence": True, "acks": "all", "linger.ms": 2,
+        stats = {"statistics.interval.ms": 1000, "stats_cb": lambda text: epochs.add(json.loads(text)["eos"]["producer_epoch"])}
+        producer = quiet(Producer, stats | debug | backoff | {"bootstrap.servers": os.environ["BOOTSTRAP"], **LIBRDKAFKA, "enable.idempotence": True, "acks": "all", "linger.ms": 2,
                              "delivery.timeout.ms": 2_000_000, "message.timeout.ms": 2_000_000})
         stop = threading.Event()
         threading.Thread(target=lambda: (sys.stdin.read(), stop.set()), daemon=True).start()
@@ -54,6 +56,8 @@ def main(name, topic, partitions, rate, path):
                 sent += 1
             producer.poll(0.005)
         left = producer.flush(120)
+    if max(epochs, default=0) > 0:
+        print(f"{name}: bumped its producer epoch to {max(epochs)}; a broker cannot deduplicate a batch that is resent with another epoch", file=sys.stderr)
     for line in failed[:20]:
         print(f"{name}: not delivered: {line}", file=sys.stderr)
     print(f"{name}: {sent} sent, {len(failed)} failed, {left} unanswered", file=sys.stderr)
