@@ -20,7 +20,6 @@ RECORD_BYTES = 1024
 PARTITIONS = 24
 # The unthrottled run takes this long at the rate of the warm-up, so it outlasts Linux's writeback delay of 30 s.
 UNTHROTTLED_SECONDS = 35
-RECORDS_MAX = 5_000_000
 # By number of nodes: records/s that leave Kafka idle CPU time.
 PACED_RATES = {1: 20_000, 3: 5_000}
 PACED_WARMUP_SECONDS, PACED_SECONDS = 8, 10
@@ -72,7 +71,7 @@ def run_tool(machine: Machine, jars: str, nodes: Sequence[Served], tool: str, *a
 
 def measure(machine: Machine, figures: Any, jars: str, nodes: Sequence[Served], name: str) -> None:
     tool = partial(run_tool, machine, jars, nodes)
-    records, paced_rate = min(round(warm_up(nodes) * UNTHROTTLED_SECONDS), RECORDS_MAX), PACED_RATES[len(nodes)]
+    records, paced_rate = round(warm_up(nodes) * UNTHROTTLED_SECONDS), PACED_RATES[len(nodes)]
     gigabytes = records * RECORD_BYTES / 1e9
     produce = ["ProducerPerformance", "--topic", "perf", "--record-size", str(RECORD_BYTES)]
     tool("TopicCommand", "--create", "--topic", "perf", "--partitions", str(PARTITIONS))

@@ -41,13 +41,18 @@ def produce_during_catch_up(broker: Broker, figures: Any, shards: int) -> None:
     figures.add(f"catch-up read during produce, shards: {shards}", statistics.median(rates) / 1e9, "GB/s")
 
 
-def cpu_per_record(machine: Machine, shards: int, partitions: int) -> float:
-    """One producer per shard, each with a topic of its own. A request has a batch for each partition. Nanoseconds."""
+def cpu_per_record(machine: Machine, figures: Any, shards: int, producers: int, partitions: int) -> float:
+    """10,000 records/s per shard. Each producer has a topic of its own, and a request has a batch for each partition. Microseconds."""
+    name = f"shards: {shards}, producers: {producers}, partitions per request: {partitions}"
+    rate, seconds, warmup = 10_000 * shards, 8, 3
     with broker_with(machine, shards) as broker:
-        load = ["--rate", "10k", "--size", "100", "--linger-ms", "5", "--partitions", str(partitions), "--duration", "8s", "--warmup", "3s"]
-        producers = [start(broker.command("produce", "--topic", f"t{index}", *load)) for index in range(shards)]
+        load = ["--rate", str(rate // producers), "--size", "100", "--linger-ms", "5", "--partitions", str(partitions), "--duration", f"{seconds}s", "--warmup", f"{warmup}s"]
+        running = [start(broker.command("produce", "--topic", f"t{index}", *load)) for index in range(producers)]
         # Each producer reports the CPU time of the whole broker.
-        return statistics.mean(float(finished(producer)["cpu"]["broker"]["ns_per_record"]) for producer in producers) / shards
+        cost = statistics.mean(float(finished(producer)["cpu"]["broker"]["ns_per_record"]) for producer in running) / producers / 1e3
+        figures.add(f"{name}: records per commit", rate * (seconds + warmup) / broker.metrics()["broker_journal_commit_time_ms_count"], "")
+    figures.add(f"{name}: CPU time per record", cost, "µs")
+    return cost
 
 
 def busy_partitions(machine: Machine, figures: Any, shards: int) -> None:
@@ -75,11 +80,10 @@ def shards(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     for count in (1, 2, 8):
         lagging_consumer(machine, figures, count)
     for partitions in (1, 32):
-        name = f"CPU time per record, partitions per request: {partitions}"
-        costs = {count: cpu_per_record(machine, count, partitions) for count in (1, 8)}
-        for count, cost in costs.items():
-            figures.add(f"{name}, shards: {count}", cost / 1e3, "µs")
-        figures.add(f"{name}, 8 shards relative to 1", costs[8] / costs[1], "")
+        one, eight = (cpu_per_record(machine, figures, count, count, partitions) for count in (1, 8))
+        figures.add(f"CPU time per record, partitions per request: {partitions}, 8 shards relative to 1", eight / one, "")
+    # What each of the 8 shards receives from requests for 32 partitions, without the mesh.
+    cpu_per_record(machine, figures, shards=1, producers=8, partitions=4)
     many_partitions(machine, figures)
     for count in (1, 8):
         busy_partitions(machine, figures, count)
