@@ -1,6 +1,6 @@
 //! What the shards on one disk share, because the background I/O of each delays the commits of all.
 //!
-//! Nothing here is needed for correctness, and a commit never waits for it. A shard proceeds without its permit when it runs out of journal space or
+//! Nothing here is needed for correctness. A shard proceeds without its permit when it runs out of journal space or
 //! closes, so a stalled shard cannot stop the others.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
