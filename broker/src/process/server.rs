@@ -21,6 +21,7 @@ use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardM
 use broker_engine::coordinators::groups::{self, Groups};
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::rejections::Rejections;
 use broker_engine::data::sessions::{FetchSessions, SessionLimits};
 use broker_engine::links::asking::AskedNodes;
 use broker_engine::logs::{self, moves};
@@ -449,6 +450,8 @@ impl ShardTask {
             store: OnceCell::new(),
             moves: Default::default(),
             append_queue: AppendQueue::default(),
+            append_rejections: Rejections::default(),
+            routing_rejections: Rejections::default(),
             fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shards())),
             replication: Replication::new(info.budgets.catch_up.clone()),
             groups: Groups::new(groups::config::group_config(&info.config))

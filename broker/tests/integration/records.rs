@@ -161,6 +161,18 @@ fn an_idempotent_batch_that_is_sent_again_is_there_once_also_across_kill_9() {
 }
 
 #[test]
+fn a_batch_does_not_overtake_one_that_arrived_before_its_topic() {
+    let broker = RunningBroker::start(&["--cores", "0"]);
+    let mut client = Client::new(&broker);
+    let (first, second) = ([(0, batch(&["a", "b"], Some(0)))], [(0, batch(&["c"], Some(2)))]);
+    assert_eq!(produce(&mut client, &first)[0].1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    client.create_topic(7, TOPIC, 1, &[]);
+    assert_eq!(produce(&mut client, &second)[0].1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(produce(&mut client, &first), [(0, ErrorCode::NONE, 0)]);
+    assert_eq!(produce(&mut client, &second), [(0, ErrorCode::NONE, 2)]);
+}
+
+#[test]
 fn one_bad_partition_does_not_fail_the_others() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);

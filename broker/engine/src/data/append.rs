@@ -113,7 +113,8 @@ pub fn append_now<H: AppendHost>(
     let mut results = Few::with_capacity(appends.len());
     let mut awaited = Awaited::new();
     for append in appends {
-        match append_one(host, append, rules, now_ms) {
+        let stage = || append_one(host, append, rules, now_ms);
+        match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
                 let outcome = appended.outcome;
                 let records = outcome.last_offset.next().0 - outcome.base_offset.0;

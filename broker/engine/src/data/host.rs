@@ -11,6 +11,7 @@ use coord::types::BrokerId;
 use storage::TopicIdPartition;
 
 use super::append_queue::AppendQueue;
+use super::rejections::Rejections;
 use crate::metrics::ShardMetrics;
 use crate::node::BrokerInfo;
 use crate::replication::Host;
@@ -19,6 +20,9 @@ use crate::replication::Host;
 pub trait AppendHost: Host {
     /// The appends that wait for room.
     fn append_queue(&self) -> &AppendQueue<Self>;
+
+    /// The batches that this shard's logs have rejected.
+    fn append_rejections(&self) -> &Rejections;
 
     /// The cluster's metadata as far as the shard has heard. Do not hold it across a wait.
     fn image(&self) -> Rc<MetadataImage>;

@@ -43,7 +43,7 @@ impl HeldPartition {
 }
 
 /// A topic as a request names it: by name, or by id in newer versions (KIP-516).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TopicName<'a> {
     /// By name.
     Name(&'a str),

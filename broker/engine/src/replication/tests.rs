@@ -37,6 +37,7 @@ use super::message::{PartitionReply, Replies, decode_appends, decode_replies, en
 use super::throttle::Ends;
 use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
 use crate::data::append_queue::AppendQueue;
+use crate::data::rejections::Rejections;
 
 mod append_queue;
 mod aside;
@@ -72,6 +73,7 @@ struct TestHost {
     /// The test has stopped its disk.
     may_fail: Cell<bool>,
     append_queue: AppendQueue<TestHost>,
+    append_rejections: Rejections,
     /// A task is polled within `spawn`, as on a shard.
     polls_at_once: Cell<bool>,
 }
@@ -318,6 +320,7 @@ impl Cluster {
             rates: Cell::default(),
             may_fail: Cell::default(),
             append_queue: AppendQueue::default(),
+            append_rejections: Rejections::default(),
             polls_at_once: Cell::default(),
         });
         let weak = Rc::downgrade(&host);

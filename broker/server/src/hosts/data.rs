@@ -7,6 +7,7 @@ use broker_config::live::LiveConfig;
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::{AppendHost, DataHost};
+use broker_engine::data::rejections::Rejections;
 use broker_engine::logs::LogsHost;
 use broker_engine::logs::moves::Moves;
 use broker_engine::metrics::ShardMetrics;
@@ -25,6 +26,10 @@ use crate::shard::Shard;
 impl AppendHost for Shard {
     fn append_queue(&self) -> &AppendQueue<Self> {
         &self.append_queue
+    }
+
+    fn append_rejections(&self) -> &Rejections {
+        &self.append_rejections
     }
 
     fn image(&self) -> Rc<MetadataImage> {

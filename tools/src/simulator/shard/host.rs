@@ -11,6 +11,7 @@ use broker_engine::coordinators::groups::Groups;
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::AppendHost;
+use broker_engine::data::rejections::Rejections;
 use broker_engine::metadata::MetadataHost;
 use broker_engine::replication::links::{self, InboundLinks};
 use broker_engine::replication::throttle::Ends;
@@ -101,6 +102,7 @@ pub struct Shard {
     pub(super) log_config: LogConfig,
     pub(super) planted: Planted,
     pub(super) append_queue: AppendQueue<Shard>,
+    pub(super) append_rejections: Rejections,
     pub(super) groups: Groups<Shard>,
     pub(super) transactions: Transactions<Shard>,
     pub(super) znodes: Znodes<Shard>,
@@ -148,6 +150,7 @@ impl Shard {
             log_config,
             planted,
             append_queue: AppendQueue::default(),
+            append_rejections: Rejections::default(),
             groups: Groups::new(group_config(planted)),
             transactions: Transactions::new(transaction_config(first_epoch, planted)),
             znodes: Znodes::new(znode_settings(planted)),

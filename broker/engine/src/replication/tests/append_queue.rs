@@ -1,13 +1,18 @@
-//! Appends that wait for room in a store.
+//! Appends that wait for room in a store, or for the retry of an earlier batch.
 
 use broker_runtime::placement::ShardId;
 
 use super::*;
+use crate::data::append::{AppendRules, PartitionAppend, append_now};
 use crate::data::host::AppendHost;
 
 impl AppendHost for TestHost {
     fn append_queue(&self) -> &AppendQueue<Self> {
         &self.append_queue
+    }
+
+    fn append_rejections(&self) -> &Rejections {
+        &self.append_rejections
     }
 
     fn image(&self) -> Rc<MetadataImage> {
@@ -49,4 +54,27 @@ fn an_append_without_room_is_rejected_at_once_during_a_shutdown() {
     let answer = AppendQueue::call(&host, |host| host.store.writable()).now_or_never();
     assert!(matches!(answer, Some(Err(StorageError::Closing))), "{answer:?}");
     assert!(host.append_queue.is_empty());
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_found_too_few_replicas() {
+    let mut cluster = Cluster::new(3, "3");
+    let (host, id) = (Rc::clone(&cluster.nodes[0].life.as_ref().unwrap().host), cluster.id(0));
+    let produce = |sequence| {
+        let append =
+            PartitionAppend { id, leader_epoch: LeaderEpoch(0), records: batch(7, sequence, 10).into() };
+        let rules = AppendRules {
+            allow_zstd: true,
+            wait_until_durable: false,
+            acks_all: true,
+            timeout: Duration::from_secs(30),
+            transaction_version: 0,
+        };
+        let results = append_now(&host, &[append], rules).now_or_never().unwrap();
+        results[0].as_ref().map(|success| success.base_offset).map_err(|failure| failure.code)
+    };
+    cluster.crash(2, Survival::Nothing, 1);
+    assert_eq!(produce(0), Err(ErrorCode::NOT_ENOUGH_REPLICAS));
+    cluster.settle();
+    assert_eq!([1, 0, 1].map(produce), [Err(ErrorCode::NOT_ENOUGH_REPLICAS), Ok(0), Ok(1)]);
 }

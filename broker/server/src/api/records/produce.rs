@@ -16,6 +16,7 @@ use broker_engine::data::append::{self, AppendFailure, AppendResult, AppendRules
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
 use broker_engine::transactions;
 use broker_engine::transactions::append::TransactionalClient;
+use broker_runtime::clock::monotonic_ms;
 use broker_runtime::placement::ShardId;
 use coord::security::quotas::QuotaKey;
 use coord::security::{Operation, ResourceType};
@@ -241,7 +242,14 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
         });
         for data in &topic_data.partition_data {
             let led = topic.and_then(|topic| partitions::find_led(&call.shard, topic, data.index));
-            routed.push(led.map_err(AppendFailure::new).and_then(|led| partition_append(call, led, data)));
+            let stage = || partition_append(call, led.map_err(AppendFailure::new)?, data);
+            routed.push(match &data.records {
+                // A client without permission must not affect another one's batches.
+                Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
+                    call.shard.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
+                }
+                _ => stage(),
+            });
         }
     }
     (routed, names)
