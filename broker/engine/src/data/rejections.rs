@@ -6,7 +6,8 @@
 //!   as delivered, because its successor was.
 //! - Otherwise the error is OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka bumps its epoch, so that its retries to other partitions become duplicates.
 //!
-//! Only the direct successor is rejected, and only once, so a real gap is still reported on the retry.
+//! A producer retries from its oldest unacknowledged batch, and such a retry always passes. So a real gap is still reported, and a producer whose
+//! rejected batch was accepted by another broker is delayed by one retry at most.
 
 use std::cell::{Cell, RefCell};
 use std::hash::Hash;
@@ -18,23 +19,39 @@ use storage::MonotonicMs;
 
 use super::append::AppendFailure;
 
-/// Under 1 MiB.
+/// About 1 MiB. When the table is full, it keeps the newer half.
 const ENTRIES_MAX: usize = 28_000;
 /// Clients give up a request after 30 to 60 s by default.
 const RETENTION_MS: i64 = 60_000;
 
-/// The last rejected batch of each producer and partition, at one stage of the produce path. Batches must pass in the order of their connection.
+/// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass in the order of their connection.
 #[derive(Debug, Default)]
 pub struct Rejections {
-    /// By a hash of partition, producer id and epoch, since a topic name may be of any length. A collision costs at most one retry.
+    /// By a hash of partition, producer id and epoch, since a topic name may be of any length.
     entries: RefCell<AHashMap<u64, Rejection>>,
+    last_serial: Cell<usize>,
     expires_at_ms: Cell<i64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Rejection {
+    /// Of the batch that was rejected last.
+    base_sequence: i32,
+    /// After the highest rejected batch. That may be another one: the Java client retries while later batches are in flight.
     next_sequence: i32,
     code: ErrorCode,
+    serial: usize,
+}
+
+/// Sequence numbers wrap to 0 after `i32::MAX`.
+fn is_after(sequence: i32, other: i32) -> bool {
+    (1..i32::MAX / 2).contains(&(sequence.wrapping_sub(other) & i32::MAX))
+}
+
+impl Rejection {
+    fn covers(&self, sequence: i32) -> bool {
+        is_after(sequence, self.base_sequence) && !is_after(sequence, self.next_sequence)
+    }
 }
 
 impl Rejections {
@@ -46,26 +63,42 @@ impl Rejections {
         now: impl Fn() -> MonotonicMs,
         stage: impl FnOnce() -> Result<T, AppendFailure>,
     ) -> Result<T, AppendFailure> {
-        let result = match self.take_predecessor(&partition, records, &now) {
-            Some(code) => Err(AppendFailure::explained(code, "The producer's previous batch was rejected.")),
-            None => stage(),
+        let earlier = self.take(&partition, records, &now);
+        let result = match earlier {
+            Some((rejection, sequence)) if rejection.covers(sequence) => {
+                Err(AppendFailure::explained(rejection.code, "The producer's previous batch was rejected."))
+            }
+            _ => stage(),
         };
         // The header of a corrupt batch cannot be trusted.
         if let Err(AppendFailure { code, .. }) = result
             && code.is_retriable()
             && code != ErrorCode::CORRUPT_MESSAGE
+            && let Some((key, batch)) = self.identify(partition, records)
         {
-            self.record(&partition, records, code, now());
+            let next = sequence_after(batch.last_sequence(), 1);
+            let higher = earlier
+                .map(|(rejection, _)| rejection.next_sequence)
+                .filter(|earlier| is_after(*earlier, next));
+            let serial = self.last_serial.get() + 1;
+            let rejection = Rejection {
+                base_sequence: batch.base_sequence(),
+                next_sequence: higher.unwrap_or(next),
+                code,
+                serial,
+            };
+            self.insert(key, rejection, now());
         }
         result
     }
 
-    fn take_predecessor(
+    /// Removes the entry of the batch's producer. Also returns the batch's base sequence.
+    fn take(
         &self,
         partition: impl Hash,
         records: &[u8],
         now: impl Fn() -> MonotonicMs,
-    ) -> Option<ErrorCode> {
+    ) -> Option<(Rejection, i32)> {
         if self.entries.borrow().is_empty() {
             return None;
         }
@@ -74,27 +107,22 @@ impl Rejections {
             return None;
         }
         let (key, batch) = self.identify(partition, records)?;
-        let rejection = self.entries.borrow_mut().remove(&key)?;
-        (rejection.next_sequence == batch.base_sequence()).then_some(rejection.code)
+        Some((self.entries.borrow_mut().remove(&key)?, batch.base_sequence()))
     }
 
-    fn record(&self, partition: impl Hash, records: &[u8], code: ErrorCode, now: MonotonicMs) {
-        let Some((key, batch)) = self.identify(partition, records) else { return };
+    fn insert(&self, key: u64, rejection: Rejection, now: MonotonicMs) {
         let mut entries = self.entries.borrow_mut();
         if entries.len() >= ENTRIES_MAX {
-            entries.clear();
+            entries.retain(|_, older| rejection.serial - older.serial <= ENTRIES_MAX / 2);
         }
-        let next_sequence = sequence_after(batch.last_sequence(), 1);
-        entries.insert(key, Rejection { next_sequence, code });
+        entries.insert(key, rejection);
+        self.last_serial.set(rejection.serial);
         self.expires_at_ms.set(now.0 + RETENTION_MS);
     }
 
     /// `None` unless the batch, which is not validated yet, is idempotent.
     fn identify<'a>(&self, partition: impl Hash, records: &'a [u8]) -> Option<(u64, BatchView<'a>)> {
-        let batch = BatchView::parse(records).ok()?;
-        if !batch.has_producer_id() {
-            return None;
-        }
+        let batch = BatchView::parse(records).ok().filter(BatchView::has_producer_id)?;
         let stream = (partition, batch.producer_id(), batch.producer_epoch());
         Some((self.entries.borrow().hasher().hash_one(stream), batch))
     }
@@ -166,12 +194,25 @@ mod tests {
     }
 
     #[test]
+    fn a_rejected_retry_does_not_release_later_batches() {
+        let stage = Stage::default();
+        for sequence in [0, 2, 0] {
+            stage.offer(0, 7, sequence, NOT_LEADER);
+        }
+        assert_eq!(
+            [4, 0, 2, 4].map(|sequence| stage.offer(0, 7, sequence, NONE)),
+            [NOT_LEADER, NONE, NONE, NONE]
+        );
+    }
+
+    #[test]
     fn rejections_are_bounded_and_expire() {
         let mut stage = Stage::default();
         for partition in 0..=ENTRIES_MAX {
             stage.offer(partition, 7, 0, NOT_LEADER);
         }
         assert!(stage.rejections.entries.borrow().len() <= ENTRIES_MAX);
+        assert_eq!(stage.offer(ENTRIES_MAX / 2, 7, 2, NONE), NOT_LEADER);
         stage.now_ms += RETENTION_MS;
         assert_eq!(stage.offer(ENTRIES_MAX, 7, 2, NONE), NONE);
         assert_eq!(stage.rejections.entries.borrow().capacity(), 0);

@@ -84,7 +84,9 @@ fn append_one<H: TransactionHost>(
             Err(NotAdmitted::NotInTransaction) => AppendFailure::new(not_in_transaction),
             Err(NotAdmitted::Fenced(code)) => AppendFailure::new(code),
         };
-        Either::Right(ready(Few::one(Err(failure))))
+        let rejected =
+            host.append_rejections().guard(append.id, &append.records, || host.now_ms(), || Err(failure));
+        Either::Right(ready(Few::one(rejected)))
     });
     Either::Right(async move { begun.await.await })
 }

@@ -8,7 +8,7 @@ use std::thread;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 
-use super::producer::{Producer, Protocol, TOPIC, committed};
+use super::producer::{Producer, Protocol, TOPIC, committed, write_together};
 use crate::client::Client;
 use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::wait_until;
@@ -73,6 +73,11 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
     assert_eq!(producer.write(at_leader, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
 
     drop(lagging);
+    // Another transaction shows that the coordinator has caught up. The rejected batch's successor is rejected all the same.
+    let mut probe = Producer::begin_as(at_coordinator, Protocol::New, "probe", 60_000);
+    wait_until(|| probe.write(at_leader, 0, "aborted") == ErrorCode::NONE);
+    assert_eq!(probe.end(at_coordinator, false), ErrorCode::NONE);
+    assert_eq!(write_together(at_leader, &[(&producer, 1, "next")]), [ErrorCode::NOT_ENOUGH_REPLICAS]);
     wait_until(|| producer.write(at_leader, 0, "committed") == ErrorCode::NONE);
     assert_eq!(producer.end(at_coordinator, true), ErrorCode::NONE);
     wait_until(|| committed(at_leader, 0) == ["committed"]);

@@ -244,7 +244,7 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
             let led = topic.and_then(|topic| partitions::find_led(&call.shard, topic, data.index));
             let stage = || partition_append(call, led.map_err(AppendFailure::new)?, data);
             routed.push(match &data.records {
-                // A client without permission must not affect another one's batches.
+                // A client without permission for the topic must not remove another one's rejection.
                 Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
                     call.shard.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
                 }
