@@ -232,7 +232,7 @@ async fn work<W: Worker>(
         sides.into_iter().map(|side| Seconds { side, events: events.clone(), end_ns: Arc::clone(end_ns) });
     let runs = ready.into_iter().zip(seconds).map(|(ready, seconds)| {
         // A task of its own, so that one worker's wake-up does not poll all others.
-        glommio::spawn_local(W::run(ready, clock, seconds))
+        broker_runtime::spawn_task(W::run(ready, clock, seconds))
     });
     join_all(runs.collect::<Vec<_>>()).await.into_iter().collect()
 }

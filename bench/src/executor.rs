@@ -1,4 +1,4 @@
-//! Pinned glommio executors, and the one place that knows their options.
+//! Pinned executors, and the one place that knows their options.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -6,26 +6,10 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use broker_runtime::launch::{self, ExecutorThread};
-use glommio::timer::Timer;
-use glommio::{LocalExecutorBuilder, Placement};
+use broker_runtime::{EventLoop, ExecutorOptions, ExecutorThread, Timer, spawn_executor, uring};
 
 use crate::error::BenchError;
 use crate::sys;
-
-/// How often the executor looks for I/O while tasks run. With a short one glommio 0.9 can park although work is ready, which the heartbeats
-/// below make an outlier.
-const PREEMPT_TIMER: Duration = Duration::from_millis(1);
-/// glommio can park although a task is ready, also with this timer; what is ready then runs at the next beat. So a lost wake shows as
-/// an outlier and not as a run that never ends.
-const HEARTBEATS: [Duration; 4] = [
-    Duration::from_millis(5),
-    Duration::from_millis(70),
-    Duration::from_millis(900),
-    Duration::from_secs(11),
-];
-/// Memory that is registered with the kernel; sockets do not use it.
-const IO_MEMORY_BYTES: usize = 64 << 10;
 
 thread_local! {
     static SPINS: Cell<bool> = const { Cell::new(false) };
@@ -69,18 +53,25 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    let with_heartbeat = move || {
-        SPINS.set(spin);
-        launch::beat(HEARTBEATS);
-        Ok(task())
+    let event_loop = if uring::check().is_ok() { EventLoop::IoUring } else { EventLoop::Epoll };
+    let options = ExecutorOptions {
+        core: Some(core),
+        name: "bench".into(),
+        event_loop,
+        may_fall_back: true,
+        ..Default::default()
     };
-    launch::spawn("bench", builder(Placement::Fixed(core)), with_heartbeat).map_err(refused)
+    let start = move || {
+        SPINS.set(spin);
+        task()
+    };
+    spawn_executor(options, start).map_err(refused)
 }
 
 /// What comes of `work`, unless that takes longer than `limit`.
 pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let until = Instant::now() + limit;
-    let (mut work, mut timer) = (pin!(work), pin!(Timer::new(limit)));
+    let (mut work, mut timer) = (pin!(work), pin!(Timer::after(limit)));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
         // Whoever spins is polled without end, and would set the timer anew each time.
@@ -95,21 +86,10 @@ pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option
 }
 
 /// Runs `task` on an executor of this thread, for what precedes a run.
-pub fn run<T>(task: impl Future<Output = T>) -> Result<T, BenchError> {
-    let with_heartbeat = async move {
-        launch::beat(HEARTBEATS);
-        task.await
-    };
-    launch::run(builder(Placement::Unbound), with_heartbeat).map_err(refused)
-}
-
-fn builder(placement: Placement) -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(placement).preempt_timer(PREEMPT_TIMER).io_memory(IO_MEMORY_BYTES)
+pub fn run<T>(task: impl Future<Output = T> + 'static) -> Result<T, BenchError> {
+    broker_runtime::block_on(task).map_err(refused)
 }
 
 fn refused(error: std::io::Error) -> BenchError {
-    BenchError::Option(format!(
-        "cannot start an executor: {error}; bench requires io_uring (check the sysctl kernel.io_uring_disabled and, in a \
-         container, the seccomp profile) and 512 KiB of locked memory (ulimit -l)"
-    ))
+    BenchError::Option(format!("cannot start an executor: {error}"))
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use glommio::timer::sleep;
+use broker_runtime::sleep;
 use kafka_client::{ClassicMember, ClientError, CoordinatorType, RETRY_BACKOFF, Subscription};
 use protocol::error::ErrorCode;
 

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use broker::process::ports::PortTable;
 use broker::process::{neighbours, server, signals};
+use broker_config::sources::Merged;
 use broker_config::sources::from_kafka::port_of;
 use broker_config::{Flags, LogFormat, example, read};
 use broker_engine::node::Error;
@@ -47,7 +48,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
     let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(port_of);
     let elsewhere = loaded.from_kafka.zookeeper_connect().filter(|_| zookeeper.is_none()).map(str::to_owned);
     let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
-    let mut config = loaded.merged.config;
+    let Merged { mut config, origins } = loaded.merged;
     if flags.check {
         if let Some(port) = zookeeper {
             neighbours::preview(&mut config, port);
@@ -72,5 +73,5 @@ fn run(flags: &Flags) -> Result<(), Error> {
              cluster.secret.file=FILE (create it with: head -c 32 /dev/urandom | base64 > FILE)"
         );
     }
-    server::run(config, neighbours)
+    server::run(Merged { config, origins }, neighbours)
 }

@@ -208,7 +208,10 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value));
     let config = load(None, std::iter::empty(), &settings).expect("a valid configuration");
-    let broker = std::thread::spawn(move || server::run(config, None).expect("the broker runs and stops"));
+    let broker = std::thread::spawn(move || {
+        server::run(broker_config::sources::Merged { config, ..Default::default() }, None)
+            .expect("the broker runs and stops")
+    });
     let deadline = Instant::now() + DEADLINE;
     while !ready_file.exists() {
         assert!(!broker.is_finished() && Instant::now() < deadline, "the broker does not become ready");

@@ -17,14 +17,27 @@ use std::{
 };
 use storage::{
     LeaderEpoch, Offset, PartitionId, TopicIdPartition,
-    disk::{BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, NameStep, OpenMode, WriteRing, zero_fill},
+    disk::{
+        BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, FileAccess, NameStep, OpenMode, WriteRing, zero_fill,
+    },
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, JournalConfig, JournalEvent},
     record_log::RecordLog,
 };
 use uuid::Uuid;
 
+/// Runs `work` through glommio, and on I/O threads with direct and with buffered files.
+fn on_disk<F: Future<Output = ()> + 'static>(work: impl FnOnce(DirectDisk, PathBuf) -> F + Clone + 'static) {
+    on_glommio(work.clone());
+    for access in [FileAccess::Direct, FileAccess::Buffered] {
+        let work = work.clone();
+        on_glommio(move |_, dir| async move {
+            work(DirectDisk::on_threads(&dir, 16 << 20, access).await.expect("a disk"), dir).await;
+        });
+    }
+}
+
 /// Runs `work` on an executor of its own, with a directory that vanishes afterwards.
-fn on_disk<F: Future<Output = ()> + 'static>(work: impl FnOnce(DirectDisk, PathBuf) -> F + 'static) {
+fn on_glommio<F: Future<Output = ()> + 'static>(work: impl FnOnce(DirectDisk, PathBuf) -> F + 'static) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     LocalExecutorBuilder::default().make().expect("io_uring is allowed").run(async move {
@@ -63,7 +76,7 @@ impl DiskObserver for Counter {
 
 #[test]
 fn an_observer_is_told_of_the_beginning_and_end_of_every_operation() {
-    on_disk(|disk, dir| async move {
+    on_glommio(|disk, dir| async move {
         let counter = Rc::new(Counter::default());
         let disk = disk.observed_by(counter.clone());
         let file = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect("created");
@@ -413,7 +426,7 @@ impl WriteRing for AlmostFull {
 
 #[test]
 fn a_short_write_means_that_the_disk_is_full() {
-    on_disk(|disk, dir| async move {
+    on_glommio(|disk, dir| async move {
         let disk = disk.writing_through(Rc::new(AlmostFull));
         let file = disk.open(&dir.join("segment"), OpenMode::CREATE_NEW).await.expect("created");
         let error = file.write_at(0, &disk.alloc(2 * BLOCK).freeze(), 2 * BLOCK).await.expect_err("short");

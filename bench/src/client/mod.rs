@@ -1,4 +1,4 @@
-//! The Kafka client (`kafka_client`) on glommio.
+//! The Kafka client (`kafka_client`) on the broker's runtime.
 //!
 //! The client does everything except the produce and fetch loops, which take over a connection's [`Socket`] and pipeline requests on it.
 //!

@@ -1,4 +1,4 @@
-//! A TCP or TLS connection to a broker on the glommio executor, carrying whole frames.
+//! A TCP or TLS connection to a broker on the executor, carrying whole frames.
 //!
 //! Two futures of one executor may read and write concurrently. TLS costs one extra copy in each direction.
 
@@ -11,11 +11,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use broker_runtime::TcpStream;
 use broker_tls::session::Broken;
 use bytes::Bytes;
 use client_security::{Connector, tls};
 use futures::io::{AsyncRead, AsyncWrite};
-use glommio::net::TcpStream;
 use kafka_client::ClientError;
 use protocol::wire::Few;
 use rustls::CipherSuite;
@@ -66,16 +66,16 @@ impl Socket {
             io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to any address");
         // The resolver blocks; nothing else of the run is under way when connections are made.
         for target in address.to_socket_addrs().map_err(failed)? {
-            match TcpStream::connect_timeout(target, timeout).await {
+            match TcpStream::connect(target, timeout).await {
                 Ok(stream) => {
-                    stream.set_nodelay(true).map_err(|error| failed(error.into()))?;
+                    stream.set_nodelay().map_err(failed)?;
                     return Ok(Socket {
                         address: address.to_owned(),
                         stream: RefCell::new(stream),
                         tls: None,
                     });
                 }
-                Err(error) => last = error.into(),
+                Err(error) => last = error,
             }
         }
         Err(failed(last))

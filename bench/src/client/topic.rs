@@ -13,10 +13,11 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates the topic if it does not exist, and waits until every partition has a leader. Also returns the connection settings.
 pub async fn ensure_topic(
-    brokers: &Brokers,
-    name: &str,
+    brokers: Brokers,
+    name: String,
     partitions: u32,
 ) -> Result<(Topic, Reached), ClientError> {
+    let name = name.as_str();
     let client = brokers.client_with_retry_timeout(CREATION_TIMEOUT);
     match client.topic(name, false).await {
         Err(ClientError::NoSuchTopic { .. }) => create_topic(&client, name, partitions).await?,

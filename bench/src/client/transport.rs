@@ -1,4 +1,4 @@
-//! Connections and a clock for the Kafka client, on the current glommio executor.
+//! Connections and a clock for the Kafka client, on the current executor.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ impl Transport for GlommioTransport {
     }
 
     async fn sleep(&self, duration: Duration) {
-        glommio::timer::sleep(duration).await;
+        broker_runtime::sleep(duration).await;
     }
 }
 

@@ -103,7 +103,8 @@ pub fn run(args: &CommitsArgs) -> Result<(), BenchError> {
 
 fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.connect)?;
-    let (topic, reached) = executor::run(ensure_topic(&brokers, &args.topic, u32::from(args.members)))??;
+    let (topic, reached) =
+        executor::run(ensure_topic(brokers.clone(), args.topic.clone(), u32::from(args.members)))??;
     let started_unix_ms = unix_ms();
     let target = args.target();
     let crew = Crew {

@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker_runtime::sleep;
 use futures::future::{join_all, try_join_all};
-use glommio::timer::sleep;
 use kafka_client::{ClassicMember, ClientError, Subscription};
 
 use super::CommitsArgs;
@@ -104,7 +104,7 @@ impl Worker for WorkerSetup {
         sleep(clock.until(0)).await;
         let work = members.into_iter().map(|(member, partitions)| {
             let tally = Rc::clone(&tally);
-            glommio::spawn_local(async move { commit_until_end(member, &tally, &partitions).await })
+            broker_runtime::spawn_task(async move { commit_until_end(member, &tally, &partitions).await })
         });
         let work: Vec<_> = work.collect();
         hand_over_seconds(&tally).await;

@@ -194,7 +194,7 @@ pub fn run(args: &ConsumeArgs) -> Result<(), BenchError> {
 
 fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.target.connect)?;
-    let (topic, reached) = executor::run(find(args, &brokers))??;
+    let (topic, reached) = executor::run(find(args.clone(), brokers.clone()))??;
     let started_unix_ms = unix_ms();
     let latency = args.from == Start::Tail;
     let cores = args.target.cores()?;
@@ -277,7 +277,7 @@ pub fn reading_report(
 }
 
 /// The topic, and how its brokers were reached.
-async fn find(args: &ConsumeArgs, brokers: &Brokers) -> Result<(Topic, Reached), BenchError> {
+async fn find(args: ConsumeArgs, brokers: Brokers) -> Result<(Topic, Reached), BenchError> {
     let client = brokers.client();
     match client.topic(&args.target.topic, false).await {
         Ok(topic) if !topic.partitions.is_empty() => Ok((topic, brokers.settings(&client).await?)),

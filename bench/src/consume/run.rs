@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use broker_runtime::sleep;
 use futures::future::join_all;
-use glommio::timer::sleep;
 use kafka_client::{ClientError, OffsetSpec, Subscription};
 use protocol::error::ErrorCode;
 use protocol::frame::{decode_response, encode_request};
@@ -226,9 +226,9 @@ impl ReadyConsumer {
             setup,
         });
         sleep(clock.until(0)).await;
-        glommio::spawn_local(reader.clone().tick()).detach();
+        broker_runtime::spawn(reader.clone().tick());
         let committing =
-            member.map(|member| glommio::spawn_local(reader.clone().commit_while_reading(member)));
+            member.map(|member| broker_runtime::spawn_task(reader.clone().commit_while_reading(member)));
         let outcome = reader.read(topic).await;
         reader.stopped.set(true);
         if let Some(committing) = committing {

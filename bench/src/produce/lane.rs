@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use glommio::timer::sleep;
+use broker_runtime::sleep;
 use kafka_client::ClientError;
 use protocol::frame::decode_response;
 use protocol::messages::ProduceResponse;
@@ -141,7 +141,7 @@ impl Lane {
                 if let Some(request) = self.in_flight.borrow_mut().pop_front() {
                     worker.written_without_answer(&request.sent);
                 }
-                glommio::executor().yield_if_needed().await;
+                broker_runtime::yield_now().await;
             }
         }
     }

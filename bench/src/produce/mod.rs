@@ -204,7 +204,8 @@ pub fn run(args: &ProduceArgs) -> Result<(), BenchError> {
 /// Makes the load and returns what came of it.
 fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.target.connect)?;
-    let (topic, reached) = executor::run(ensure_topic(&brokers, &args.target.topic, args.partitions))??;
+    let (topic, reached) =
+        executor::run(ensure_topic(brokers.clone(), args.target.topic.clone(), args.partitions))??;
     let cores = args.target.cores()?;
     let producers = args.producers.unwrap_or(cores.len().min(usize::from(u16::MAX)) as u16);
     let args = &ProduceArgs { producers: Some(producers), ..args.clone() };

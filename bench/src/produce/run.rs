@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use glommio::timer::sleep;
+use broker_runtime::sleep;
 use protocol::messages::ProduceRequest;
 
 use super::ProduceArgs;
@@ -199,11 +199,11 @@ impl ReadyProducer {
         for (lane, connection) in list.into_iter().zip(connections) {
             spawn_lane(&worker, lane, Some(connection));
         }
-        glommio::spawn_local(follow_leaders(worker.clone(), lanes.clone(), topic.name)).detach();
+        broker_runtime::spawn(follow_leaders(worker.clone(), lanes.clone(), topic.name));
         if let Some(producer) = transactional {
             let (worker, lanes) = (worker.clone(), lanes.clone());
             let wake = move || lanes.list.borrow().iter().for_each(|lane| lane.wake.raise());
-            glommio::spawn_local(write_all(worker, producer, args.transactions.clone(), wake)).detach();
+            broker_runtime::spawn(write_all(worker, producer, args.transactions.clone(), wake));
         }
         tick_until_done(&worker, &lanes, &args).await;
         worker.stop();
@@ -254,7 +254,7 @@ fn plan(args: &ProduceArgs, version: i16, source: u32) -> WorkerPlan {
 
 fn spawn_lane(worker: &Rc<Worker>, lane: Rc<Lane>, connection: Option<Connection>) {
     let worker = worker.clone();
-    glommio::spawn_local(async move { lane.run(worker, connection).await }).detach();
+    broker_runtime::spawn(async move { lane.run(worker, connection).await });
 }
 
 /// Hands over seconds and ends connections without answer, until everything has completed or the drain time is over.

@@ -30,7 +30,7 @@ pub use settings::Config;
 pub use settings::listeners::{CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, host_name};
 pub use sources::{ConfigError, Loaded, load, read};
 pub use values::{
-    Assignors, ByteSize, CORES_MAX, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat,
-    ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,
+    Assignors, ByteSize, CORES_MAX, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
+    JournalBypass, LogFormat, ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,
 };
 pub use voters::{QuorumVoter, QuorumVoters};

@@ -17,8 +17,9 @@ use crate::settings::listeners::{NamedAddresses, ProtocolMap};
 use crate::settings::security::{Authorizer, ClientAuth, ClusterTls, Principals};
 use crate::settings::zookeeper::{Words, ZookeeperListen};
 use crate::values::{
-    Assignors, ByteSize, Cores, Durability, GroupMigration, HostPort, JournalBypass, LogFormat, Paths,
-    ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value, ZeroCopy,
+    Assignors, ByteSize, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend, JournalBypass,
+    LogFormat, Paths, ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value,
+    ZeroCopy,
 };
 use crate::voters::QuorumVoters;
 
@@ -111,7 +112,8 @@ settings! {
     /// SASL_SSL. (Kafka: `listener.security.protocol.map`)
     listener_security_protocol_map as "listener.security.protocol.map": ProtocolMap = ProtocolMap::default();
     /// Address of the HTTP server for metrics, health checks, the console and the JSON API. Without
-    /// `admin_token_file` it has no authentication, so keep it private.
+    /// `admin_token_file` it has no authentication, so keep it private. If this is not set and the port is in
+    /// use, the broker takes the next free port.
     admin: HostPort = HostPort { host: "127.0.0.1".into(), port: 9644 };
     /// File with a token of at least 16 bytes. Requests to `admin`, except health checks, must send it as
     /// "Authorization: Bearer TOKEN". Empty: no authentication.
@@ -134,6 +136,11 @@ settings! {
     /// Memory for caches, buffers and in-flight requests, divided evenly among the cores. Empty: half of the
     /// machine's memory or of the cgroup memory limit.
     memory: Option<ByteSize> = None;
+    /// Event loop: "io_uring", "epoll" (with I/O threads), or "auto" for io_uring where it is available.
+    io_backend: IoBackend = IoBackend::Auto;
+    /// File access: "direct", "buffered", or "auto" for direct I/O where the file system supports it. Both are
+    /// equally durable.
+    file_io: FileIo = FileIo::Auto;
     /// Log level, optionally with per-module levels, such as "info,broker::net=debug".
     log_filter: String = "info".into();
     /// Log format: "text" for terminals and journald, or "json" for one JSON object per line.
@@ -190,6 +197,7 @@ settings! {
     /// shortly before the fsync. Internal topics and transaction markers are always fsynced first.
     durability: Durability = Durability::Sync;
     /// Size of each journal file. Each shard keeps at least two files, which are zero-filled in advance.
+    /// The defaults of this and the next setting shrink until the journals fit in one eighth of the volume.
     journal_file_bytes: ByteSize = ByteSize(64 << 20);
     /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data has
     /// been flushed to segments.
@@ -201,6 +209,7 @@ settings! {
     /// active. Higher values favor lagging consumers over produce latency. 0: chosen from the number of shards.
     disk_background_io_bytes: ByteSize = ByteSize(0);
     /// Free disk space below which produce requests are rejected. Fetch requests are still served.
+    /// The default is at most one eighth of the volume.
     low_space_bytes: ByteSize = ByteSize(1 << 30);
     /// Interval between checks for segments that are eligible for deletion.
     /// (Kafka: `log.retention.check.interval.ms`)

@@ -18,7 +18,7 @@ use crate::settings::security::Authorizer;
 use crate::sources::environment::is_of_others;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
 use crate::sources::from_kafka::{FromKafka, Given, security};
-use crate::sources::merged::Merged;
+pub use crate::sources::merged::Merged;
 
 /// Why a configuration was refused, and what to do.
 #[derive(Debug, thiserror::Error)]

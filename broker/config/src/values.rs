@@ -403,6 +403,30 @@ word_value! {
 }
 
 word_value! {
+    /// The event loop of the shards.
+    IoBackend {
+        /// io_uring where it is available, otherwise epoll.
+        Auto = "auto",
+        /// io_uring, or no start.
+        IoUring = "io_uring",
+        /// epoll with I/O threads.
+        Epoll = "epoll",
+    }
+}
+
+word_value! {
+    /// Whether files bypass the page cache.
+    FileIo {
+        /// Direct I/O where it is supported, otherwise buffered I/O.
+        Auto = "auto",
+        /// Direct I/O, or no start.
+        Direct = "direct",
+        /// Through the page cache.
+        Buffered = "buffered",
+    }
+}
+
+word_value! {
     /// When busy partitions write small batches directly to their segments.
     JournalBypass {
         /// Under load, unless the disk is measured to be faster with the journal.

@@ -16,8 +16,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::small_blocks::Size;
 
-/// Disk buffers are known by their alignment, which is a page's.
-const PAGE_BYTES: usize = 4096;
+/// Disk buffers are known by their alignment, which every page size is a multiple of.
+const BUFFER_ALIGN: usize = 4096;
 /// Smaller ones are not worth a system call.
 const MAPPED_BYTES_MIN: usize = 256 << 10;
 /// So much is kept at most, in so many blocks.
@@ -96,7 +96,7 @@ fn grow_heap_ahead(bytes: usize) {
 }
 
 fn is_mapped(layout: &Layout) -> bool {
-    layout.align() == PAGE_BYTES && layout.size() >= MAPPED_BYTES_MIN
+    layout.align() == BUFFER_ALIGN && layout.size() >= MAPPED_BYTES_MIN
 }
 
 /// The size of the mapping for a layout: similar ones have the same, so that each can use what the other has left.
@@ -127,7 +127,7 @@ unsafe impl GlobalAlloc for Allocator {
             return size.take().unwrap_or_else(|| unsafe { System.alloc(size.layout()) });
         }
         if !is_mapped(&layout) {
-            if layout.align() == PAGE_BYTES {
+            if layout.align() == BUFFER_ALIGN {
                 grow_heap_ahead(layout.size());
             }
             // SAFETY: the caller keeps the contract of `alloc`.
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn large_disk_buffers_are_mapped_and_keep_their_content_when_they_grow_or_shrink() {
-        let layout = |bytes| Layout::from_size_align(bytes, PAGE_BYTES).expect("valid");
+        let layout = |bytes| Layout::from_size_align(bytes, BUFFER_ALIGN).expect("valid");
         assert!(!is_mapped(&Layout::from_size_align(1 << 20, 16).expect("valid")));
         for (from, to) in [(4096, 1 << 20), (1 << 20, 4096), (1 << 20, 2 << 20)] {
             // SAFETY: each block is used within its size and given back once, with its layout.
@@ -213,7 +213,7 @@ mod tests {
                 let memory = Allocator.alloc(layout(from));
                 ptr::write_bytes(memory, 7, from);
                 let memory = Allocator.realloc(memory, layout(from), to);
-                assert!(memory.addr().is_multiple_of(PAGE_BYTES));
+                assert!(memory.addr().is_multiple_of(BUFFER_ALIGN));
                 let kept = std::slice::from_raw_parts(memory, from.min(to));
                 assert!(kept.iter().all(|byte| *byte == 7));
                 Allocator.dealloc(memory, layout(to));
@@ -242,18 +242,18 @@ mod tests {
 
     #[test]
     fn similar_sizes_share_blocks_and_at_most_an_eighth_of_one_is_wasted() {
-        let bytes = |size| mapping_bytes(&Layout::from_size_align(size, PAGE_BYTES).expect("valid"));
+        let bytes = |size| mapping_bytes(&Layout::from_size_align(size, BUFFER_ALIGN).expect("valid"));
         assert_eq!(bytes(1 << 20), 1 << 20);
         assert_eq!((bytes((1 << 20) + 4096), bytes((1 << 20) + 65536)), (9 << 17, 9 << 17));
-        for pages in MAPPED_BYTES_MIN / PAGE_BYTES..3000 {
-            let size = pages * PAGE_BYTES;
+        for pages in MAPPED_BYTES_MIN / BUFFER_ALIGN..3000 {
+            let size = pages * BUFFER_ALIGN;
             assert!((size..=size + size / 8).contains(&bytes(size)), "{size}");
         }
     }
 
     #[test]
     fn what_has_to_be_zero_is() {
-        let layout = Layout::from_size_align(1 << 20, PAGE_BYTES).expect("valid");
+        let layout = Layout::from_size_align(1 << 20, BUFFER_ALIGN).expect("valid");
         // SAFETY: each block is used within its size and given back once, with its layout.
         unsafe {
             let memory = Allocator.alloc(layout);

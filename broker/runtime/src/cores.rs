@@ -21,3 +21,14 @@ pub fn on_machine() -> usize {
     let count = unsafe { libc::sysconf(libc::_SC_NPROCESSORS_CONF) };
     usize::try_from(count).unwrap_or(1).max(1)
 }
+
+/// Restricts the calling thread to one core.
+pub(crate) fn pin_this_thread(core: usize) -> io::Result<()> {
+    // SAFETY: the set is plain data, CPU_SET checks its bounds, and the kernel reads no more than its size.
+    let outcome = unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::CPU_SET(core, &mut set);
+        libc::sched_setaffinity(0, size_of_val(&set), &set)
+    };
+    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}

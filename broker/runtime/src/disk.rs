@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use glommio::io::DmaFile;
-use storage::disk::{DirectDisk, DiskObserver, DiskResult, WriteRing};
+use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, WriteRing};
 
 use crate::guard::Pulse;
 use crate::reactor::ring::Operation;
@@ -19,11 +19,20 @@ use crate::reactor::turns::{self, Turns, with_glommio};
 pub async fn open(
     data_dir: &Path,
     max_free_buffer_bytes: usize,
+    access: FileAccess,
     pulse: &Arc<Pulse>,
 ) -> DiskResult<DirectDisk> {
+    if !uses_glommio(access) {
+        return DirectDisk::on_threads(data_dir, max_free_buffer_bytes, access).await;
+    }
     let disk = with_glommio(DirectDisk::new(data_dir, max_free_buffer_bytes)).await?;
     let shard = Rc::new(ShardDisk { turns: turns::current(), pulse: Arc::clone(pulse) });
     Ok(disk.observed_by(shard.clone()).writing_through(shard))
+}
+
+/// Whether this thread's files go through glommio and the ring. Otherwise they use I/O threads.
+pub fn uses_glommio(access: FileAccess) -> bool {
+    access == FileAccess::Direct && turns::current().ring.is_io_uring()
 }
 
 struct ShardDisk {

@@ -12,12 +12,40 @@
 
 use std::future::Future;
 use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 
 use crate::launch::{self, ExecutorThread};
-use crate::reactor::turns::Turns;
+use crate::reactor::turns::{self, Turns};
+
+const LOGGER: &str = "broker::runtime::executor";
+
+/// The kernel interface that an executor waits in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EventLoop {
+    /// glommio and the shard's own ring.
+    IoUring,
+    /// epoll for sockets, and I/O threads for files.
+    Epoll,
+}
+
+impl EventLoop {
+    /// That of this thread's executor.
+    pub fn current() -> EventLoop {
+        if turns::current().ring.is_io_uring() { EventLoop::IoUring } else { EventLoop::Epoll }
+    }
+
+    /// The name in logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            EventLoop::IoUring => "io_uring",
+            EventLoop::Epoll => "epoll",
+        }
+    }
+}
 
 /// What differs between executors; everything else is decided here.
 #[derive(Debug, Clone)]
@@ -26,6 +54,10 @@ pub struct ExecutorOptions {
     pub core: Option<usize>,
     /// Name of the thread.
     pub name: String,
+    /// The preferred event loop.
+    pub event_loop: EventLoop,
+    /// Whether to use epoll if io_uring cannot be set up. All rings of a user share one locked memory limit.
+    pub may_fall_back: bool,
     /// How long to spin before sleeping; zero sleeps at once.
     pub spin_before_park: Duration,
     /// See `PREEMPT_TIMER`.
@@ -51,6 +83,8 @@ impl Default for ExecutorOptions {
         ExecutorOptions {
             core: None,
             name: "shard".into(),
+            event_loop: EventLoop::IoUring,
+            may_fall_back: false,
             spin_before_park: Duration::ZERO,
             preempt_timer: PREEMPT_TIMER,
             defers_results: true,
@@ -66,15 +100,45 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    let placement = options.core.map_or(Placement::Unbound, Placement::Fixed);
-    let builder = LocalExecutorBuilder::new(placement)
+    launch::spawn(&options.name.clone(), move |running| {
+        let mut start = Some(start);
+        let mut run = |turns: Rc<Turns>| {
+            let start = start.take().expect("only one event loop starts");
+            crate::small_blocks::keep_on_this_thread();
+            running();
+            turns.run(options.spin_before_park, async { start().await })
+        };
+        if options.event_loop == EventLoop::IoUring {
+            let on_glommio = launch::run(glommio_builder(&options), async {
+                launch::beat(HEARTBEATS);
+                Ok(run(Turns::new(options.defers_results)?).await)
+            });
+            match on_glommio.flatten() {
+                Err(error) if options.may_fall_back => broker_log::warn!(
+                    thread = options.name,
+                    %error,
+                    "cannot set up io_uring, so this thread uses epoll; raise the locked memory limit (ulimit -l)"
+                ),
+                outcome => return outcome,
+            }
+        }
+        options.core.map_or(Ok(()), crate::cores::pin_this_thread)?;
+        Ok(run(Turns::on_epoll()?).now_or_never().expect("only glommio suspends the event loop"))
+    })
+}
+
+/// Runs `future` on this thread, on epoll.
+pub fn block_on<F: Future + 'static>(future: F) -> io::Result<F::Output> {
+    Ok(Turns::on_epoll()?
+        .run(Duration::ZERO, future)
+        .now_or_never()
+        .expect("only glommio suspends the event loop"))
+}
+
+fn glommio_builder(options: &ExecutorOptions) -> LocalExecutorBuilder {
+    LocalExecutorBuilder::new(options.core.map_or(Placement::Unbound, Placement::Fixed))
         .preempt_timer(options.preempt_timer)
         .io_memory(IO_MEMORY_BYTES)
         // The thread for rename, truncate and unlink must not compete with the pinned shard.
-        .blocking_thread_pool_placement(PoolPlacement::Unbound(1));
-    launch::spawn(&options.name, builder, move || {
-        launch::beat(HEARTBEATS);
-        crate::small_blocks::keep_on_this_thread();
-        Ok(Turns::new(options.defers_results)?.run(options.spin_before_park, async { start().await }))
-    })
+        .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
 }

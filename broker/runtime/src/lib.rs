@@ -1,4 +1,4 @@
-//! What a shard runs on: glommio, and an io_uring ring of its own beside it. No other crate of the broker uses glommio's executor.
+//! What a shard runs on: glommio, and an io_uring ring of its own beside it, or epoll as a fallback. No other crate of the broker uses glommio's executor.
 //!
 //! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `nudge`: wake one that sleeps with work pending;
 //! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
@@ -22,7 +22,7 @@ pub mod disk;
 mod executor;
 mod guard;
 mod inbox;
-pub mod launch;
+mod launch;
 pub mod limits;
 pub mod memory;
 pub mod mesh;
@@ -43,13 +43,13 @@ use uuid::Uuid;
 
 pub use allocator::Allocator;
 pub use background::Background;
-pub use executor::{ExecutorOptions, spawn_executor};
+pub use executor::{EventLoop, ExecutorOptions, block_on, spawn_executor};
 pub use guard::InFlight;
 pub use guard::{Guard, Pulse};
 pub use launch::ExecutorThread;
 pub use reactor::timer::Timer;
 pub use recent::RecentMap;
-pub use task::{sleep, spawn, timeout, wait_for_next_poll, yield_now};
+pub use task::{sleep, spawn, spawn_task, timeout, wait_for_next_poll, yield_now};
 pub use tcp::{TcpListener, TcpStream};
 
 /// Makes every panic end the process: a broken invariant on one shard is not survived by the others. Call it first thing in `main`.

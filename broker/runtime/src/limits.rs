@@ -42,9 +42,9 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
     }
 }
 
-/// Threads of the process, and of each shard: its own, its helper, and one that is there while it starts.
+/// Threads of the process, and of each shard: its own, and either its helper and one that is there while it starts, or three I/O threads.
 const THREADS: usize = 8;
-const THREADS_OF_SHARD: usize = 3;
+const THREADS_OF_SHARD: usize = 4;
 
 /// Checks that there may be as many threads as the shards need, by starting them for a moment. glommio panics if it gets none.
 pub fn check_threads(shards: usize) -> io::Result<()> {

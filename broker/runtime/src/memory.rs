@@ -53,8 +53,13 @@ pub fn available_to_process(groups: &GroupLimits) -> u64 {
 
 fn machine_bytes() -> u64 {
     // SAFETY: sysconf only reads numbers.
-    let (pages, page) = unsafe { (libc::sysconf(libc::_SC_PHYS_PAGES), libc::sysconf(libc::_SC_PAGESIZE)) };
-    u64::try_from(pages).unwrap_or(0) * u64::try_from(page).unwrap_or(4096)
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) }).unwrap_or(0) * page_bytes()
+}
+
+/// The page size: 4, 16 or 64 KiB, depending on the kernel.
+pub fn page_bytes() -> u64 {
+    // SAFETY: sysconf only reads numbers.
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("Linux has a page size")
 }
 
 /// Resident memory of this process.
@@ -62,5 +67,5 @@ pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
         .and_then(|text| text.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()));
-    pages.unwrap_or(0) * 4096
+    pages.unwrap_or(0) * page_bytes()
 }

@@ -12,6 +12,11 @@ pub fn spawn<F: Future<Output = ()> + 'static>(future: F) {
     turns::current().spawn(future).detach();
 }
 
+/// As [`spawn`], but the task can be awaited, and dropping it cancels it.
+pub fn spawn_task<F: Future + 'static>(future: F) -> impl Future<Output = F::Output> {
+    turns::current().spawn(future)
+}
+
 /// Waits until the task is polled once more, which it asks for: a request that is not at the front of its connection's queue is not polled
 /// again before it gets there.
 pub async fn wait_for_next_poll() {

@@ -51,9 +51,16 @@ impl Readiness {
         loop {
             if let Some(awaited) = &mut self.awaited {
                 // If something is wrong, the attempt says what.
-                let events = ready!(awaited.poll_unpin(cx)).unwrap_or(0) as libc::c_short;
+                let events = ready!(awaited.poll_unpin(cx));
                 self.awaited = None;
-                if self.events == libc::POLLOUT && events & libc::POLLRDHUP != 0 {
+                let needs_backoff = match events {
+                    Ok(events) => {
+                        self.events == libc::POLLOUT && events as libc::c_short & libc::POLLRDHUP != 0
+                    }
+                    // epoll has no room for the socket (fs.epoll.max_user_watches).
+                    Err(error) => matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::ENOMEM)),
+                };
+                if needs_backoff {
                     self.backoff = Some(Box::new(Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN }));
                 }
             }
@@ -114,6 +121,11 @@ impl TcpStream {
             outcome => outcome?,
         }
         Ok(TcpStream::adopt(socket.into()))
+    }
+
+    /// Disables Nagle's algorithm.
+    pub fn set_nodelay(&self) -> io::Result<()> {
+        self.socket.set_tcp_nodelay(true)
     }
 
     /// Whether it is known that there is nothing to receive. Then the task is woken when there is.

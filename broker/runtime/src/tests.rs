@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
-use storage::disk::{BLOCK, Disk, DiskFile, OpenMode};
+use storage::disk::{BLOCK, Disk, DiskFile, FileAccess, OpenMode};
 use tokio::sync::mpsc;
 
 use crate::guard::{Guard, Pulse};
 use crate::reactor::turns::with_glommio;
-use crate::{ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
+use crate::{EventLoop, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
 
 /// No test depends on this; it turns a hang into a failure.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -78,7 +78,7 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
         let pulse = pulse.clone();
         move || async move {
             crate::spawn(pulse.clone().run());
-            let disk = crate::disk::open(&path, 1 << 20, &pulse).await.expect("a disk");
+            let disk = crate::disk::open(&path, 1 << 20, FileAccess::Direct, &pulse).await.expect("a disk");
             let file = disk.open(&path.join("file"), OpenMode::CREATE_NEW).await.expect("created");
             let block = disk.alloc(BLOCK).freeze();
             for at in 0..200 {
@@ -147,12 +147,14 @@ fn after_the_probe_no_disk_is_taken_for_pollable() {
     assert!(!cure.expect("an executor").join().expect("an orderly end"));
 }
 
-/// Runs a test with the ring of older kernels, and with that of today's; what the latter comes to.
+/// Runs a test on epoll, and with the rings of older and current kernels; returns the last outcome.
 fn on_executor<F: Future<Output: Send> + 'static>(
     test: impl FnOnce() -> F + Clone + Send + 'static,
 ) -> F::Output {
-    let [_, outcome] = [false, true].map(|defers_results| {
-        let (options, test) = (ExecutorOptions { defers_results, ..Default::default() }, test.clone());
+    let loops = [(EventLoop::Epoll, false), (EventLoop::IoUring, false), (EventLoop::IoUring, true)];
+    let [.., outcome] = loops.map(|(event_loop, defers_results)| {
+        let (options, test) =
+            (ExecutorOptions { event_loop, defers_results, ..Default::default() }, test.clone());
         let executor = spawn_executor(options, || timeout(DEADLINE, test()));
         executor.expect("an executor").join().expect("an orderly end").expect("no hang")
     });
@@ -185,7 +187,9 @@ fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
         let seen = Rc::clone(&done);
         crate::spawn(async move {
             crate::sleep(Duration::from_millis(1)).await;
-            with_glommio(glommio::executor().spawn_blocking(|| ())).await;
+            if EventLoop::current() == EventLoop::IoUring {
+                with_glommio(glommio::executor().spawn_blocking(|| ())).await;
+            }
             seen.update(|count| count + 1);
         });
         while done.get() < 2 {
@@ -252,12 +256,15 @@ fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     on_executor(move || async move {
-        let disk = crate::disk::open(&path, 1 << 20, &Arc::default()).await.expect("a disk");
+        let disk =
+            crate::disk::open(&path, 1 << 20, FileAccess::Direct, &Arc::default()).await.expect("a disk");
         let file = disk.open(&path.join("file"), OpenMode::CREATE).await.expect("created");
         file.truncate(0).await.expect("emptied");
         let mut block = disk.alloc(BLOCK);
         block.fill(7);
-        assert!(file.write_at(0, &block.freeze(), BLOCK).now_or_never().is_none());
+        let written = file.write_at(0, &block.freeze(), BLOCK).now_or_never();
+        // An I/O thread may have finished already.
+        assert!(written.is_none() || EventLoop::current() == EventLoop::Epoll);
         drop(file);
         disk.alloc(BLOCK).fill(8);
     });

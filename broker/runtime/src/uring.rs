@@ -2,6 +2,8 @@
 
 use std::io;
 
+use io_uring::{IoUring, Probe, opcode};
+
 use crate::limits;
 
 /// glommio refuses to start with less locked memory.
@@ -12,7 +14,7 @@ pub fn check() -> Result<(), String> {
     check_memlock()?;
     match try_ring() {
         Ok(()) => Ok(()),
-        Err(error) => Err(explain(&error, disabled_setting().as_deref())),
+        Err(error) => Err(explain(&error, disabled_setting().as_deref(), has_seccomp_filter())),
     }
 }
 
@@ -26,41 +28,45 @@ fn check_memlock() -> Result<(), String> {
     }
 }
 
+/// Makes each of the three system calls: a filter may deny any of them.
 fn try_ring() -> io::Result<()> {
-    /// `struct io_uring_params` is 120 bytes.
-    const PARAMS_BYTES: usize = 120;
-    let mut params = [0u64; PARAMS_BYTES / 8];
-    // SAFETY: `params` is as large as the kernel's structure and zeroed, as it demands.
-    let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4 as libc::c_long, params.as_mut_ptr()) };
-    if fd < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the descriptor was just created and nobody else has it.
-    unsafe { libc::close(fd as libc::c_int) };
-    Ok(())
+    let ring = IoUring::new(4)?;
+    let mut operations = Probe::new();
+    ring.submitter().register_probe(&mut operations)?;
+    ring.submit()?;
+    // Linux 5.11. Sandboxes that emulate io_uring have few operations.
+    let is_complete = ring.params().is_feature_ext_arg() && operations.is_supported(opcode::Statx::CODE);
+    if is_complete { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EINVAL)) }
+}
+
+/// Podman's default filter returns ENOSYS, as a kernel without io_uring does.
+fn has_seccomp_filter() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    status.lines().any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2"))
 }
 
 fn disabled_setting() -> Option<String> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok().map(|text| text.trim().to_owned())
 }
 
-fn explain(error: &io::Error, disabled: Option<&str>) -> String {
+fn explain(error: &io::Error, disabled: Option<&str>, is_filtered: bool) -> String {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), Some(level @ ("1" | "2"))) => format!(
-            "the broker needs io_uring, which is disabled on this system (kernel.io_uring_disabled = {level}); \
+            "io_uring is disabled on this system (kernel.io_uring_disabled = {level}); \
              enable it with `sysctl kernel.io_uring_disabled=0`, and add that setting to /etc/sysctl.d/ to make it permanent"
         ),
-        (Some(libc::EPERM | libc::EACCES), _) => "the broker needs io_uring, but io_uring_setup is not permitted, probably by the seccomp \
-             filter of the container or service; allow io_uring_setup, io_uring_enter and io_uring_register: with Docker or Podman, use \
-             `--security-opt seccomp=profile.json` (or seccomp=unconfined); with systemd, allow them in SystemCallFilter="
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if is_filtered => "the seccomp filter of the container or service denies \
+             io_uring; allow io_uring_setup, io_uring_enter and io_uring_register: with Docker or Podman, use \
+             `--security-opt seccomp=seccomp.json` (docs/containers.md); with systemd, allow them in SystemCallFilter="
             .into(),
-        (Some(libc::ENOSYS), _) => {
-            "the broker needs io_uring, which this kernel does not support; use Linux 5.19 or later with CONFIG_IO_URING".into()
+        (Some(libc::EPERM | libc::EACCES), _) => "a security policy denies io_uring; allow it in SELinux or AppArmor".into(),
+        (Some(libc::ENOSYS | libc::EINVAL), _) => {
+            "this kernel's io_uring is missing or too old; use Linux 5.19 or later with CONFIG_IO_URING".into()
         }
-        (Some(libc::ENOMEM), _) => "the broker needs io_uring, but there is not enough locked memory for a ring; \
+        (Some(libc::ENOMEM), _) => "there is not enough locked memory for io_uring; \
              raise the limit with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l` in the shell"
             .into(),
-        _ => format!("the broker needs io_uring, but io_uring_setup failed: {error}"),
+        _ => format!("io_uring_setup failed: {error}"),
     }
 }
 
@@ -70,10 +76,11 @@ mod tests {
 
     #[test]
     fn a_refusal_says_who_refuses_and_how_to_allow_it() {
-        let refused = io::Error::from_raw_os_error(libc::EPERM);
-        assert!(explain(&refused, Some("2")).contains("sysctl kernel.io_uring_disabled=0"));
-        assert!(explain(&refused, Some("0")).contains("seccomp"));
-        assert!(explain(&io::Error::from_raw_os_error(libc::ENOSYS), None).contains("Linux 5.19"));
+        let [refused, missing] = [libc::EPERM, libc::ENOSYS].map(io::Error::from_raw_os_error);
+        assert!(explain(&refused, Some("2"), true).contains("sysctl kernel.io_uring_disabled=0"));
+        assert!(explain(&refused, Some("0"), true).contains("seccomp"));
+        assert!(explain(&missing, Some("0"), true).contains("seccomp"));
+        assert!(explain(&missing, None, false).contains("Linux 5.19"));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! - `server`: the order of startup and shutdown;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
+//! - `io_backend`, `volume`: what the kernel and the file system allow;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
 //! - `disk_watch`: detects a disk that fails or hangs;
 //! - `neighbours`: brokers on one machine that form a cluster automatically;
@@ -11,6 +12,7 @@
 mod cores;
 mod data_dirs;
 mod disk_watch;
+mod io_backend;
 pub mod neighbours;
 pub(crate) mod plan;
 pub mod ports;
@@ -18,3 +20,4 @@ mod ready_file;
 pub mod server;
 pub mod signals;
 mod systemd;
+mod volume;

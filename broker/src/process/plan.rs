@@ -4,7 +4,7 @@ use broker_config::{CORES_MAX, Config, Cores};
 use broker_engine::node::{Error, SHARD_CACHE_BYTES_MIN};
 use broker_runtime::cgroup::GroupLimits;
 use broker_runtime::descriptors::{Descriptors, Needs};
-use broker_runtime::{cores, limits, memory, uring};
+use broker_runtime::{cores, limits, memory};
 use coord::config::TopicDefaults;
 
 use crate::process::cores::chosen;
@@ -37,7 +37,6 @@ pub(crate) struct Shards {
 impl Plan {
     /// Works it out, or says what does not do. Raises the soft limits of the process.
     pub fn new(config: &Config) -> Result<Plan, Error> {
-        uring::check().map_err(Error::Unsuitable)?;
         let groups = GroupLimits::of_this_process();
         let needed = u64::from(config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
         let total = config

@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 
 use broker_config::live::LiveConfig;
 use broker_config::settings::zookeeper::settings_within;
+use broker_config::sources::Merged;
 use broker_config::{
-    ClientListener, Config, Cores, Durability, HostPort, Listener, SecurityProtocol, host_name,
+    ClientListener, Config, Cores, Durability, HostPort, IoBackend, Listener, SecurityProtocol, host_name,
 };
 use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardMetadata};
 use broker_engine::coordinators::groups::{self, Groups};
@@ -50,32 +51,44 @@ use broker_server::shard::quotas::ClientQuotas;
 use broker_server::shard::{Replication, Shard};
 use broker_server::zookeeper::{self, relay};
 use broker_transport::cluster::{self, Cluster, Purpose, Secret};
-use broker_transport::net::listener::{Accepting, ListenerId, Listeners, bind};
+use broker_transport::net::listener::{Accepting, ListenerId, Listeners, bind, bind_at_once};
 use coord::metadata::MetadataImage;
+use storage::disk::file_system_space;
 use tokio::sync::watch;
 
+use crate::process::io_backend::IoPlan;
 use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
 use crate::process::ports::PortTable;
 use crate::process::systemd::Notifier;
-use crate::process::{data_dirs, disk_watch, ready_file, signals};
+use crate::process::{data_dirs, disk_watch, ready_file, signals, volume};
 
 const LOGGER: &str = "broker::process::server";
 
 /// Checks the configuration against this machine.
 pub fn check(config: &Config) -> Result<(), Error> {
+    IoPlan::new(config)?;
     Plan::new(config).map(|_| ())
 }
 
 /// Runs the broker until it is told to stop, alone or beside its neighbours. Signals are blocked already; logging is set up.
-pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> {
+pub fn run(mut settings: Merged, neighbours: Option<Neighbours>) -> Result<(), Error> {
     let started = Instant::now();
-    let Plan { shards, shard_memory_bytes, descriptors } = Plan::new(&config)?;
+    let mut io = IoPlan::new(&settings.config)?;
+    let Plan { shards, shard_memory_bytes, descriptors } = Plan::new(&settings.config)?;
     let count = shards.cores.len();
     descriptors.enforce();
     memory::keep_within(shard_memory_bytes * count as u64)
         .map_err(|error| Error::system("cannot start threads", error))?;
-    let (locks, data_dirs) = data_dirs::open(&config)?;
+    let (locks, data_dirs) = data_dirs::open(&settings.config)?;
+    io.probe(&settings.config, data_dirs.paths())?;
+    io.log();
+    for (position, path) in data_dirs.paths().enumerate() {
+        let total_bytes = file_system_space(path).map_or(0, |space| space.total_bytes);
+        volume::fit(&mut settings, total_bytes, data_dirs.ids.shards_at(position, count));
+    }
+    let is_admin_given = settings.is_given("admin");
+    let config = settings.config;
     let first_users = login::first_users(&config).map_err(Error::Unsuitable)?;
     let token_keys = Arc::new(KeysInUse::begin(&config).map_err(Error::Unsuitable)?);
     let secret = |setting, file: &Option<PathBuf>| {
@@ -89,7 +102,8 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     let secured: Vec<Option<ListenerTls>> = secured.map_err(Error::Unsuitable)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
     let zookeeper = zookeeper::listener::listen_for(&config, count)?;
-    let admin_socket = bind(&config.admin, 1).map_err(|e| Error::listen("admin", &config.admin, e))?;
+    let admin_socket = if is_admin_given { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
+    let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
     let internal = cluster::listen_address(&config);
     let internal =
         internal.map(|address| bind(address, count).map_err(|e| Error::listen("cluster_listen", address, e)));
@@ -112,6 +126,8 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
         has_neighbours: neighbours.is_some(),
         cluster,
+        event_loop: io.event_loop,
+        file_access: io.files,
         cores: shards.cores,
         cores_are_fixed: shards.are_pinned,
         shard_memory_bytes,
@@ -147,6 +163,22 @@ pub fn run(config: Config, neighbours: Option<Neighbours>) -> Result<(), Error> 
     broker.announce()?;
     broker.serve()?;
     broker.stop()
+}
+
+/// Several brokers on one machine have the same default admin port.
+fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
+    const ATTEMPTS: usize = 100;
+    for port in (default.port..=u16::MAX).take(ATTEMPTS).chain([0]) {
+        match bind_at_once(&HostPort { port, ..default.clone() }, 1) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            Ok(bound) if port != default.port => {
+                broker_log::warn!(%default, address = %bound.address, "the default admin port is in use, so the next free one is used; set admin to choose one");
+                return Ok(bound);
+            }
+            outcome => return outcome,
+        }
+    }
+    Err(io::ErrorKind::AddrInUse.into())
 }
 
 /// The listeners that clients use, each with its sockets.
@@ -249,6 +281,8 @@ impl Broker {
             let options = ExecutorOptions {
                 core: info.cores_are_fixed.then_some(info.cores[id.0]),
                 name: format!("shard-{id}"),
+                event_loop: info.event_loop,
+                may_fall_back: info.config.io_backend == IoBackend::Auto,
                 spin_before_park: Duration::from_micros(info.config.spin_before_park_us),
                 ..ExecutorOptions::default()
             };
@@ -426,7 +460,7 @@ impl ShardTask {
         // Starting and stopping are work as requests are: the guard must not let the shard sleep over them.
         let starting = pulse.begin();
         // A shard also writes to the other directories, when it moves a replica.
-        for path in info.data_dirs.paths() {
+        for path in info.data_dirs.paths().filter(|_| runtime::disk::uses_glommio(info.file_access)) {
             let probed = runtime::probe::settle_on_no_polling(path, id.0).await;
             probed.map_err(|source| Error::DataDir { path: path.to_owned(), source })?;
         }

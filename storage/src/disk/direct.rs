@@ -1,4 +1,5 @@
-//! The real disk: direct I/O through glommio's ring or a [`WriteRing`], directory operations on glommio's helper thread.
+//! The real disk: direct I/O through glommio's ring or a [`WriteRing`], directory operations on glommio's helper thread. The fallback does all of it
+//! on I/O threads (`threaded.rs`).
 //!
 //! What of glommio 0.9 matters here:
 //! - it decides once per process and device whether the device can be polled by trying a read, and takes disks for pollable that are not;
@@ -10,13 +11,14 @@
 //! Files that go are given back by a thread of their own (`giving_back.rs`).
 
 use super::{
-    BLOCK, BufferPool, DirEntry, Disk, DiskFile, DiskResult, FrozenBuf, IoBuf, NameStep, OpenMode, Surveyed,
-    SurveyedFile,
+    BLOCK, BufferPool, DirEntry, Disk, DiskResult, IoBuf, NameStep, OpenMode, Surveyed, SurveyedFile,
     descriptors::open_patiently,
+    direct_file::{DirectFile, Handle},
     giving_back::{self, GivingBack},
     lent::Lender,
     open::{FILE_MODE, Opener, io_error},
     sys,
+    threaded::{FileAccess, Threads},
     write_time::WriteTime,
 };
 use crate::error::{DiskError, DiskOperation};
@@ -27,10 +29,7 @@ use std::{
     cell::OnceCell,
     fmt,
     io::{self, Read, Write},
-    os::{
-        fd::AsRawFd,
-        unix::fs::{MetadataExt, OpenOptionsExt},
-    },
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     rc::Rc,
     time::{Duration, SystemTime},
@@ -38,10 +37,6 @@ use std::{
 
 /// Threads of one [`Disk::survey`].
 const SURVEY_THREADS: usize = 4;
-
-/// A read of at least so much is handed out as it is; a smaller one is copied, so that it does not keep whole blocks and glommio's few registered
-/// buffers.
-const LENT_READ_BYTES_MIN: usize = 64 << 10;
 
 /// A ring that writes and syncs in glommio's place. It keeps the file and the bytes until the kernel has done with them, also if the future is dropped.
 pub trait WriteRing: fmt::Debug {
@@ -60,13 +55,13 @@ pub trait DiskObserver: fmt::Debug {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Observed(Option<Rc<dyn DiskObserver>>);
+pub(super) struct Observed(Option<Rc<dyn DiskObserver>>);
 
 /// An operation in progress.
-struct Operation(Observed);
+pub(super) struct Operation(Observed);
 
 impl Observed {
-    fn begin(&self) -> Operation {
+    pub fn begin(&self) -> Operation {
         if let Some(observer) = &self.0 {
             observer.begun();
         }
@@ -82,16 +77,22 @@ impl Drop for Operation {
     }
 }
 
-/// The disk of one glommio executor. Cheap to clone.
+/// The disk of one executor. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct DirectDisk {
     pool: BufferPool,
-    lender: Rc<Lender>,
-    observed: Observed,
-    ring: Option<Rc<dyn WriteRing>>,
-    opener: Rc<Opener>,
+    backend: Backend,
     giving_back: Rc<OnceCell<GivingBack>>,
-    write_time: Rc<WriteTime>,
+    pub(super) lender: Rc<Lender>,
+    pub(super) observed: Observed,
+    pub(super) ring: Option<Rc<dyn WriteRing>>,
+    pub(super) write_time: Rc<WriteTime>,
+}
+
+#[derive(Clone, Debug)]
+enum Backend {
+    Glommio(Rc<Opener>),
+    Threads(Rc<Threads>),
 }
 
 impl DirectDisk {
@@ -101,15 +102,55 @@ impl DirectDisk {
     /// `max_free_buffer_bytes` bounds the unused I/O buffers that are kept for the next user.
     pub async fn new(data_dir: &Path, max_free_buffer_bytes: usize) -> DiskResult<Self> {
         settle_poll_probe(data_dir).await?;
-        Ok(Self {
+        Ok(Self::with(Backend::Glommio(Opener::new()), max_free_buffer_bytes))
+    }
+
+    /// The same disk on I/O threads. It works on any executor, and uses neither an observer nor a ring.
+    pub async fn on_threads(
+        data_dir: &Path,
+        max_free_buffer_bytes: usize,
+        access: FileAccess,
+    ) -> DiskResult<Self> {
+        let threads = Threads::start(access, max_free_buffer_bytes / 2)
+            .map_err(|source| DiskError::new("start I/O threads for", data_dir, source))?;
+        let disk = Self::with(Backend::Threads(Rc::new(threads)), max_free_buffer_bytes / 2);
+        if access == FileAccess::Buffered {
+            disk.sync_all(data_dir).await?;
+        }
+        Ok(disk)
+    }
+
+    fn with(backend: Backend, max_free_buffer_bytes: usize) -> Self {
+        Self {
             pool: BufferPool::new(max_free_buffer_bytes),
+            backend,
+            giving_back: Rc::default(),
             lender: Rc::default(),
             observed: Observed::default(),
             ring: None,
-            opener: Opener::new(),
-            giving_back: Rc::default(),
             write_time: Rc::default(),
-        })
+        }
+    }
+
+    /// Runs `work` on the executor's helper thread.
+    async fn offload<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
+        match &self.backend {
+            Backend::Glommio(_) => {
+                let _operation = self.observed.begin();
+                glommio::executor().spawn_blocking(work).await
+            }
+            Backend::Threads(threads) => threads.ordered.run(work).await,
+        }
+    }
+
+    async fn blocking<R: Send + 'static>(
+        &self,
+        op: impl Into<DiskOperation>,
+        path: &Path,
+        work: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,
+    ) -> DiskResult<R> {
+        let owned = path.to_owned();
+        self.offload(move || work(&owned)).await.map_err(|source| DiskError::new(op, path, source))
     }
 
     /// The same disk, whose operations `observer` is told of from now on.
@@ -140,22 +181,11 @@ pub async fn settle_poll_probe(dir: &Path) -> DiskResult<()> {
         .await
         .map_err(|error| disk_error("open", &path, error))?;
     file.close().await.map_err(|error| disk_error("close", &path, error))?;
-    blocking("remove", &path, |path| std::fs::remove_file(path)).await
+    std::fs::remove_file(&path).map_err(|source| DiskError::new("remove", &path, source))
 }
 
 fn disk_error(op: impl Into<DiskOperation>, path: &Path, error: GlommioError<()>) -> DiskError {
     DiskError::new(op, path, io_error(error))
-}
-
-/// Runs `work` on the executor's helper thread.
-async fn blocking<R: Send + 'static>(
-    op: impl Into<DiskOperation>,
-    path: &Path,
-    work: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,
-) -> DiskResult<R> {
-    let owned = path.to_owned();
-    let result = glommio::executor().spawn_blocking(move || work(&owned)).await;
-    result.map_err(|source| DiskError::new(op, path, source))
 }
 
 fn sync_directory(dir: &Path) -> io::Result<()> {
@@ -256,15 +286,18 @@ impl Disk for DirectDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> DiskResult<DirectFile> {
-        let opened = self.opener.open(path, mode, self.observed.begin()).await;
-        let file = opened.map_err(|source| DiskError::new("open", path, source))?;
-        let Self { pool, lender, observed, ring, write_time, .. } = self.clone();
-        Ok(DirectFile { file: Rc::new(file), path: path.into(), pool, lender, observed, ring, write_time })
+        let opened = match &self.backend {
+            Backend::Glommio(opener) => {
+                opener.open(path, mode, self.observed.begin()).await.map(|file| Handle::Dma(Rc::new(file)))
+            }
+            Backend::Threads(threads) => threads.open(path, mode).await.map(Handle::Threaded),
+        };
+        let handle = opened.map_err(|source| DiskError::new("open", path, source))?;
+        Ok(DirectFile::new(handle, path, self.clone()))
     }
 
     async fn list(&self, dir: &Path) -> DiskResult<Vec<DirEntry>> {
-        let _operation = self.observed.begin();
-        blocking("list", dir, |dir| {
+        self.blocking("list", dir, |dir| {
             let mut entries = Vec::new();
             for entry in open_patiently(|| std::fs::read_dir(dir))? {
                 let entry = entry?;
@@ -280,41 +313,38 @@ impl Disk for DirectDisk {
     }
 
     async fn survey(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<Surveyed>> {
-        let _operation = self.observed.begin();
-        glommio::executor().spawn_blocking(move || survey_in_parallel(&dirs, file)).await
+        self.offload(move || survey_in_parallel(&dirs, file)).await
     }
 
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        let parents = blocking("create directory", dir, |dir| {
-            let mut parents = Vec::new();
-            let mut at = Some(dir);
-            while let Some(path) = at.filter(|path| !path.as_os_str().is_empty() && !path.is_dir()) {
-                at = path.parent();
-                parents.extend(at.filter(|parent| !parent.as_os_str().is_empty()).map(Path::to_owned));
-            }
-            std::fs::create_dir_all(dir)?;
-            Ok(parents)
-        })
-        .await?;
+        let parents = self
+            .blocking("create directory", dir, |dir| {
+                let mut parents = Vec::new();
+                let mut at = Some(dir);
+                while let Some(path) = at.filter(|path| !path.as_os_str().is_empty() && !path.is_dir()) {
+                    at = path.parent();
+                    parents.extend(at.filter(|parent| !parent.as_os_str().is_empty()).map(Path::to_owned));
+                }
+                std::fs::create_dir_all(dir)?;
+                Ok(parents)
+            })
+            .await?;
         if parents.is_empty() {
             return Ok(());
         }
-        blocking(DiskOperation::Sync("sync the parent directory of"), dir, move |_| {
+        self.blocking(DiskOperation::Sync("sync the parent directory of"), dir, move |_| {
             parents.iter().rev().try_for_each(|parent| sync_directory(parent))
         })
         .await
     }
 
     async fn carry_out(&self, steps: Vec<NameStep>) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        glommio::executor().spawn_blocking(move || steps.iter().try_for_each(carry_out)).await
+        self.offload(move || steps.iter().try_for_each(carry_out)).await
     }
 
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()> {
-        let _operation = self.observed.begin();
         let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
-        blocking("set the modification time of", path, move |path| {
+        self.blocking("set the modification time of", path, move |path| {
             std::fs::File::options()
                 .write(true)
                 .open(path)?
@@ -324,20 +354,17 @@ impl Disk for DirectDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
         let to = to.to_owned();
-        blocking("rename", from, move |from| rename(from, &to)).await
+        self.blocking("rename", from, move |from| rename(from, &to)).await
     }
 
     async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
         let to = to.to_owned();
-        blocking("link", from, move |from| std::fs::hard_link(from, to)).await
+        self.blocking("link", from, move |from| std::fs::hard_link(from, to)).await
     }
 
     async fn remove(&self, path: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        blocking("remove", path, |path| std::fs::remove_file(path)).await
+        self.blocking("remove", path, |path| std::fs::remove_file(path)).await
     }
 
     async fn give_back(&self, path: &Path) -> DiskResult<()> {
@@ -346,8 +373,7 @@ impl Disk for DirectDisk {
                 Ok(started) => drop(self.giving_back.set(started)),
                 // Where no further thread is allowed it goes at once: better a slow moment than a full disk.
                 Err(_) => {
-                    let _operation = self.observed.begin();
-                    return blocking("remove", path, giving_back::remove_at_once).await;
+                    return self.blocking("remove", path, giving_back::remove_at_once).await;
                 }
             }
         }
@@ -356,31 +382,27 @@ impl Disk for DirectDisk {
     }
 
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        blocking("remove directory", dir, |dir| std::fs::remove_dir(dir)).await
+        self.blocking("remove directory", dir, |dir| std::fs::remove_dir(dir)).await
     }
 
     async fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        blocking(DiskOperation::Sync("sync directory"), dir, sync_directory).await
+        self.blocking(DiskOperation::Sync("sync directory"), dir, sync_directory).await
     }
 
     async fn can_sync_all(&self, dir: &Path) -> DiskResult<bool> {
-        let _operation = self.observed.begin();
-        blocking("stat the file system of", dir, sys::syncs_as_a_whole).await
+        self.blocking("stat the file system of", dir, sys::syncs_as_a_whole).await
     }
 
     async fn sync_all(&self, dir: &Path) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        blocking(DiskOperation::Sync("sync the file system of"), dir, sys::sync_file_system).await
+        self.blocking(DiskOperation::Sync("sync the file system of"), dir, sys::sync_file_system).await
     }
 
     async fn free_space(&self, path: &Path) -> DiskResult<u64> {
-        let _operation = self.observed.begin();
         // This is called once in a while, reads perhaps not any more.
         self.lender.collect();
-        let space = blocking("stat the file system of", path, sys::file_system_space).await?;
-        Ok(space.available_bytes)
+        let space = self.blocking("stat the file system of", path, sys::file_system_space).await?;
+        // ramfs and some FUSE file systems report no size.
+        Ok(if space.total_bytes == 0 { u64::MAX } else { space.available_bytes })
     }
 
     fn write_time(&self) -> Duration {
@@ -389,115 +411,5 @@ impl Disk for DirectDisk {
 
     fn used_buffer_bytes(&self) -> usize {
         self.pool.used_bytes()
-    }
-}
-
-/// An open file of [`DirectDisk`].
-#[derive(Clone, Debug)]
-pub struct DirectFile {
-    file: Rc<DmaFile>,
-    path: Rc<Path>,
-    pool: BufferPool,
-    lender: Rc<Lender>,
-    observed: Observed,
-    ring: Option<Rc<dyn WriteRing>>,
-    write_time: Rc<WriteTime>,
-}
-
-impl DirectFile {
-    fn fail(&self, op: impl Into<DiskOperation>) -> impl FnOnce(GlommioError<()>) -> DiskError + '_ {
-        let op = op.into();
-        move |error| disk_error(op, &self.path, error)
-    }
-
-    /// Its length, and how many names it has.
-    fn status(&self) -> DiskResult<(u64, u64)> {
-        sys::file_status(self.file.as_raw_fd()).map_err(|source| DiskError::new("stat", &self.path, source))
-    }
-}
-
-impl DiskFile for DirectFile {
-    async fn write_at(&self, pos: u64, buf: &FrozenBuf, len: usize) -> DiskResult<()> {
-        assert!(
-            pos.is_multiple_of(BLOCK as u64) && len.is_multiple_of(BLOCK),
-            "unaligned write of {len} at {pos}"
-        );
-        let _in_flight = self.write_time.begin();
-        let written = match &self.ring {
-            Some(ring) => ring.write(Rc::clone(&self.file), pos, buf.slice(..len)).await.map_err(Into::into),
-            None => {
-                let (_operation, prefix) = (self.observed.begin(), buf.dma_prefix(len));
-                self.file.write_rc_at(prefix.handle(), pos).await
-            }
-        };
-        let written = written.map_err(self.fail("write"))?;
-        if written != len {
-            // The kernel writes less than asked when space runs out, and reports ENOSPC only for the next write. That is not
-            // attempted: a journal must not try again, and a flusher starts over from its own state.
-            let what = format!("no space left: {written} of {len} bytes were written");
-            return Err(DiskError::new(
-                "write",
-                &self.path,
-                io::Error::new(io::ErrorKind::StorageFull, what),
-            ));
-        }
-        Ok(())
-    }
-
-    async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes> {
-        if len == 0 {
-            return Ok(Bytes::new());
-        }
-        let _operation = self.observed.begin();
-        let start = pos - pos % BLOCK as u64;
-        let skip = (pos - start) as usize;
-        let aligned = (skip + len).next_multiple_of(BLOCK);
-        let read = self.file.read_at_aligned(start, aligned).await.map_err(self.fail("read"))?;
-        let end = read.len().min(skip + len);
-        if end <= skip {
-            return Ok(Bytes::new());
-        }
-        if end - skip >= LENT_READ_BYTES_MIN {
-            return Ok(self.lender.lend(read, skip..end));
-        }
-        let mut buffer = self.pool.alloc(end - skip);
-        buffer[..end - skip].copy_from_slice(&read[skip..end]);
-        Ok(buffer.freeze().slice(..end - skip))
-    }
-
-    async fn sync_data(&self) -> DiskResult<()> {
-        let _in_flight = self.write_time.begin();
-        let synced = match &self.ring {
-            Some(ring) => ring.sync_data(Rc::clone(&self.file)).await.map_err(Into::into),
-            None => {
-                let _operation = self.observed.begin();
-                self.file.fdatasync().await
-            }
-        };
-        synced.map_err(self.fail(DiskOperation::Sync("sync")))
-    }
-
-    async fn preallocate(&self, len: u64) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        self.file.pre_allocate(len, false).await.map_err(self.fail("preallocate"))
-    }
-
-    async fn truncate(&self, len: u64) -> DiskResult<()> {
-        let _operation = self.observed.begin();
-        self.file.truncate(len).await.map_err(self.fail("truncate"))
-    }
-
-    async fn len(&self) -> DiskResult<u64> {
-        Ok(self.status()?.0)
-    }
-
-    async fn is_shared(&self) -> DiskResult<bool> {
-        Ok(self.status()?.1 > 1)
-    }
-
-    async fn close(self) -> DiskResult<()> {
-        let Self { file, path, observed, .. } = self;
-        let _operation = observed.begin();
-        file.close_rc().await.map(|_| ()).map_err(|error| disk_error("close", &path, error))
     }
 }

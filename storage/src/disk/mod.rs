@@ -1,6 +1,6 @@
 //! The disk as storage sees it: aligned direct I/O on files, and the few directory operations that a crash-safe format needs.
 //!
-//! Two implementations: [`DirectDisk`] (glommio, O_DIRECT) and [`SimDisk`] (in memory, seeded, loses what was not synced).
+//! Two implementations: [`DirectDisk`] (glommio with O_DIRECT, or I/O threads) and [`SimDisk`] (in memory, seeded, loses what was not synced).
 //! Both are `!Send`: a disk handle belongs to one executor. Data that leaves the executor is [`Bytes`].
 //!
 //! Rules that hold for both:
@@ -13,20 +13,25 @@
 #[expect(clippy::disallowed_methods, reason = "the clock and the helper threads of the real disk")]
 mod descriptors;
 mod direct;
+mod direct_file;
 #[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
 mod giving_back;
+mod io_threads;
 mod lent;
 mod open;
 mod pool;
 pub mod sim;
 mod sys;
+mod threaded;
 #[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
 mod write_time;
 
-pub use direct::{DirectDisk, DirectFile, DiskObserver, WriteRing};
+pub use direct::{DirectDisk, DiskObserver, WriteRing};
+pub use direct_file::DirectFile;
 pub use pool::{BufferPool, FrozenBuf, IoBuf, PackedBuf};
 pub use sim::{SimDisk, SimFile};
 pub use sys::{FileSystemSpace, file_system_space};
+pub use threaded::FileAccess;
 
 use crate::error::DiskError;
 use bytes::Bytes;

@@ -80,3 +80,35 @@ pub(super) fn file_status(fd: RawFd) -> io::Result<(u64, u64)> {
     let names = stat.st_nlink as u64;
     Ok((u64::try_from(stat.st_size).map_err(io::Error::other)?, names))
 }
+
+/// fallocate(2) of the first `len` bytes.
+pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
+    let len = libc::off_t::try_from(len).map_err(io::Error::other)?;
+    // SAFETY: the descriptor is open through the call; no memory is involved.
+    if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, len) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// Extends a file to at least `len` bytes without reserving space.
+pub(super) fn extend(fd: RawFd, len: u64) -> io::Result<()> {
+    let end = libc::off_t::try_from(len).map_err(io::Error::other)?;
+    // SAFETY: no memory is involved; a bad descriptor is an error.
+    if file_status(fd)?.0 < len && unsafe { libc::ftruncate(fd, end) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// Starts the writeback of a range. The next sync reports its errors.
+pub(super) fn start_writeback(file: &File, pos: u64, len: usize) {
+    // SAFETY: the descriptor is open through the call; no memory is involved.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), pos as i64, len as i64, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+/// Drops the file's clean pages from the page cache.
+pub(super) fn drop_cache(file: &File) {
+    // SAFETY: the descriptor is open through the call; no memory is involved.
+    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+}

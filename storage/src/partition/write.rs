@@ -319,7 +319,11 @@ impl<D: Disk> LogInner<D> {
     async fn preallocate(&self, file: &D::File, needed: u64) -> Result<(), StorageError> {
         let (preallocated, segment_bytes, step) = {
             let state = self.state.borrow();
-            (state.preallocated, state.config.segment_bytes, reserve_step(&state.segments, needed))
+            (
+                state.preallocated,
+                state.config.segment_bytes,
+                reserve_step(&state.segments, needed).min(self.shared.config.preallocation_bytes_max),
+            )
         };
         if needed <= preallocated || needed < PREALLOCATE_FROM_BYTES {
             return Ok(());

@@ -294,7 +294,9 @@ impl<D: Disk> LogInner<D> {
             let planned = active.size + state.unwritten_bytes + awaited_bytes;
             // An empty segment takes a batch that is larger than it should become.
             let limit = state.config.segment_bytes.max(planned).next_multiple_of(BLOCK as u64);
-            let step = reserve_step(&state.segments, planned).min(limit);
+            let step = reserve_step(&state.segments, planned)
+                .min(limit)
+                .min(self.shared.config.preallocation_bytes_max);
             if state.preallocated >= limit || state.preallocated >= planned + step / 2 {
                 return Ok(());
             }

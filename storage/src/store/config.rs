@@ -62,6 +62,8 @@ pub struct StoreConfig {
     pub cache_bytes: usize,
     /// Data is refused while the file system has less free space than this. Bytes.
     pub low_space_bytes: u64,
+    /// The largest step in which segments are preallocated: a multiple of the block size.
+    pub preallocation_bytes_max: u64,
     /// Batches from this size on are written once, straight to their segment, and only named in the journal. Bytes.
     pub large_batch_bytes: usize,
     /// A log is busy while this much of it waits for the disk on average. Bytes.
@@ -113,6 +115,7 @@ impl StoreConfig {
             durability: Durability::Sync,
             cache_bytes: 256 << 20,
             low_space_bytes: 1 << 30,
+            preallocation_bytes_max: u64::MAX,
             large_batch_bytes: 256 << 10,
             busy_log_bytes: 24 << 10,
             journal_bypass: JournalBypass::Auto,

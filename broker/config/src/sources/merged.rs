@@ -19,6 +19,11 @@ pub struct Merged {
 }
 
 impl Merged {
+    /// Whether the operator has set it. The defaults of a container image do not count.
+    pub fn is_given(&self, name: &str) -> bool {
+        self.origins.get(name).is_some_and(|origin| !origin.ends_with(super::DEFAULTS))
+    }
+
     /// Sets one value. `origin` is a file, a variable or the command line; `key` is the name as written there.
     pub(crate) fn apply(&mut self, origin: &str, key: &str, value: &str) -> Result<(), ConfigError> {
         let name = normalised(key);

@@ -6,11 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use broker_config::{ClientListener, Config};
-use broker_runtime::Pulse;
 use broker_runtime::clock::DeletionClock;
+use broker_runtime::{EventLoop, Pulse};
 use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
+use storage::disk::FileAccess;
 use storage::store::Device;
 
 use super::{Budgets, DataDirs};
@@ -35,6 +36,10 @@ pub struct BrokerInfo {
     pub devices: Vec<Option<Arc<Device>>>,
     /// Limits that the shards share.
     pub budgets: Budgets,
+    /// The event loop that the shards try first.
+    pub event_loop: EventLoop,
+    /// Whether files bypass the page cache.
+    pub file_access: FileAccess,
     /// The cores that the shards run on, by shard.
     pub cores: Vec<usize>,
     /// Whether each shard stays on its core.

@@ -1,6 +1,8 @@
 //! A shard's own io_uring, for sockets and for writes: all that a turn has asked for enters the kernel together, in the call that also waits.
 //!
 //! An operation has a slot from its beginning until the kernel has ended it and its owner has taken note or gone. The slot keeps alive what the kernel uses.
+//!
+//! Without io_uring, epoll provides the readiness operations, and files do not use the ring.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -17,6 +19,8 @@ use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use slab::Slab;
 
+use super::epoll::Epoll;
+
 /// Operations that enter the kernel at once; more take another call. Twice as many results fit, and the kernel keeps the others until there is room.
 const ENTRIES: u32 = 256;
 /// Names a result that nobody waits for.
@@ -24,9 +28,14 @@ const NOBODY: u64 = u64::MAX;
 
 /// See the module.
 pub(crate) struct Ring {
-    uring: RefCell<IoUring>,
+    driver: Driver,
     queued: RefCell<VecDeque<squeue::Entry>>,
     slots: RefCell<Slab<Slot>>,
+}
+
+enum Driver {
+    Uring(Box<RefCell<IoUring>>),
+    Epoll(RefCell<Epoll>),
 }
 
 struct Slot {
@@ -46,6 +55,7 @@ enum State {
 pub(crate) struct Operation {
     ring: Rc<Ring>,
     slot: usize,
+    descriptor: RawFd,
 }
 
 impl Ring {
@@ -58,20 +68,41 @@ impl Ring {
         }
         let uring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
         uring.submitter().register_eventfd(signal)?;
-        let ring = Ring { uring: RefCell::new(uring), queued: RefCell::default(), slots: RefCell::default() };
+        let ring = Ring::with(Driver::Uring(Box::new(RefCell::new(uring))));
         ring.signal_results(false);
-        Ok(Rc::new(ring))
+        Ok(ring)
+    }
+
+    /// One that supports only [`Ring::ready`].
+    pub fn on_epoll() -> io::Result<Rc<Ring>> {
+        Ok(Ring::with(Driver::Epoll(RefCell::new(Epoll::new()?))))
+    }
+
+    fn with(driver: Driver) -> Rc<Ring> {
+        Rc::new(Ring { driver, queued: RefCell::default(), slots: RefCell::default() })
+    }
+
+    pub fn is_io_uring(&self) -> bool {
+        matches!(self.driver, Driver::Uring(_))
     }
 
     /// Whether the eventfd tells of results from now on.
     pub fn signal_results(&self, signals: bool) {
-        let mut uring = self.uring.borrow_mut();
+        let Driver::Uring(uring) = &self.driver else { return };
+        let mut uring = uring.borrow_mut();
         if signals { uring.completion().enable_eventfd() } else { uring.completion().disable_eventfd() }
     }
 
     /// Ends when the descriptor is ready for these events of poll(2), or has an error.
     pub fn ready(self: &Rc<Self>, descriptor: RawFd, events: libc::c_short) -> Operation {
-        self.begin(opcode::PollAdd::new(Fd(descriptor), events as u32).build(), None)
+        let Driver::Epoll(epoll) = &self.driver else {
+            return self.begin(descriptor, opcode::PollAdd::new(Fd(descriptor), events as u32).build(), None);
+        };
+        let slot = self.slots.borrow_mut().insert(Slot { state: State::Awaited(None), in_use: None });
+        if let Err(errno) = epoll.borrow_mut().add(descriptor, slot, events as u32) {
+            self.ended(slot as u64, -errno);
+        }
+        Operation { ring: Rc::clone(self), slot, descriptor }
     }
 
     /// Writes at a position, and ends with the number of bytes written.
@@ -83,24 +114,35 @@ impl Ring {
     ) -> Operation {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let write = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), length).offset(position);
-        self.begin(write.build(), Some((file, bytes)))
+        self.begin(file.as_raw_fd(), write.build(), Some((file, bytes)))
     }
 
     /// fdatasync(2).
     pub fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
         let sync = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC);
-        self.begin(sync.build(), Some((file, Bytes::new())))
+        self.begin(file.as_raw_fd(), sync.build(), Some((file, Bytes::new())))
     }
 
-    fn begin(self: &Rc<Self>, entry: squeue::Entry, in_use: Option<(Rc<dyn Any>, Bytes)>) -> Operation {
+    fn begin(
+        self: &Rc<Self>,
+        descriptor: RawFd,
+        entry: squeue::Entry,
+        in_use: Option<(Rc<dyn Any>, Bytes)>,
+    ) -> Operation {
+        assert!(self.is_io_uring(), "without io_uring, files use I/O threads");
         let slot = self.slots.borrow_mut().insert(Slot { state: State::Awaited(None), in_use });
         self.queued.borrow_mut().push_back(entry.user_data(slot as u64));
-        Operation { ring: Rc::clone(self), slot }
+        Operation { ring: Rc::clone(self), slot, descriptor }
     }
 
     /// Hands over what is queued, waits for a result at most so long, and wakes the owners of all that have come.
     pub fn enter(&self, mut patience: Duration) {
-        let mut uring = self.uring.borrow_mut();
+        let mut uring = match &self.driver {
+            Driver::Uring(uring) => uring.borrow_mut(),
+            Driver::Epoll(epoll) => {
+                return epoll.borrow_mut().wait(patience, |slot, result| self.ended(slot as u64, result));
+            }
+        };
         loop {
             let handed = self.fill(&mut uring);
             let is_all = self.queued.borrow().is_empty();
@@ -198,6 +240,9 @@ impl Drop for Operation {
         let mut slots = self.ring.slots.borrow_mut();
         let slot = &mut slots[self.slot];
         if let State::Ended(_) = std::mem::replace(&mut slot.state, State::Abandoned) {
+            slots.remove(self.slot);
+        } else if let Driver::Epoll(epoll) = &self.ring.driver {
+            epoll.borrow_mut().remove(self.descriptor, self.slot);
             slots.remove(self.slot);
         } else if slot.in_use.is_none() {
             // As long as the kernel waits for a socket, it keeps that open. Whoever gets the slot next is queued behind this.

@@ -3,6 +3,8 @@
 //! Each time that glommio's own loop sleeps and wakes, it enters the kernel about ten times, sets two timers and interrupts the process's other cores
 //! (membarrier). So all of a shard's tasks run within one task of glommio's, which sleeps in [`Ring`]. glommio opens, reads and closes files, and has the
 //! thread for what blocks. While such an operation is in progress ([`with_glommio`]) the shard sleeps in glommio, and the ring wakes it by an eventfd.
+//!
+//! On epoll, the same loop runs without glommio.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -116,19 +118,7 @@ impl Turns {
         let signal = eventfd(0)?;
         // SAFETY: the descriptor is new, and nobody else has it.
         let signalled = unsafe { BufferedFile::from_raw_fd(signal.try_clone()?.into_raw_fd()) };
-        let turns = Rc::new(Turns {
-            ring: Ring::new(signal.as_raw_fd(), defers_results)?,
-            timers: Timers::default(),
-            ready: RefCell::default(),
-            remote: Arc::new(Remote {
-                woken: Mutex::default(),
-                signal: eventfd(libc::EFD_NONBLOCK)?,
-                glommio_signal: signal,
-                sleeps_in_glommio: AtomicBool::new(false),
-            }),
-            sleeper: Cell::new(None),
-            glommio_operations: Cell::new(0),
-        });
+        let turns = Turns::with(Ring::new(signal.as_raw_fd(), defers_results)?, signal)?;
         let sleeping = Rc::downgrade(&turns);
         glommio::spawn_local(async move {
             loop {
@@ -140,6 +130,27 @@ impl Turns {
         })
         .detach();
         Ok(turns)
+    }
+
+    /// Those of a thread without glommio. [`Turns::run`] then completes in one poll.
+    pub fn on_epoll() -> io::Result<Rc<Turns>> {
+        Turns::with(Ring::on_epoll()?, eventfd(0)?)
+    }
+
+    fn with(ring: Rc<Ring>, glommio_signal: File) -> io::Result<Rc<Turns>> {
+        Ok(Rc::new(Turns {
+            ring,
+            timers: Timers::default(),
+            ready: RefCell::default(),
+            remote: Arc::new(Remote {
+                woken: Mutex::default(),
+                signal: eventfd(libc::EFD_NONBLOCK)?,
+                glommio_signal,
+                sleeps_in_glommio: AtomicBool::new(false),
+            }),
+            sleeper: Cell::new(None),
+            glommio_operations: Cell::new(0),
+        }))
     }
 
     /// Starts a task, which runs until its first wait at once.
@@ -183,7 +194,7 @@ impl Turns {
             };
             let is_needed = self.glommio_operations.get() > 0;
             let is_due = now - glommio_looked >= if is_needed { GLOMMIO_BUSY } else { GLOMMIO_IDLE };
-            if is_due || is_needed && !patience.is_zero() {
+            if (is_due || is_needed && !patience.is_zero()) && self.ring.is_io_uring() {
                 self.sleep_in_glommio(if is_needed { patience } else { Duration::ZERO }).await;
                 glommio_looked = Instant::now();
             } else {

@@ -18,6 +18,7 @@ impl Shard {
         let disk = broker_runtime::disk::open(
             self.broker.data_dirs.path(self.directory()),
             self.broker.shard_free_buffer_bytes(),
+            self.broker.file_access,
             &self.pulse,
         )
         .await

@@ -130,6 +130,16 @@ impl Shard {
             &labels,
             self.pulse.in_flight() as f64,
         );
+        let backend = [
+            ("event_loop", broker_runtime::EventLoop::current().name()),
+            ("file_io", self.broker.file_access.name()),
+        ];
+        samples.gauge(
+            "broker_io_backend_info",
+            "Always 1, with the shard's event loop and file access as labels.",
+            &[&labels[..], &backend].concat(),
+            1.0,
+        );
         samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, self.pulse.turns());
         samples.counter(
             "broker_guard_wakes_total",

@@ -160,7 +160,8 @@ impl RunningBroker {
     /// The process's resident memory.
     pub fn resident_bytes(&self) -> u64 {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("it runs");
-        statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number") * 4096
+        statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number")
+            * broker_runtime::memory::page_bytes()
     }
 }
 

@@ -1,0 +1,71 @@
+//! Chooses between io_uring and epoll, and between direct and buffered files.
+
+use std::path::Path;
+
+use broker_config::{Config, FileIo, IoBackend};
+use broker_engine::node::Error;
+use broker_runtime::{EventLoop, uring};
+use storage::disk::FileAccess;
+
+const LOGGER: &str = "broker::process::io_backend";
+
+/// How the shards do I/O.
+#[derive(Debug)]
+pub(crate) struct IoPlan {
+    pub event_loop: EventLoop,
+    pub files: FileAccess,
+    /// Why the fast path is not used although it was allowed, and how to get it.
+    pub obstacles: Vec<String>,
+}
+
+impl IoPlan {
+    /// Tests the kernel. Writes nothing.
+    pub fn new(config: &Config) -> Result<IoPlan, Error> {
+        let (event_loop, obstacles) = match config.io_backend {
+            IoBackend::Epoll => (EventLoop::Epoll, Vec::new()),
+            backend => match uring::check() {
+                Ok(()) => (EventLoop::IoUring, Vec::new()),
+                Err(reason) if backend == IoBackend::Auto => (EventLoop::Epoll, vec![reason]),
+                Err(reason) => return Err(Error::Unsuitable(format!("io_backend = io_uring, but {reason}"))),
+            },
+        };
+        let files =
+            if config.file_io == FileIo::Buffered { FileAccess::Buffered } else { FileAccess::Direct };
+        Ok(IoPlan { event_loop, files, obstacles })
+    }
+
+    /// Tests the locked data directories. A shard also writes to the others' directories, so one without direct I/O decides for all.
+    pub fn probe<'d>(
+        &mut self,
+        config: &Config,
+        mut dirs: impl Iterator<Item = &'d Path>,
+    ) -> Result<(), Error> {
+        if self.files == FileAccess::Direct
+            && let Some(dir) = dirs.find(|dir| FileAccess::supported_in(dir) == FileAccess::Buffered)
+        {
+            let reason =
+                format!("the file system of {} does not support direct I/O; use ext4 or XFS", dir.display());
+            if config.file_io == FileIo::Direct {
+                return Err(Error::Unsuitable(format!("file_io = direct, but {reason}")));
+            }
+            self.files = FileAccess::Buffered;
+            self.obstacles.push(reason);
+        }
+        Ok(())
+    }
+
+    pub fn log(&self) {
+        let (event_loop, file_io, reason) =
+            (self.event_loop.name(), self.files.name(), self.obstacles.join("; "));
+        if reason.is_empty() {
+            broker_log::info!(event_loop, file_io, "I/O backend selected");
+        } else {
+            broker_log::warn!(
+                event_loop,
+                file_io,
+                reason,
+                "using the fallback I/O backend, which is slower but equally durable"
+            );
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Scales the defaults of the journal and the free-space reserve down to a small volume.
+
+use broker_config::ByteSize;
+use broker_config::sources::Merged;
+
+const LOGGER: &str = "broker::process::volume";
+
+/// The journals of a volume take at most this fraction of it, and so does the reserve.
+const VOLUME_SHARE: u64 = 8;
+/// Holds a batch of the default `message.max.bytes`.
+const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
+const JOURNAL_FILES_MIN: u64 = 4;
+
+/// Lowers the settings that were not given, for a volume of `total_bytes` with the journals of `shards` shards.
+pub(super) fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
+    // ramfs and some FUSE file systems report no size.
+    if total_bytes == 0 {
+        return;
+    }
+    let before = (config.low_space_bytes, config.journal_file_bytes, config.journal_files_max);
+    let share = total_bytes / VOLUME_SHARE;
+    let journal_bytes = share / shards as u64;
+    if !origins.contains_key("low_space_bytes") {
+        config.low_space_bytes = config.low_space_bytes.min(ByteSize(share.next_multiple_of(1 << 20)));
+    }
+    // The number of files shrinks first, because the file size limits the batches of compacted topics.
+    if !origins.contains_key("journal_file_bytes") {
+        let bytes = (journal_bytes / JOURNAL_FILES_MIN).next_multiple_of(JOURNAL_FILE_BYTES_MIN);
+        config.journal_file_bytes =
+            config.journal_file_bytes.min(ByteSize(bytes.max(JOURNAL_FILE_BYTES_MIN)));
+    }
+    if !origins.contains_key("journal_files_max") {
+        let files = (journal_bytes / config.journal_file_bytes.0).max(JOURNAL_FILES_MIN);
+        config.journal_files_max = config.journal_files_max.min(files.try_into().unwrap_or(u32::MAX));
+    }
+    if before != (config.low_space_bytes, config.journal_file_bytes, config.journal_files_max) {
+        broker_log::info!(
+            volume_bytes = total_bytes,
+            low_space_bytes = %config.low_space_bytes,
+            journal_file_bytes = %config.journal_file_bytes,
+            journal_files_max = config.journal_files_max,
+            "scaled defaults to the size of the volume"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reserve and file size in MiB, and the number of files.
+    fn fitted(total_mib: u64, shards: usize, given: &[&str]) -> (u64, u64, u32) {
+        let origins = given.iter().map(|name| (name.to_string(), String::new())).collect();
+        let mut merged = Merged { origins, ..Merged::default() };
+        fit(&mut merged, total_mib << 20, shards);
+        let config = merged.config;
+        (config.low_space_bytes.0 >> 20, config.journal_file_bytes.0 >> 20, config.journal_files_max)
+    }
+
+    #[test]
+    fn defaults_shrink_with_the_volume_and_given_values_stay() {
+        assert_eq!(fitted(1 << 20, 8, &[]), (1024, 64, 16));
+        assert_eq!(fitted(8192, 2, &[]), (1024, 64, 8));
+        assert_eq!(fitted(1024, 2, &[]), (128, 16, 4));
+        assert_eq!(fitted(256, 1, &[]), (32, 8, 4));
+        assert_eq!(fitted(256, 16, &[]), (32, 2, 4));
+        assert_eq!(
+            fitted(256, 1, &["low_space_bytes", "journal_file_bytes", "journal_files_max"]),
+            (1024, 64, 16)
+        );
+    }
+}

@@ -1,0 +1,183 @@
+//! An open file of the real disk.
+
+use super::{
+    BLOCK, DirectDisk, Disk, DiskFile, DiskResult, FrozenBuf, open::io_error, sys, threaded::ThreadedFile,
+};
+use crate::error::{DiskError, DiskOperation};
+use bytes::Bytes;
+use glommio::io::DmaFile;
+use std::{
+    io,
+    os::fd::{AsRawFd, RawFd},
+    path::Path,
+    rc::Rc,
+};
+
+/// A read of at least so much is handed out as it is; a smaller one is copied, so that it does not keep whole blocks and glommio's few registered
+/// buffers.
+const LENT_READ_BYTES_MIN: usize = 64 << 10;
+
+/// An open file of [`DirectDisk`].
+#[derive(Clone, Debug)]
+pub struct DirectFile {
+    handle: Handle,
+    path: Rc<Path>,
+    disk: DirectDisk,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Handle {
+    Dma(Rc<DmaFile>),
+    Threaded(ThreadedFile),
+}
+
+impl DirectFile {
+    pub(super) fn new(handle: Handle, path: &Path, disk: DirectDisk) -> Self {
+        Self { handle, path: path.into(), disk }
+    }
+
+    fn fail(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
+        let op = op.into();
+        move |source| DiskError::new(op, &self.path, source)
+    }
+
+    fn descriptor(&self) -> RawFd {
+        match &self.handle {
+            Handle::Dma(file) => file.as_raw_fd(),
+            Handle::Threaded(file) => file.as_raw_fd(),
+        }
+    }
+
+    /// Its length, and how many names it has.
+    fn status(&self) -> DiskResult<(u64, u64)> {
+        sys::file_status(self.descriptor()).map_err(self.fail("stat"))
+    }
+}
+
+impl DiskFile for DirectFile {
+    async fn write_at(&self, pos: u64, buf: &FrozenBuf, len: usize) -> DiskResult<()> {
+        assert!(
+            pos.is_multiple_of(BLOCK as u64) && len.is_multiple_of(BLOCK),
+            "unaligned write of {len} at {pos}"
+        );
+        let _in_flight = self.disk.write_time.begin();
+        let written = match (&self.handle, &self.disk.ring) {
+            (Handle::Threaded(file), _) => file.write_at(pos, buf.slice(..len)).await,
+            (Handle::Dma(file), Some(ring)) => ring.write(Rc::clone(file), pos, buf.slice(..len)).await,
+            (Handle::Dma(file), None) => {
+                let (_operation, prefix) = (self.disk.observed.begin(), buf.dma_prefix(len));
+                file.write_rc_at(prefix.handle(), pos).await.map_err(io_error)
+            }
+        };
+        let written = written.map_err(self.fail("write"))?;
+        if written != len {
+            // The kernel writes less than asked when space runs out, and reports ENOSPC only for the next write. That is not
+            // attempted: a journal must not try again, and a flusher starts over from its own state.
+            let what = format!("no space left: {written} of {len} bytes were written");
+            return Err(self.fail("write")(io::Error::new(io::ErrorKind::StorageFull, what)));
+        }
+        Ok(())
+    }
+
+    async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes> {
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
+        let start = pos - pos % BLOCK as u64;
+        let skip = (pos - start) as usize;
+        let aligned = (skip + len).next_multiple_of(BLOCK);
+        let wanted = |read: usize| skip.min(read)..read.min(skip + len);
+        let copy = |bytes: &[u8]| match bytes.len() {
+            0 => Bytes::new(),
+            len => {
+                let mut buffer = self.disk.alloc(len);
+                buffer[..len].copy_from_slice(bytes);
+                buffer.freeze().slice(..len)
+            }
+        };
+        match &self.handle {
+            Handle::Dma(file) => {
+                let _operation = self.disk.observed.begin();
+                let read = file
+                    .read_at_aligned(start, aligned)
+                    .await
+                    .map_err(io_error)
+                    .map_err(self.fail("read"))?;
+                let range = wanted(read.len());
+                Ok(if range.len() < LENT_READ_BYTES_MIN {
+                    copy(&read[range])
+                } else {
+                    self.disk.lender.lend(read, range)
+                })
+            }
+            Handle::Threaded(file) => {
+                let read = file.read_at(start, aligned).await.map_err(self.fail("read"))?;
+                let range = wanted(read.len());
+                Ok(if range.len() < LENT_READ_BYTES_MIN { copy(&read[range]) } else { read.slice(range) })
+            }
+        }
+    }
+
+    async fn sync_data(&self) -> DiskResult<()> {
+        let _in_flight = self.disk.write_time.begin();
+        let synced = match (&self.handle, &self.disk.ring) {
+            (Handle::Threaded(file), _) => file.sync_data().await,
+            (Handle::Dma(file), Some(ring)) => ring.sync_data(Rc::clone(file)).await,
+            (Handle::Dma(file), None) => {
+                let _operation = self.disk.observed.begin();
+                file.fdatasync().await.map_err(io_error)
+            }
+        };
+        synced.map_err(self.fail(DiskOperation::Sync("sync")))
+    }
+
+    async fn preallocate(&self, len: u64) -> DiskResult<()> {
+        let reserved = match &self.handle {
+            Handle::Threaded(file) => file.preallocate(len).await,
+            Handle::Dma(file) => {
+                let _operation = self.disk.observed.begin();
+                file.pre_allocate(len, false).await.map_err(io_error)
+            }
+        };
+        match reserved {
+            // NFSv3, and the shared folders of some virtual machines.
+            Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+                sys::extend(self.descriptor(), len)
+            }
+            outcome => outcome,
+        }
+        .map_err(self.fail("preallocate"))
+    }
+
+    async fn truncate(&self, len: u64) -> DiskResult<()> {
+        match &self.handle {
+            Handle::Threaded(file) => file.truncate(len).await,
+            Handle::Dma(file) => {
+                let _operation = self.disk.observed.begin();
+                file.truncate(len).await.map_err(io_error)
+            }
+        }
+        .map_err(self.fail("truncate"))
+    }
+
+    async fn len(&self) -> DiskResult<u64> {
+        Ok(self.status()?.0)
+    }
+
+    async fn is_shared(&self) -> DiskResult<bool> {
+        Ok(self.status()?.1 > 1)
+    }
+
+    async fn close(self) -> DiskResult<()> {
+        match self.handle {
+            Handle::Threaded(file) => file.close().await,
+            Handle::Dma(file) => {
+                let _operation = self.disk.observed.begin();
+                file.close_rc()
+                    .await
+                    .map_err(|error| DiskError::new("close", &self.path, io_error(error)))?;
+            }
+        }
+        Ok(())
+    }
+}
