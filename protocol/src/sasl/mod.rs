@@ -2,12 +2,16 @@
 //!
 //! - [`scram`]: SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677): keys, messages, the client's side;
 //! - [`plain`]: PLAIN (RFC 4616);
+//! - [`digest_md5`]: DIGEST-MD5 (RFC 2831), for ZooKeeper;
 //! - [`bearer`]: OAUTHBEARER (RFC 7628).
 
 pub mod bearer;
+pub mod digest_md5;
 pub mod plain;
 pub mod scram;
 
+use hmac::digest::CtOutput;
+use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 /// What the other side has sent is no message of the mechanism, or does not fit the exchange.
@@ -18,4 +22,9 @@ pub struct SaslError {
     pub mechanism: &'static str,
     /// What is wrong; never a part of the message, which may hold secrets.
     pub problem: &'static str,
+}
+
+/// Compares in constant time.
+pub fn is_same_secret(one: &str, other: &str) -> bool {
+    CtOutput::<Sha256>::new(Sha256::digest(one)) == CtOutput::new(Sha256::digest(other))
 }

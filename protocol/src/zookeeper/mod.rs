@@ -34,6 +34,8 @@ pub mod xid {
     pub const PING: i32 = -2;
     /// Credentials.
     pub const AUTH: i32 = -4;
+    /// Of a ping that a broker sends for its client, and that gets no response. ZooKeeper has no such xid.
+    pub const KEEP_ALIVE: i32 = -0x4b41;
     /// Watches that a client had on its former connection.
     pub const SET_WATCHES: i32 = -8;
 }

@@ -96,6 +96,8 @@ impl OpCode {
     pub const CREATE_TTL: i32 = 21;
     pub const MULTI_READ: i32 = 22;
     pub const AUTH: i32 = 100;
+    /// A SASL message. The request and the response are one buffer each.
+    pub const SASL: i32 = 102;
     pub const SET_WATCHES: i32 = 101;
     pub const GET_EPHEMERALS: i32 = 103;
     pub const GET_ALL_CHILDREN_NUMBER: i32 = 104;
@@ -418,6 +420,26 @@ impl<'a> Request<'a> {
             OpCode::DESCRIBE_NODE => Request::DescribeNode { path: reader.string()? },
             OpCode::RESTORE_NODE => Request::RestoreNode(NodeCopy::read(reader)?),
             _ => Request::Op(Op::read(kind, reader)?),
+        })
+    }
+
+    /// The path that it is about; of a `multi`, the first one.
+    pub fn path(&self) -> Option<&'a str> {
+        Some(match self {
+            Request::Op(op) => op.path(),
+            Request::Exists { path, .. }
+            | Request::GetData { path, .. }
+            | Request::GetChildren { path, .. }
+            | Request::GetAcl { path }
+            | Request::SetAcl { path, .. }
+            | Request::Sync { path }
+            | Request::AddWatch { path, .. }
+            | Request::Watches { path, .. }
+            | Request::DescribeNode { path }
+            | Request::CountDescendants { path } => path,
+            Request::RestoreNode(copy) => copy.path,
+            Request::Multi(ops) | Request::MultiRead(ops) => ops.first()?.path(),
+            _ => return None,
         })
     }
 

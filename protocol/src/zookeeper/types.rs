@@ -39,6 +39,8 @@ impl ErrorCode {
     pub const INVALID_ACL: ErrorCode = ErrorCode(-114);
     /// The credentials are wrong, or of an unknown kind.
     pub const AUTH_FAILED: ErrorCode = ErrorCode(-115);
+    /// The server requires SASL authentication.
+    pub const SASL_REQUIRED: ErrorCode = ErrorCode(-124);
     /// There is no such watch.
     pub const NO_WATCHER: ErrorCode = ErrorCode(-121);
     /// A quota does not allow it.
@@ -62,6 +64,7 @@ impl ErrorCode {
             Self::SESSION_EXPIRED => "SessionExpired",
             Self::INVALID_ACL => "InvalidACL",
             Self::AUTH_FAILED => "AuthFailed",
+            Self::SASL_REQUIRED => "SessionClosedRequireSaslAuth",
             Self::NO_WATCHER => "NoWatcher",
             Self::QUOTA_EXCEEDED => "QuotaExceeded",
             _ => "unknown error",

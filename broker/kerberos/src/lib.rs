@@ -1,0 +1,20 @@
+//! SASL GSSAPI (RFC 4752) with Kerberos, without a security layer. Calls read files, and a client's also contact the KDC, so they block.
+//!
+//! - `gss`: MIT's library, which is loaded on first use, so that only Kerberos users need it;
+//! - `server`, `client`: the two sides of an exchange;
+//! - `rules`: maps principals to user names.
+
+mod client;
+mod gss;
+mod rules;
+mod server;
+
+pub use client::{ClientExchange, Identity};
+pub use rules::LocalRules;
+pub use server::{ServerExchange, Service, Step};
+
+/// The mechanism's name.
+pub const NAME: &str = "GSSAPI";
+
+/// The offer and the choice of "no security layer", with a buffer size of 0.
+const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
