@@ -51,7 +51,7 @@ fn problem_of(problem: &CertificateError) -> String {
         other => {
             let problem = format!("{other:?}");
             let advice = if problem.contains("UnsupportedCertVersion") {
-                "; it is an X.509 version 1 certificate: pass -extfile to openssl x509 -req to create version 3"
+                "; an intermediate CA has an X.509 version 1 certificate: pass -extfile to openssl x509 -req to create version 3"
             } else if problem.contains("CaUsedAsEndEntity") {
                 "; it has CA:TRUE, so it is trusted only if it is itself in ssl.truststore.location"
             } else {

@@ -18,6 +18,7 @@ use rustls::{
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use crate::trusted::{Entry, is_ca};
+use crate::version1;
 
 /// The client certificate verifier of one listener.
 #[derive(Debug)]
@@ -60,10 +61,13 @@ impl Truststore {
         }
         let algorithms = provider.signature_verification_algorithms;
         let chains = (!roots.is_empty()).then(|| {
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-                .with_crls(parsed_crls.iter().map(|(_, der)| (*der).clone()))
-                .allow_unknown_revocation_status()
-                .build()
+            WebPkiClientVerifier::builder_with_provider(
+                Arc::new(roots),
+                Arc::new(version1::accepting(&provider)),
+            )
+            .with_crls(parsed_crls.iter().map(|(_, der)| (*der).clone()))
+            .allow_unknown_revocation_status()
+            .build()
         });
         let chains = chains.transpose().map_err(|error| error.to_string())?;
         Ok(Truststore { entries, subjects, chains, algorithms, is_certificate_required })
@@ -90,7 +94,7 @@ impl ClientCertVerifier for Truststore {
             return Ok(ClientCertVerified::assertion());
         }
         let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        chains.verify_client_cert(end_entity, intermediates, now)
+        chains.verify_client_cert(&version1::upgraded(end_entity), intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -99,7 +103,7 @@ impl ClientCertVerifier for Truststore {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        crypto::verify_tls12_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -108,7 +112,7 @@ impl ClientCertVerifier for Truststore {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        crypto::verify_tls13_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,0 +1,76 @@
+//! Finds a key's certificate, and orders its chain.
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use super::store::{Purpose, Source, Store};
+
+/// Where an endpoint's own certificate and key are.
+pub struct Keystore<'a> {
+    /// The certificates, in any order.
+    pub certificates: Source<'a>,
+    /// None: the key is with the certificates.
+    pub key: Option<Source<'a>>,
+    /// `ssl.keystore.password`
+    pub password: Option<&'a str>,
+    /// `ssl.key.password`; the default is the store's password.
+    pub key_password: Option<&'a str>,
+}
+
+impl Keystore<'_> {
+    /// The first usable key with its chain. Of several keys, those of valid end-entity certificates come first.
+    pub fn load(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+        let with_keys = Purpose::Identity(self.key_password.or(self.password));
+        let purpose = if self.key.is_some() { Purpose::Trust } else { with_keys };
+        let mut store = Store::read(self.certificates, self.password, purpose)?;
+        if store.certificates.is_empty() {
+            return Err(format!("{} contains no certificate", self.certificates));
+        }
+        if let Some(key) = self.key {
+            store.keys = Store::read(key, self.password, with_keys)?.keys;
+        }
+        let key_source = self.key.unwrap_or(self.certificates);
+        let parsed: Result<Vec<_>, _> =
+            store.certificates.iter().map(|der| X509Certificate::from_der(der).map(|(_, one)| one)).collect();
+        let parsed =
+            parsed.map_err(|error| format!("{}: invalid certificate: {error}", self.certificates))?;
+        let (mut candidates, mut problem) = (Vec::new(), format!("{key_source} contains no private key"));
+        for key in store.keys {
+            let Ok(key) = provider.key_provider.load_private_key(key) else {
+                problem = format!(
+                    "{key_source}: the key is not RSA with 2048 to 8192 bits, ECDSA or Ed25519; generate a new one, for example with keytool -genkeypair -keyalg RSA"
+                );
+                continue;
+            };
+            problem =
+                format!("the key in {key_source} does not belong to a certificate in {}", self.certificates);
+            let public = key.public_key();
+            let leaves = parsed.iter().filter(|one| public.as_deref() == Some(one.public_key().raw));
+            candidates.extend(leaves.map(|leaf| (leaf, key.clone())));
+        }
+        let rank =
+            |leaf: &X509Certificate<'_>| (!leaf.validity().is_valid(), leaf.is_ca(), is_issuer(leaf, leaf));
+        let (leaf, key) = candidates.into_iter().min_by_key(|(leaf, _)| rank(leaf)).ok_or(problem)?;
+        Ok(CertifiedKey::new(chain_of(leaf, &parsed), key))
+    }
+}
+
+fn is_issuer(issuer: &X509Certificate<'_>, of: &X509Certificate<'_>) -> bool {
+    issuer.subject().to_string().eq_ignore_ascii_case(&of.issuer().to_string())
+}
+
+/// The leaf and all of its issuers, nearest first. A cross-signed CA has several certificates.
+fn chain_of(leaf: &X509Certificate<'_>, all: &[X509Certificate<'_>]) -> Vec<CertificateDer<'static>> {
+    let (mut chain, mut next) = (vec![leaf], 0);
+    while let Some(issued) = chain.get(next).copied() {
+        for issuer in all.iter().filter(|one| is_issuer(one, issued)) {
+            if chain.iter().all(|known| known.as_raw() != issuer.as_raw()) {
+                chain.push(issuer);
+            }
+        }
+        next += 1;
+    }
+    chain.into_iter().map(|certificate| certificate.as_raw().to_vec().into()).collect()
+}

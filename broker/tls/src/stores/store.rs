@@ -1,0 +1,89 @@
+//! The certificates and keys of one file or setting.
+
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use super::{jks, pem, pkcs12};
+use crate::der::SEQUENCE;
+
+const STORE_BYTES_MAX: usize = 16 << 20;
+
+/// Where a store is. Both variants start with the name of the setting, for messages.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    /// A PEM, JKS or PKCS#12 file.
+    File(&'a str, &'a Path),
+    /// PEM text.
+    Inline(&'a str, &'a str),
+}
+
+impl fmt::Display for Source<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::File(setting, path) => write!(f, "{setting} {}", path.display()),
+            Source::Inline(setting, _) => f.write_str(setting),
+        }
+    }
+}
+
+/// What a store is read for.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// The trusted entries. Of a key's chain, the JDK trusts only the first certificate.
+    Trust,
+    /// All certificates, and the keys, which may have this password.
+    Identity(Option<&'a str>),
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    pub certificates: Vec<CertificateDer<'static>>,
+    pub keys: Vec<PrivateKeyDer<'static>>,
+}
+
+impl Store {
+    pub fn read(source: Source<'_>, password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
+        let store = match source {
+            Source::Inline(_, text) => pem::parse(text.as_bytes(), purpose),
+            Source::File(_, path) => {
+                read_file(path).and_then(|bytes| Store::parse(&bytes, password, purpose))
+            }
+        };
+        store.map_err(|reason| format!("{source}: {reason}"))
+    }
+
+    fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
+        match bytes {
+            [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password, purpose),
+            [0xce, 0xce, 0xce, 0xce, ..] => Err(format!("JCEKS is not supported; {}", pkcs12::CONVERSION)),
+            _ if X509Certificate::from_der(bytes).is_ok() => {
+                Ok(Store { certificates: vec![bytes.to_vec().into()], keys: Vec::new() })
+            }
+            [SEQUENCE, 0x80..=0x84, ..] | [SEQUENCE, _, 2, ..] => pkcs12::parse(bytes, password, purpose),
+            _ => pem::parse(bytes, purpose),
+        }
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(STORE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| error.to_string())? {
+        ..=STORE_BYTES_MAX => Ok(bytes),
+        _ => Err(format!("the file is larger than {STORE_BYTES_MAX} bytes")),
+    }
+}
+
+/// The certificates of a truststore, at least one. A JKS file needs no password.
+pub fn trusted_certificates(
+    source: Source<'_>,
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, String> {
+    let Store { certificates, .. } = Store::read(source, password, Purpose::Trust)?;
+    if certificates.is_empty() { Err(format!("{source} contains no certificate")) } else { Ok(certificates) }
+}
