@@ -1,7 +1,9 @@
-//! The client side of SASL authentication: PLAIN, SCRAM and OAUTHBEARER.
+//! The client side of SASL authentication: PLAIN, SCRAM, OAUTHBEARER and GSSAPI.
 
 use std::fmt;
 
+use broker_kerberos::{ClientExchange, Identity};
+use protocol::ErrorCode;
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::scram::{self, Mechanism};
 use protocol::sasl::{bearer, plain};
@@ -13,9 +15,9 @@ use crate::{ClientError, Connection, Stream, check};
 const BEARER_ERROR_ACK: &[u8] = &[1];
 
 /// SASL credentials.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `GSSAPI`.
     pub mechanism: &'static str,
     /// The user name, or the id of a delegation token.
     pub user: String,
@@ -23,6 +25,8 @@ pub struct Credentials {
     pub password: String,
     /// Whether these are the SCRAM credentials of a delegation token.
     pub is_token: bool,
+    /// For GSSAPI.
+    pub kerberos: Option<Identity>,
 }
 
 impl fmt::Debug for Credentials {
@@ -34,11 +38,14 @@ impl fmt::Debug for Credentials {
 
 impl<S: Stream> Connection<S> {
     pub(crate) async fn authenticate(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
-        let Credentials { mechanism, user, password, is_token } = credentials;
+        let Credentials { mechanism, user, password, is_token, kerberos } = credentials;
         let what = format!("authenticating to {} with {mechanism}", self.address());
         let handshake = self.call(&SaslHandshakeRequest { mechanism: (*mechanism).into() }).await?;
         let enabled = format!("the broker supports {}", handshake.mechanisms.join(", "));
         check(|| what.clone(), handshake.error_code, Some(&enabled))?;
+        if let Some(identity) = kerberos {
+            return self.authenticate_kerberos(&what, identity).await;
+        }
         match Mechanism::from_name(mechanism) {
             Some(mechanism) => {
                 let nonce = Uuid::new_v4().simple().to_string();
@@ -54,7 +61,14 @@ impl<S: Stream> Connection<S> {
                 }
                 Ok(())
             }
-            None => self.sasl_step(&what, &plain::Login::message(user, password)).await.map(drop),
+            None if *mechanism == plain::NAME => {
+                self.sasl_step(&what, &plain::Login::message(user, password)).await.map(drop)
+            }
+            None => check(
+                || what.clone(),
+                ErrorCode::UNSUPPORTED_SASL_MECHANISM.0,
+                Some("it is supported only for ZooKeeper"),
+            ),
         }
     }
 
@@ -65,6 +79,22 @@ impl<S: Stream> Connection<S> {
         match client.is_proof(&server_final) {
             true => Ok(()),
             false => Err(self.protocol_error("invalid SCRAM server signature")),
+        }
+    }
+
+    async fn authenticate_kerberos(&mut self, what: &str, identity: &Identity) -> Result<(), ClientError> {
+        let (mut exchange, mut challenge) = (ClientExchange::new(identity, self.address()), Vec::new());
+        loop {
+            let (response, is_last) = match exchange.step(&challenge) {
+                Ok(step) => step,
+                Err(reason) => {
+                    return check(|| what.to_owned(), ErrorCode::SASL_AUTHENTICATION_FAILED.0, Some(&reason));
+                }
+            };
+            challenge = self.sasl_step(what, &response).await?;
+            if is_last {
+                return Ok(());
+            }
         }
     }
 

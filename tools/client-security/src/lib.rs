@@ -2,12 +2,14 @@
 //!
 //! - [`args`]: command-line options;
 //! - [`profiles`]: saved connection profiles;
-//! - [`settings`]: parsing a properties file into [`ClientSecurity`];
+//! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`: its SASL settings;
 //! - [`connector`]: the settings that all connections of a program share;
 //! - [`tls`]: the TLS client configuration.
 
 pub mod args;
 pub mod connector;
+mod credentials;
+mod oauth;
 pub mod profiles;
 pub mod settings;
 pub mod tls;

@@ -5,8 +5,46 @@ use std::path::{Path, PathBuf};
 
 pub use kafka_client::Credentials;
 use protocol::properties;
-use protocol::sasl::scram::Mechanism as Scram;
-use protocol::sasl::{bearer, plain};
+use protocol::providers::Providers;
+
+use crate::credentials;
+
+/// The connection settings of a file, with the references to config providers resolved.
+pub(crate) struct Properties(BTreeMap<String, String>);
+
+impl Properties {
+    fn parse(bytes: &[u8]) -> Result<Properties, SettingsError> {
+        const PREFIXES: [&str; 5] = ["bootstrap.", "metadata.broker.", "security.", "ssl.", "sasl."];
+        let all = properties::parse(bytes).map_err(|error| SettingsError(error.to_string()))?;
+        let mut all: BTreeMap<String, String> = all.into_iter().collect();
+        let providers = Providers::declared(|name| all.get(name).map(String::as_str));
+        all.retain(|name, _| PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+        for (name, value) in &mut all {
+            let expanded = providers.expand(value, &|variable| std::env::var(variable).ok());
+            *value = expanded.map_err(|reason| SettingsError(format!("{name}: {reason}")))?;
+        }
+        Ok(Properties(all))
+    }
+
+    /// The value of the first of these settings that is present, unless it is empty.
+    pub fn get(&self, names: &[&str]) -> Option<&str> {
+        names
+            .iter()
+            .find_map(|name| self.0.get(*name))
+            .map(|value| value.trim())
+            .filter(|value| !value.is_empty())
+    }
+}
+
+/// A password or a key, which debug output omits.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
 
 /// What a file of settings says.
 #[derive(Debug, Clone, Default)]
@@ -29,9 +67,9 @@ pub struct ClientSecurity {
 /// What is checked of a broker, and shown to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// A PEM file with the authorities of brokers; none: those that this machine trusts.
+    /// A truststore with the authorities of brokers; none: those that this machine trusts.
     pub authorities: Option<PathBuf>,
-    /// A PEM file with the client's own certificate.
+    /// A keystore with the client's own certificate.
     pub certificate: Option<PathBuf>,
     /// A PEM file with its key; none: it is in that of the certificate.
     pub key: Option<PathBuf>,
@@ -39,6 +77,16 @@ pub struct Tls {
     pub checks_name: bool,
     /// The CAs of brokers as PEM text. A file of them takes precedence.
     pub inline_authorities: Option<String>,
+    /// The client's certificate chain as PEM text. A file takes precedence.
+    pub inline_certificate: Option<String>,
+    /// Its key as PEM text.
+    pub inline_key: Option<Secret>,
+    /// `ssl.keystore.password`
+    pub keystore_password: Option<Secret>,
+    /// `ssl.key.password`
+    pub key_password: Option<Secret>,
+    /// `ssl.truststore.password`
+    pub truststore_password: Option<Secret>,
     /// A PEM file with CRLs.
     pub crls: Option<PathBuf>,
     /// `ssl.enabled.protocols`; none: all that are supported.
@@ -55,6 +103,11 @@ impl Default for Tls {
             key: None,
             checks_name: true,
             inline_authorities: None,
+            inline_certificate: None,
+            inline_key: None,
+            keystore_password: None,
+            key_password: None,
+            truststore_password: None,
             crls: None,
             protocols: None,
             cipher_suites: None,
@@ -97,16 +150,9 @@ impl Settings {
     /// # Errors
     /// A setting cannot be used.
     pub fn parse(bytes: &[u8]) -> Result<Settings, SettingsError> {
-        let all = properties::parse(bytes).map_err(|error| SettingsError(error.to_string()))?;
-        let all: BTreeMap<String, String> = all.into_iter().collect();
+        let all = Properties::parse(bytes)?;
         // The second name is librdkafka's.
-        let get = |names: &[&str]| {
-            names
-                .iter()
-                .find_map(|name| all.get(*name))
-                .map(|value| value.trim())
-                .filter(|value| !value.is_empty())
-        };
+        let get = |names: &[&str]| all.get(names);
         let protocol = get(&["security.protocol"]).unwrap_or("PLAINTEXT").to_ascii_uppercase();
         let (has_tls, has_sasl) = match protocol.as_str() {
             "PLAINTEXT" => (false, false),
@@ -119,17 +165,10 @@ impl Settings {
                 )));
             }
         };
-        for kind in ["ssl.truststore.type", "ssl.keystore.type"] {
-            if has_tls && let Some(kind_set) = get(&[kind]).filter(|value| !value.eq_ignore_ascii_case("PEM"))
-            {
-                return Err(SettingsError(format!(
-                    "{kind} = {kind_set} is not supported; convert the store to a PEM file and set {kind}=PEM"
-                )));
-            }
-        }
+        let secret = |names: &[&str]| get(names).map(|value| Secret(value.to_owned()));
         let path = |names: &[&str]| get(names).map(PathBuf::from);
         let name_check =
-            all.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
+            all.0.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
         let tls = has_tls.then(|| Tls {
             authorities: path(&["ssl.truststore.location", "ssl.ca.location"]),
             certificate: path(&["ssl.keystore.location", "ssl.certificate.location"]),
@@ -137,16 +176,34 @@ impl Settings {
             // Java's and librdkafka's values for "off". A typo must not turn the check off.
             checks_name: !(name_check.is_empty() || name_check.eq_ignore_ascii_case("none")),
             inline_authorities: get(&["ssl.truststore.certificates", "ssl.ca.pem"]).map(str::to_owned),
+            inline_certificate: get(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"])
+                .map(str::to_owned),
+            inline_key: secret(&["ssl.keystore.key", "ssl.key.pem"]),
+            keystore_password: secret(&["ssl.keystore.password"]),
+            key_password: secret(&["ssl.key.password"]),
+            truststore_password: secret(&["ssl.truststore.password"]),
             crls: path(&["ssl.crl.location"]),
             protocols: get(&["ssl.enabled.protocols"]).map(str::to_owned),
             cipher_suites: get(&["ssl.cipher.suites"]).map(str::to_owned),
         });
-        let credentials = if has_sasl { Some(credentials(&get)?) } else { None };
+        let credentials = if has_sasl { Some(credentials::read(&all)?) } else { None };
         Ok(Settings {
-            bootstrap: get(&["bootstrap.servers", "metadata.broker.list"]).map(str::to_owned),
+            bootstrap: get(&["bootstrap.servers", "metadata.broker.list"])
+                .map(|list| without_schemes(list, has_tls, has_sasl)),
             security: ClientSecurity { tls, credentials },
         })
     }
+}
+
+/// The Java client ignores the scheme in `SASL_SSL://host:9093`. One that promises more security than is configured stays, and is rejected.
+fn without_schemes(list: &str, has_tls: bool, has_sasl: bool) -> String {
+    let is_met =
+        |scheme: String| (has_tls || !scheme.contains("SSL")) && (has_sasl || !scheme.contains("SASL"));
+    let addresses = list.split(',').map(|one| match one.split_once("://") {
+        Some((scheme, address)) if is_met(scheme.to_ascii_uppercase()) => address,
+        _ => one,
+    });
+    addresses.collect::<Vec<_>>().join(",")
 }
 
 /// Kafka's tools look for `ca.pem` in the folder where they are started; if it is not there, it may be beside the file that names it.
@@ -154,88 +211,6 @@ fn find_beside(file: &Path, path: &mut PathBuf) {
     let beside = file.parent().map(|folder| folder.join(&*path));
     if let Some(beside) = beside.filter(|beside| !path.exists() && beside.exists()) {
         *path = beside;
-    }
-}
-
-fn credentials<'a>(get: &impl Fn(&[&str]) -> Option<&'a str>) -> Result<Credentials, SettingsError> {
-    let known = Scram::ALL.map(Scram::name).into_iter().chain([plain::NAME, bearer::NAME]);
-    let wanted = get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or("GSSAPI");
-    let mechanism = known.into_iter().find(|name| *name == wanted).ok_or_else(|| {
-        SettingsError(format!(
-            "sasl.mechanism = {wanted} is not supported; allowed: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER"
-        ))
-    })?;
-    if mechanism == bearer::NAME {
-        let password = token(get(&[TOKEN_URL]))?;
-        return Ok(Credentials { mechanism, user: String::new(), password, is_token: false });
-    }
-    let jaas = get(&["sasl.jaas.config"]).unwrap_or_default();
-    let of = |option: &str, name: &str| {
-        let value = jaas_option(jaas, option).or_else(|| get(&[name]).map(str::to_owned));
-        value.ok_or_else(|| {
-            SettingsError(format!("no {option} is configured; set it in sasl.jaas.config or as {name}"))
-        })
-    };
-    Ok(Credentials {
-        mechanism,
-        user: of("username", "sasl.username")?,
-        password: of("password", "sasl.password")?,
-        is_token: jaas_option(jaas, "tokenauth").is_some_and(|value| value == "true"),
-    })
-}
-
-/// Where the token is, by Kafka's name.
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-
-/// The token in the file that the setting names, as `FileJwtRetriever` of Kafka's clients finds it.
-fn token(url: Option<&str>) -> Result<String, SettingsError> {
-    let Some(file) = url.and_then(|url| url.strip_prefix("file:")) else {
-        let shown = url.unwrap_or("(not set)");
-        return Err(SettingsError(format!(
-            "{TOKEN_URL} = {shown} is not supported; save the token in a file and set {TOKEN_URL}=file:///path/to/token"
-        )));
-    };
-    let file = Path::new(file.strip_prefix("//").unwrap_or(file));
-    let wrong = |error: String| SettingsError(format!("{TOKEN_URL}: {}: {error}", file.display()));
-    let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-    let text = protocol::client::text::decode(&bytes).map_err(wrong)?;
-    match text.trim() {
-        "" => Err(wrong("the token file is empty".to_owned())),
-        token => Ok(token.to_owned()),
-    }
-}
-
-/// The value of an option in `some.LoginModule required username="alice" password="…";`.
-fn jaas_option(config: &str, option: &str) -> Option<String> {
-    let mut rest = config;
-    loop {
-        let (before, after) = rest.split_once('=')?;
-        let name = before.trim_end().rsplit(|character: char| character.is_whitespace()).next()?;
-        let after = after.trim_start();
-        let (value, after) = match after.chars().next().filter(|first| matches!(first, '"' | '\'')) {
-            Some(quote) => {
-                let quoted = &after[1..];
-                let mut value = String::new();
-                let mut characters = quoted.char_indices();
-                let end = loop {
-                    match characters.next()? {
-                        (_, '\\') => value.push(characters.next()?.1),
-                        (end, character) if character == quote => break end,
-                        (_, character) => value.push(character),
-                    }
-                };
-                (value, &quoted[end + 1..])
-            }
-            None => {
-                let end = after.find(|character: char| character.is_whitespace() || character == ';');
-                let (value, after) = after.split_at(end.unwrap_or(after.len()));
-                (value.to_owned(), after)
-            }
-        };
-        if name == option {
-            return Some(value);
-        }
-        rest = after;
     }
 }
 
@@ -257,18 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn jaas_options_may_have_single_quotes_and_spaces() {
-        let config = r#"Module required username = 'alice' password='a"b c' note="it's";"#;
-        let values = ["username", "password", "note"].map(|option| jaas_option(config, option).unwrap());
-        assert_eq!(values, ["alice", "a\"b c", "it's"]);
-    }
-
-    #[test]
     fn what_cannot_be_used_is_named_without_secrets() {
         for (text, told) in [
             ("security.protocol=TLS", "allowed: PLAINTEXT, SSL"),
             ("security.protocol=SASL_SSL", "sasl.mechanism = GSSAPI"),
-            ("security.protocol=SSL\nssl.truststore.type=JKS", "ssl.truststore.type = JKS"),
             ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.password=s3cret", "no username"),
         ] {
             let error = Settings::parse(text.as_bytes()).unwrap_err().to_string();
@@ -276,7 +243,7 @@ mod tests {
         }
         let bearer = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://login.example.com";
         let error = Settings::parse(bearer.as_bytes()).unwrap_err().to_string();
-        assert!(error.contains("https://login.example.com is not supported"), "{error}");
+        assert!(error.contains("client.id is not set"), "{error}");
         let nothing = Settings::parse(b"acks=all\n").unwrap().security;
         assert!(nothing.tls.is_none() && nothing.credentials.is_none());
     }

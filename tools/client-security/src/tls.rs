@@ -3,21 +3,23 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use broker_tls::ciphers;
+use broker_tls::stores::{Keystore, Source, trusted_certificates};
 use broker_tls::trusted::{Entry, is_ca};
+use broker_tls::{ciphers, version1};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::SingleCertAndKey;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, SupportedProtocolVersion, version,
 };
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, GeneralName, X509Certificate};
 
-use crate::settings::{SettingsError, Tls};
+use crate::settings::{Secret, SettingsError, Tls};
 
 /// Where systems keep the authorities that they trust.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
@@ -40,36 +42,41 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
         .map_err(wrong)?;
     let verifier = BrokerVerifier::new(tls, provider)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let config = match &tls.certificate {
-        None => builder.with_no_client_auth(),
-        Some(file) => {
-            let key_file = tls.key.as_ref().unwrap_or(file);
-            let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| {
-                SettingsError(format!("{}: cannot read a private key: {error}", key_file.display()))
-            })?;
-            builder.with_client_auth_cert(certificates(file)?, key).map_err(wrong)?
-        }
+    let file = tls.certificate.as_deref().map(|file| Source::File("ssl.keystore.location", file));
+    let inline =
+        tls.inline_certificate.as_deref().map(|text| Source::Inline("ssl.keystore.certificate.chain", text));
+    let Some(certificates) = file.or(inline) else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    let key_file = tls.key.as_deref().map(|file| Source::File("ssl.key.location", file));
+    let keystore = Keystore {
+        certificates,
+        key: key_file.or(revealed(&tls.inline_key).map(|text| Source::Inline("ssl.keystore.key", text))),
+        password: revealed(&tls.keystore_password),
+        key_password: revealed(&tls.key_password),
     };
-    Ok(Arc::new(config))
+    let identity = keystore.load(builder.crypto_provider()).map_err(SettingsError)?;
+    Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))))
+}
+
+fn revealed(secret: &Option<Secret>) -> Option<&str> {
+    secret.as_ref().map(|secret| secret.0.as_str())
+}
+
+pub(crate) fn system_truststore() -> Option<&'static Path> {
+    SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|file| file.exists())
 }
 
 /// Where the trusted certificates come from, and the certificates.
 fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), SettingsError> {
-    if let (None, Some(text)) = (&tls.authorities, &tls.inline_authorities) {
-        const SETTING: &str = "ssl.truststore.certificates";
-        // Continuation lines of a properties file are joined, and PEM needs its markers on lines of their own.
-        let markers = ["-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"];
-        let text =
-            markers.iter().fold(text.clone(), |text, marker| text.replace(marker, &format!("\n{marker}\n")));
-        let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        return Ok((SETTING.to_owned(), all.map_err(|error| SettingsError(format!("{SETTING}: {error}")))?));
-    }
-    let system = || SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists());
-    let file =
-        tls.authorities.as_deref().or_else(system).ok_or_else(|| {
-            SettingsError("no system CA bundle found; set ssl.truststore.location".to_owned())
-        })?;
-    Ok((file.display().to_string(), certificates(file)?))
+    let source = match (&tls.authorities, &tls.inline_authorities, system_truststore()) {
+        (Some(file), ..) => Source::File("ssl.truststore.location", file),
+        (None, Some(text), _) => Source::Inline("ssl.truststore.certificates", text),
+        (None, None, Some(file)) => Source::File("the system CA bundle", file),
+        _ => return Err(SettingsError("no system CA bundle found; set ssl.truststore.location".to_owned())),
+    };
+    Ok((
+        source.to_string(),
+        trusted_certificates(source, revealed(&tls.truststore_password)).map_err(SettingsError)?,
+    ))
 }
 
 fn versions(enabled: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, SettingsError> {
@@ -108,11 +115,38 @@ pub fn explained(error: &Error) -> String {
     }
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
-    let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
-    let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(|error| wrong(error.to_string()))?;
-    if all.is_empty() { Err(wrong("the file contains no certificate".to_owned())) } else { Ok(all) }
+/// The JDK's fallback for a certificate without DNS names: its most specific common name is the host name (RFC 2818).
+fn has_common_name(der: &[u8], server_name: &ServerName<'_>) -> bool {
+    let (Ok((_, certificate)), ServerName::DnsName(host)) = (X509Certificate::from_der(der), server_name)
+    else {
+        return false;
+    };
+    let Ok(alternatives) = certificate.subject_alternative_name() else { return false };
+    if alternatives
+        .iter()
+        .flat_map(|names| &names.value.general_names)
+        .any(|name| matches!(name, GeneralName::DNSName(_)))
+    {
+        return false;
+    }
+    let name = certificate
+        .subject()
+        .iter_common_name()
+        .last()
+        .and_then(|name| name.as_str().ok())
+        .unwrap_or_default();
+    match name.strip_prefix("*.") {
+        Some(domain) => {
+            host.as_ref().split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))
+        }
+        None => host.as_ref().eq_ignore_ascii_case(name),
+    }
+}
+
+/// rustls does not apply a CA's name constraints to common names.
+fn has_name_constraints(der: &CertificateDer<'_>) -> bool {
+    !X509Certificate::from_der(der)
+        .is_ok_and(|(_, certificate)| matches!(certificate.name_constraints(), Ok(None)))
 }
 
 /// Trusts a certificate that chains to a CA in the truststore or, as the JDK does, is itself in it.
@@ -124,6 +158,8 @@ struct BrokerVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     /// False with an empty `ssl.endpoint.identification.algorithm`.
     checks_name: bool,
+    /// Only a configured truststore without name constraints vouches for common names.
+    allows_common_name: bool,
 }
 
 impl BrokerVerifier {
@@ -149,13 +185,18 @@ impl BrokerVerifier {
         }
         let algorithms = provider.signature_verification_algorithms;
         let chains = (!roots.is_empty()).then(|| {
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-                .with_crls(crls.iter().cloned())
-                .allow_unknown_revocation_status()
-                .build()
+            WebPkiServerVerifier::builder_with_provider(
+                Arc::new(roots),
+                Arc::new(version1::accepting(&provider)),
+            )
+            .with_crls(crls.iter().cloned())
+            .allow_unknown_revocation_status()
+            .build()
         });
         let chains = chains.transpose().map_err(|error| SettingsError(format!("TLS: {error}")))?;
-        Ok(BrokerVerifier { chains, entries, algorithms, checks_name: tls.checks_name })
+        let allows_common_name = (tls.authorities.is_some() || tls.inline_authorities.is_some())
+            && !trusted.iter().any(has_name_constraints);
+        Ok(BrokerVerifier { allows_common_name, chains, entries, algorithms, checks_name: tls.checks_name })
     }
 }
 
@@ -169,16 +210,22 @@ impl ServerCertVerifier for BrokerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
+        let upgraded = version1::upgraded(end_entity);
+        let is_common_name = || {
+            self.allows_common_name
+                && !intermediates.iter().any(has_name_constraints)
+                && has_common_name(end_entity, server_name)
+        };
         let outcome = if let Some(entry) = self.entries.iter().find(|entry| entry.is(end_entity)) {
             entry.verify(now)?;
-            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
+            verify_server_name(&ParsedCertificate::try_from(&upgraded)?, server_name)
         } else {
             let chains = self.chains.as_ref().ok_or(UnknownIssuer)?;
-            chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now).map(drop)
+            chains.verify_server_cert(&upgraded, intermediates, server_name, ocsp_response, now).map(drop)
         };
         match outcome {
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
-                if !self.checks_name =>
+                if !self.checks_name || is_common_name() =>
             {
                 Ok(ServerCertVerified::assertion())
             }
@@ -192,7 +239,7 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        crypto::verify_tls12_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -201,7 +248,7 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        crypto::verify_tls13_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -62,11 +62,14 @@ impl<T: Transport> Client<T> {
                 salted_password: salted.as_slice().into(),
                 ..Default::default()
             });
-        self.alter_users(AlterUserScramCredentialsRequest {
-            upsertions: upsertions.collect(),
-            ..Default::default()
-        })
-        .await
+        for upsertion in upsertions {
+            self.alter_users(AlterUserScramCredentialsRequest {
+                upsertions: vec![upsertion],
+                ..Default::default()
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Deletes a user's credentials for these mechanisms.
@@ -76,11 +79,14 @@ impl<T: Transport> Client<T> {
             mechanism: mechanism.wire(),
             ..Default::default()
         });
-        self.alter_users(AlterUserScramCredentialsRequest {
-            deletions: deletions.collect(),
-            ..Default::default()
-        })
-        .await
+        for deletion in deletions {
+            self.alter_users(AlterUserScramCredentialsRequest {
+                deletions: vec![deletion],
+                ..Default::default()
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Deletes all credentials of a user. Returns whether the user existed.
@@ -93,6 +99,7 @@ impl<T: Transport> Client<T> {
         self.remove_user(user, &mechanisms).await.map(|()| true)
     }
 
+    /// Kafka rejects a request with two changes for one user, even for different mechanisms.
     async fn alter_users(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<(), ClientError> {
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;

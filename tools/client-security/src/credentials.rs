@@ -1,0 +1,68 @@
+//! SASL credentials from `sasl.jaas.config`, a JAAS file, or librdkafka's settings.
+
+use broker_kerberos::Identity;
+use kafka_client::Credentials;
+use protocol::jaas::{self, LoginModule};
+use protocol::properties;
+use protocol::sasl::scram::Mechanism as Scram;
+use protocol::sasl::{bearer, digest_md5, plain};
+
+use crate::oauth;
+use crate::settings::{Properties, SettingsError};
+
+pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
+    let known = [
+        &Scram::ALL.map(Scram::name)[..],
+        &[plain::NAME, bearer::NAME, broker_kerberos::NAME, digest_md5::NAME],
+    ]
+    .concat();
+    let wanted = all.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or(broker_kerberos::NAME);
+    let mechanism = *known.iter().find(|name| **name == wanted).ok_or_else(|| {
+        SettingsError(format!("sasl.mechanism = {wanted} is not supported; allowed: {}", known.join(", ")))
+    })?;
+    let module = login_module(all)?;
+    let optional = |option: &str, name: &str| module.option(option).or(all.get(&[name])).map(str::to_owned);
+    let required = |option: &str, name: &str| {
+        optional(option, name).ok_or_else(|| {
+            SettingsError(format!("no {option} is configured for sasl.mechanism = {mechanism}; set it in sasl.jaas.config or as {name}"))
+        })
+    };
+    let mut credentials = Credentials { mechanism, ..Credentials::default() };
+    match mechanism {
+        bearer::NAME => credentials.password = oauth::token(all, &module)?,
+        broker_kerberos::NAME => {
+            let keytab = module.option("keyTab").filter(|_| module.is_enabled("useKeyTab"));
+            credentials.kerberos = Some(Identity {
+                service: required("serviceName", "sasl.kerberos.service.name")?,
+                principal: optional("principal", "sasl.kerberos.principal"),
+                keytab: keytab.or(all.get(&["sasl.kerberos.keytab"])).map(str::to_owned),
+                ticket_cache: module.option("ticketCache").map(str::to_owned),
+            });
+        }
+        _ => {
+            credentials.user = required("username", "sasl.username")?;
+            credentials.password = required("password", "sasl.password")?;
+            credentials.is_token = module.is_enabled("tokenauth");
+        }
+    }
+    Ok(credentials)
+}
+
+/// That of `sasl.jaas.config`, or else of the section `KafkaClient` in the file that `KAFKA_OPTS` names.
+fn login_module(all: &Properties) -> Result<LoginModule, SettingsError> {
+    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    let file = jaas::file_in_jvm_options(&options).filter(|_| all.get(&["sasl.username"]).is_none());
+    let modules = match (all.get(&["sasl.jaas.config"]), file) {
+        (Some(text), _) => {
+            jaas::parse_modules(text).map_err(|error| SettingsError(format!("sasl.jaas.config: {error}")))?
+        }
+        (None, Some(path)) => {
+            let wrong = |error: String| SettingsError(format!("KAFKA_OPTS: {path}: {error}"));
+            let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+            let sections = jaas::parse_file(&properties::decode(&bytes));
+            sections.map_err(|error| wrong(error.to_string()))?.remove("KafkaClient").unwrap_or_default()
+        }
+        (None, None) => Vec::new(),
+    };
+    Ok(modules.into_iter().next().unwrap_or_default())
+}
