@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use broker::process::ports::PortTable;
+use broker::process::preflight::{Prepared, Problems};
 use broker::process::{neighbours, server, signals};
 use broker_config::sources::Merged;
-use broker_config::sources::from_kafka::port_of;
-use broker_config::{Flags, LogFormat, example, read};
+use broker_config::sources::from_kafka::{chroot_of, port_of};
+use broker_config::{Flags, LogFormat, example, read, read_all};
 use broker_engine::node::Error;
 use broker_log::subscriber as logging;
 use broker_runtime::{self as runtime, Allocator};
@@ -40,38 +41,52 @@ fn forbid_core_files() {
 }
 
 fn run(flags: &Flags) -> Result<(), Error> {
-    let loaded = read(flags.config.as_deref(), std::env::vars_os(), &flags.overrides())?;
+    let (file, overrides) = (flags.config.as_deref(), flags.overrides());
     if flags.print_config {
-        print!("{}", example::file(&loaded));
+        print!("{}", example::file(&read(file, std::env::vars_os(), &overrides)?));
         return Ok(());
     }
-    let zookeeper = loaded.from_kafka.zookeeper_connect().and_then(port_of);
-    let elsewhere = loaded.from_kafka.zookeeper_connect().filter(|_| zookeeper.is_none()).map(str::to_owned);
+    let loaded = read_all(file, std::env::vars_os(), &overrides)?;
+    let mut problems = Problems::default();
+    for problem in &loaded.problems {
+        problems.note::<()>(Err(problem));
+    }
+    let connect = loaded.from_kafka.zookeeper_connect();
+    let zookeeper = connect.and_then(|connect| Some((port_of(connect)?, chroot_of(connect))));
+    let elsewhere = connect.filter(|_| zookeeper.is_none());
     let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
     let Merged { mut config, origins } = loaded.merged;
+    if let Some(path) = &config.sasl_kerberos_config {
+        // SAFETY: no other thread exists yet.
+        unsafe { std::env::set_var("KRB5_CONFIG", path) };
+    }
+    let mut planned = config.clone();
+    if let Some((port, chroot)) = zookeeper {
+        problems.note(neighbours::preview(&mut planned, port, chroot));
+    }
     if flags.check {
-        if let Some(port) = zookeeper {
-            neighbours::preview(&mut config, port);
-        }
-        server::check(&config)?;
+        problems.note(logging::check_filter(&config.log_filter));
         notes.iter().for_each(|note| println!("{note}"));
-        print!("{}", PortTable::planned(&config));
+        Prepared::check(&planned, problems)?.iter().for_each(|warning| println!("{warning}"));
+        print!("{}", PortTable::planned(&planned));
         println!("The configuration is valid.");
         return Ok(());
     }
-    logging::start(&config.log_filter, config.log_format == LogFormat::Json).map_err(Error::Unsuitable)?;
+    problems.note(logging::start(&config.log_filter, config.log_format == LogFormat::Json));
     notes.iter().for_each(|note| broker_log::warn!("{note}"));
     signals::block().map_err(|error| Error::system("cannot block signals", error))?;
+    let prepared = Prepared::new(&planned, problems)?;
+    prepared.warnings.iter().for_each(|warning| broker_log::warn!("{warning}"));
     let neighbours = match zookeeper {
-        Some(port) => neighbours::join(&mut config, port).map_err(Error::Unsuitable)?,
+        Some((port, chroot)) => neighbours::join(&mut config, port, chroot).map_err(Error::Unsuitable)?,
         None => None,
     };
-    if let Some(connect) = elsewhere.filter(|_| config.controller_quorum_voters.is_empty()) {
+    if let Some(connect) = elsewhere.filter(|_| !config.is_clustered()) {
         broker_log::warn!(
             { zookeeper.connect = connect },
             "running standalone; to form a cluster across machines, give all nodes controller.quorum.voters=ID@HOST:PORT,… and the same \
              cluster.secret.file=FILE (create it with: head -c 32 /dev/urandom | base64 > FILE)"
         );
     }
-    server::run(Merged { config, origins }, neighbours)
+    server::run(Merged { config, origins }, prepared, neighbours)
 }

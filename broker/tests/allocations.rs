@@ -209,8 +209,12 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     let settings = settings.map(|(name, value)| (name.to_owned(), value));
     let config = load(None, std::iter::empty(), &settings).expect("a valid configuration");
     let broker = std::thread::spawn(move || {
-        server::run(broker_config::sources::Merged { config, ..Default::default() }, None)
-            .expect("the broker runs and stops")
+        server::run(
+            broker_config::sources::Merged { config: config.clone(), ..Default::default() },
+            broker::process::preflight::Prepared::new(&config, Default::default()).expect("valid"),
+            None,
+        )
+        .expect("the broker runs and stops")
     });
     let deadline = Instant::now() + DEADLINE;
     while !ready_file.exists() {

@@ -284,7 +284,7 @@ proptest! {
     ) {
         let mut system = System { image: MetadataImage::new(), log: Vec::new(), seed };
         let mut model = Model::default();
-        let cluster = create_cluster(&system.image, &mut DecideContext { random: &mut || 1 << 40 });
+        let cluster = create_cluster(&system.image, None, &mut DecideContext { random: &mut || 1 << 40 });
         system.commit(&cluster.records);
         for command in &commands {
             system.run(command, &mut model);

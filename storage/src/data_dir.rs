@@ -100,7 +100,9 @@ pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
         Err(TryLockError::WouldBlock) => return Err(DataDirError::Locked(path.to_owned())),
         Err(TryLockError::Error(source)) => return Err(failed(source)),
     }
-    check_format(path)?;
+    if !has_format(path)? {
+        write_format(path, FormatVersion::V1).map_err(failed)?;
+    }
     if let Some((name, text)) = crate::store::layout::replacement(path).map_err(failed)? {
         tracing::warn!("the file \"{name}\" is missing or invalid; rebuilding it");
         write_file(path, name, &text).map_err(failed)?;
@@ -160,12 +162,22 @@ fn parse_format(text: &str) -> Option<FormatVersion> {
     text.strip_prefix("version: ")?.trim_end().parse().ok().map(FormatVersion)
 }
 
-fn check_format(path: &Path) -> Result<(), DataDirError> {
+/// Reports what would keep [`open`] from opening or creating the directory, except that it is in use. Writes nothing.
+pub fn check(path: &Path) -> Result<(), DataDirError> {
+    let failed = |source| DataDirError::Io { path: path.to_owned(), source };
+    let absolute = std::path::absolute(path).map_err(failed)?;
+    let nearest = absolute.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&absolute);
+    crate::disk::check_writable(&nearest.join(".")).map_err(failed)?;
+    if path.exists() { has_format(path).map(drop) } else { Ok(()) }
+}
+
+/// False if the format file has to be written.
+fn has_format(path: &Path) -> Result<bool, DataDirError> {
     let failed = |source| DataDirError::Io { path: path.to_owned(), source };
     let read = fs::read(path.join(FORMAT_FILE)).map(|bytes| parse_format(&String::from_utf8_lossy(&bytes)));
     let is_missing = read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     match read {
-        Ok(Some(found)) if found <= FormatVersion::NEWEST => Ok(()),
+        Ok(Some(found)) if found <= FormatVersion::NEWEST => Ok(true),
         Ok(Some(FormatVersion(found))) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
         Err(error) if !is_missing => Err(failed(error)),
         // The metadata log has the version, which is raised again before any partition is opened.
@@ -173,7 +185,7 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
             || ["shards", "topics"].iter().all(|name| path.join(name).is_dir()) =>
         {
             tracing::warn!("the file \"{FORMAT_FILE}\" is missing or invalid; rebuilding it");
-            write_format(path, FormatVersion::V1).map_err(failed)
+            Ok(false)
         }
         Ok(None) => Err(DataDirError::UnknownFormat(path.to_owned())),
         Err(_) => {
@@ -188,7 +200,7 @@ fn check_format(path: &Path) -> Result<(), DataDirError> {
                     return Err(foreign(path.to_owned()));
                 }
             }
-            write_format(path, FormatVersion::V1).map_err(failed)
+            Ok(false)
         }
     }
 }

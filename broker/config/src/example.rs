@@ -7,6 +7,7 @@ use std::fmt::Write;
 use coord::config::broker::topic_default_names;
 
 use crate::settings::SETTINGS;
+use crate::settings::secrets::{HIDDEN, is_secret};
 use crate::sources::Loaded;
 
 /// A configuration file that means the same as `loaded`.
@@ -36,6 +37,7 @@ pub fn file(loaded: &Loaded) -> String {
     for (name, value) in &config.of_listeners {
         let name = format!("listener_name_{name}");
         let origin = given(&name).unwrap_or_default();
+        let value = if is_secret(&name) && !value.is_empty() { HIDDEN } else { value };
         let _ = writeln!(text, "{name} = {}  # {origin}", quoted(value));
     }
     text.push_str(

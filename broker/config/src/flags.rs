@@ -48,7 +48,7 @@ pub struct Flags {
     /// Set any other setting, such as --set num_partitions=3 (repeatable)
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
     pub set: Vec<(String, String)>,
-    /// Validate the configuration, print the ports that it opens, and exit
+    /// Validate the configuration and the files that it names, print the ports that it opens, and exit
     #[arg(long)]
     pub check: bool,
     /// Print the effective configuration as a commented TOML file, with the source of each value, and exit

@@ -27,8 +27,10 @@ pub mod voters;
 pub use crate::settings::security::ClusterTls;
 pub use flags::Flags;
 pub use settings::Config;
-pub use settings::listeners::{CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, host_name};
-pub use sources::{ConfigError, Loaded, load, read};
+pub use settings::listeners::{
+    CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, ZOOKEEPER_LISTENER, host_name,
+};
+pub use sources::{ConfigError, Loaded, load, read, read_all};
 pub use values::{
     Assignors, ByteSize, CORES_MAX, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
     JournalBypass, LogFormat, ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,

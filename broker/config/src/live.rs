@@ -26,6 +26,8 @@ pub struct LiveConfig {
     pub topic_defaults: TopicDefaults,
     /// The settings as they are for each listener.
     pub listeners: Vec<Config>,
+    /// The same for the ZooKeeper port.
+    pub zookeeper: Config,
     /// From the certificates of clients to their names.
     pub subject_mapping: SubjectMapping,
     /// The authorizer's rules, this node's own or inherited from the cluster's brokers; none if ACLs are not enforced.
@@ -66,7 +68,8 @@ impl LiveConfig {
             .collect();
         let subject_mapping = SubjectMapping::parse(&config.ssl_principal_mapping_rules)
             .expect("checked when the settings were read");
-        LiveConfig { config, topic_defaults, listeners, subject_mapping, authorizer }
+        let zookeeper = config.for_listener(crate::ZOOKEEPER_LISTENER).unwrap_or_else(|_| config.clone());
+        LiveConfig { config, zookeeper, topic_defaults, listeners, subject_mapping, authorizer }
     }
 }
 

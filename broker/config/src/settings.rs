@@ -1,7 +1,10 @@
 //! The struct [`Config`]: the documentation of every setting stands here and nowhere else.
 
+mod checks;
 pub(crate) mod listeners;
+pub mod lists;
 pub(crate) mod names;
+pub mod secrets;
 pub mod security;
 mod warnings;
 pub mod zookeeper;
@@ -10,11 +13,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use coord::config::ConfigType;
-use coord::security::mapping::SubjectMapping;
+use uuid::Uuid;
 
 use crate::console::Console;
-use crate::settings::listeners::{NamedAddresses, ProtocolMap};
-use crate::settings::security::{Authorizer, ClientAuth, ClusterTls, Principals};
+use crate::settings::listeners::{NamedAddresses, ProtocolMap, SecurityProtocol};
+use crate::settings::lists::{HostLimit, InitialTopic, List};
+use crate::settings::secrets::{Password, Users};
+use crate::settings::security::{Authorizer, ClientAuth, ClusterAuthentication, ClusterTls, Principals};
 use crate::settings::zookeeper::{Words, ZookeeperListen};
 use crate::values::{
     Assignors, ByteSize, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend, JournalBypass,
@@ -154,6 +159,12 @@ settings! {
     /// "1@host:port,2@host:port,3@host:port". Must be the same on all nodes. Empty: the node runs standalone,
     /// without an internal listener. (Kafka: `controller.quorum.voters`)
     controller_quorum_voters as "controller.quorum.voters": QuorumVoters = QuorumVoters::default();
+    /// Internal listener addresses of all controllers, as an alternative to `controller_quorum_voters`. At its
+    /// first start, a node asks them for their ids. (Kafka: `controller.quorum.bootstrap.servers`)
+    controller_quorum_bootstrap_servers as "controller.quorum.bootstrap.servers": List<HostPort> = List(Vec::new());
+    /// Id of a new cluster, as `kafka-storage random-uuid` prints it. An existing cluster keeps its id. Empty:
+    /// generated.
+    cluster_id: Option<Uuid> = None;
     /// Roles of this node: "broker" (hosts partitions and serves clients), "controller" (votes in the metadata
     /// quorum, and must be listed in `controller_quorum_voters`), or both. (Kafka: `process.roles`)
     process_roles as "process.roles": ProcessRoles = ProcessRoles::default();
@@ -166,6 +177,9 @@ settings! {
     /// File with a secret of at least 16 bytes, which nodes use to authenticate each other. Must be the same on
     /// all nodes, and known only to them. Required with `controller_quorum_voters`.
     cluster_secret_file: Option<PathBuf> = None;
+    /// "none" lets nodes without `cluster_secret_file` form a cluster: anyone who can reach the internal listener
+    /// then has full access. It is rejected on a node with TLS, SASL or ACLs.
+    cluster_authentication: ClusterAuthentication = ClusterAuthentication::Secret;
     /// Encryption of links between nodes. "auto" encrypts links to other hosts, unless the peer runs version
     /// 0.1.0 or has "off". "required" encrypts all links and rejects unencrypted ones. "off" disables encryption.
     cluster_tls: ClusterTls = ClusterTls::Auto;
@@ -245,6 +259,11 @@ settings! {
     /// Maximum number of client connections to the broker. Further connections are closed immediately, as are
     /// connections that the open file limit does not allow. (Kafka: `max.connections`)
     max_connections as "max.connections": u32 = 100_000;
+    /// Maximum number of client connections from one IP address. (Kafka: `max.connections.per.ip`)
+    max_connections_per_ip as "max.connections.per.ip": u32 = i32::MAX as u32;
+    /// Other limits for particular hosts, such as "10.0.0.5:200,app.example.com:0". Names are resolved at startup.
+    /// (Kafka: `max.connections.per.ip.overrides`)
+    max_connections_per_ip_overrides as "max.connections.per.ip.overrides": List<HostLimit> = List(Vec::new());
     /// Time after which an idle connection with no pending requests is closed. (Kafka: `connections.max.idle.ms`)
     connections_max_idle_ms as "connections.max.idle.ms": u64 = 600_000;
     /// Time after which a connection is closed if it stalls in the middle of a request or does not read its
@@ -282,11 +301,27 @@ settings! {
     authorizer_class_name as "authorizer.class.name": Authorizer = Authorizer::Auto;
     /// Allow every principal to access resources that have no ACL. (Kafka: `allow.everyone.if.no.acl.found`)
     allow_everyone_if_no_acl_found as "allow.everyone.if.no.acl.found": bool = false;
-    /// Mechanisms enabled on SASL listeners: "SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN" and "OAUTHBEARER".
-    /// OAUTHBEARER also requires `sasl_oauthbearer_jwks_endpoint_url`. (Kafka: `sasl.enabled.mechanisms`)
+    /// Mechanisms enabled on SASL listeners: "SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER" and "GSSAPI".
+    /// OAUTHBEARER also requires `sasl_oauthbearer_jwks_endpoint_url`, and GSSAPI `sasl_kerberos_keytab`.
+    /// (Kafka: `sasl.enabled.mechanisms`)
     sasl_enabled_mechanisms as "sasl.enabled.mechanisms": SaslMechanisms = SaslMechanisms::default();
     /// Allow PLAIN and OAUTHBEARER without TLS. Both then send reusable credentials in cleartext.
     sasl_plain_without_tls: bool = false;
+    /// The users of PLAIN, as JAAS options such as 'user_ann="password"'. Empty: PLAIN authenticates the
+    /// cluster's SCRAM users.
+    sasl_jaas_config: Users = Users::default();
+    /// Keytab with the keys of the broker's Kerberos principal. Empty: GSSAPI is disabled.
+    sasl_kerberos_keytab: Option<PathBuf> = None;
+    /// The principal that tickets must be for, such as "kafka/host.example.com@EXAMPLE.COM". Empty: any principal
+    /// of `sasl_kerberos_service_name` in the keytab.
+    sasl_kerberos_principal: Option<String> = None;
+    /// First component of the broker's Kerberos principal. (Kafka: `sasl.kerberos.service.name`)
+    sasl_kerberos_service_name as "sasl.kerberos.service.name": String = "kafka".into();
+    /// Rules that map a Kerberos principal to a user name. DEFAULT takes the first component of principals in the
+    /// default realm. (Kafka: `sasl.kerberos.principal.to.local.rules`)
+    sasl_kerberos_principal_to_local_rules as "sasl.kerberos.principal.to.local.rules": String = "DEFAULT".into();
+    /// Kerberos configuration file. Empty: that of KRB5_CONFIG, or /etc/krb5.conf.
+    sasl_kerberos_config: Option<PathBuf> = None;
     /// Maximum size in bytes of a request before the client has authenticated.
     /// (Kafka: `sasl.server.max.receive.size`)
     sasl_server_max_receive_size as "sasl.server.max.receive.size": u32 = 524_288;
@@ -339,17 +374,32 @@ settings! {
     /// File with the initial users of a new cluster, one per line, as generated by `brokerctl user hash`. Empty:
     /// none.
     bootstrap_users_file: Option<PathBuf> = None;
+    /// The initial SCRAM users of a new cluster, in the syntax of `sasl_jaas_config`. `bootstrap_users_file` takes
+    /// precedence, and keeps passwords out of the configuration.
+    bootstrap_users: Users = Users::default();
 
-    /// PEM file with the broker's certificate, any intermediate certificates, and the private key unless
-    /// `ssl_key_location` is set. This and the next six TLS settings can be overridden per listener, as in
+    /// PEM, JKS or PKCS#12 file with the broker's certificate, any intermediate certificates, and the private key.
+    /// All TLS settings except the mapping rules can be overridden per listener, as in
     /// `listener.name.external.ssl.keystore.location`. (Kafka: `ssl.keystore.location`)
     ssl_keystore_location as "ssl.keystore.location": Option<PathBuf> = None;
-    /// PEM file with the private key. It must not be encrypted or world-readable. Empty: the key is in
-    /// `ssl_keystore_location`.
+    /// Password of a JKS or PKCS#12 keystore. (Kafka: `ssl.keystore.password`)
+    ssl_keystore_password: Option<Password> = None;
+    /// The certificates as PEM text, instead of `ssl_keystore_location`. (Kafka: `ssl.keystore.certificate.chain`)
+    ssl_keystore_certificate_chain: Option<String> = None;
+    /// The private key as PEM text. (Kafka: `ssl.keystore.key`)
+    ssl_keystore_key: Option<Password> = None;
+    /// PEM file with the private key. Empty: the key is in `ssl_keystore_location`.
     ssl_key_location: Option<PathBuf> = None;
-    /// PEM file with the CA certificates that verify client certificates, or with the client certificates
-    /// themselves. (Kafka: `ssl.truststore.location`)
+    /// Password of the private key. Empty: that of the keystore. (Kafka: `ssl.key.password`)
+    ssl_key_password: Option<Password> = None;
+    /// PEM, JKS or PKCS#12 file with the CA certificates that verify client certificates, or with the client
+    /// certificates themselves. (Kafka: `ssl.truststore.location`)
     ssl_truststore_location as "ssl.truststore.location": Option<PathBuf> = None;
+    /// Password of the truststore. (Kafka: `ssl.truststore.password`)
+    ssl_truststore_password: Option<Password> = None;
+    /// The trusted certificates as PEM text, instead of `ssl_truststore_location`.
+    /// (Kafka: `ssl.truststore.certificates`)
+    ssl_truststore_certificates: Option<String> = None;
     /// PEM file with certificate revocation lists (CRLs). Empty: none.
     ssl_crl_location: Option<PathBuf> = None;
     /// Client certificate authentication: "none", "requested" or "required". (Kafka: `ssl.client.auth`)
@@ -381,6 +431,9 @@ settings! {
     /// Create a topic automatically when a client requests metadata for one that does not exist.
     /// (Kafka: `auto.create.topics.enable`)
     auto_create_topics_enable as "auto.create.topics.enable": bool = true;
+    /// Topics to create at startup unless they exist, as NAME:PARTITIONS:REPLICAS with an optional cleanup policy,
+    /// such as "jobs:4:1,state:1:1:compact".
+    create_topics: List<InitialTopic> = List(Vec::new());
     /// Allow topics to be deleted. (Kafka: `delete.topic.enable`)
     delete_topic_enable as "delete.topic.enable": bool = true;
     /// Maximum size of a fetch response, regardless of the size that the client requests.
@@ -433,6 +486,14 @@ settings! {
     /// "if-free HOST:PORT", "off" or "auto". "auto" uses port 2181 on the host of `listen` if the port is free
     /// and the broker has neither authentication nor ACLs, which ZooKeeper clients would bypass.
     zookeeper_listen: ZookeeperListen = ZookeeperListen::Auto;
+    /// Security protocol of `zookeeper_listen`: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. The port has the TLS
+    /// and SASL settings of a listener named ZOOKEEPER.
+    zookeeper_security_protocol: SecurityProtocol = SecurityProtocol::Plaintext;
+    /// Authenticated ZooKeeper clients that bypass znode ACLs, such as "sasl:admin;x509:CN=ops".
+    zookeeper_super_users: Principals = Principals::default();
+    /// Identify Kerberos clients of the ZooKeeper port by the result of `sasl_kerberos_principal_to_local_rules`
+    /// instead of their full principal (ZooKeeper: `kerberos.removeHostFromPrincipal` and `removeRealmFromPrincipal`).
+    zookeeper_kerberos_short_names: bool = false;
     /// Length of a ZooKeeper tick. Session timeouts range from 2 to 20 ticks.
     zookeeper_tick_ms: u32 = 2_000;
     /// Replication factor of the internal topic that stores znodes, limited to the number of registered brokers.
@@ -452,6 +513,8 @@ settings! {
     zookeeper_words: Words = Words::usual();
     /// Expose this cluster's topics, brokers and configs as znodes.
     zookeeper_kafka: bool = true;
+    /// Path under which they appear, such as "/kafka". Empty: the root.
+    zookeeper_kafka_chroot: String = String::new();
     /// Server-side assignors for the consumer protocol: "uniform", "range". The first is the default.
     /// (Kafka: `group.consumer.assignors`)
     group_consumer_assignors as "group.consumer.assignors": Assignors = Assignors::default();
@@ -498,203 +561,6 @@ settings! {
     transaction_state_log_min_isr as "transaction.state.log.min.isr": i32 = 2;
     /// Segment size with which `__transaction_state` is created. (Kafka: `transaction.state.log.segment.bytes`)
     transaction_state_log_segment_bytes as "transaction.state.log.segment.bytes": i32 = 104_857_600;
-}
-
-impl Config {
-    /// Checks that need more than one setting; the error names the key, the value and what is allowed.
-    pub fn check(&self) -> Result<(), String> {
-        let positive = [
-            ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms > 0),
-            ("connection_in_flight_max", self.connection_in_flight_max > 0),
-            ("connection_stall_timeout_ms", self.connection_stall_timeout_ms > 0),
-            ("socket_request_max_bytes", self.socket_request_max_bytes >= 1024),
-            ("num_partitions", self.num_partitions > 0),
-            ("node_id", self.node_id >= 0),
-            ("journal_file_bytes", self.journal_file_bytes.0 >= 1 << 20),
-            ("log_cleaner_threads", self.log_cleaner_threads > 0),
-            ("log_cleaner_dedupe_buffer_size", self.log_cleaner_dedupe_buffer_size.0 >= 1 << 20),
-            ("log_cleaner_io_buffer_size", self.log_cleaner_io_buffer_size >= 4096),
-            ("log_cleaner_io_max_bytes_per_second", self.log_cleaner_io_max_bytes_per_second >= 1.0),
-            ("controller_quorum_election_timeout_ms", self.controller_quorum_election_timeout_ms >= 100),
-            ("broker_heartbeat_interval_ms", self.broker_heartbeat_interval_ms > 0),
-            ("broker_session_timeout_ms", self.broker_session_timeout_ms > self.broker_heartbeat_interval_ms),
-            ("leader_imbalance_check_interval_seconds", self.leader_imbalance_check_interval_seconds > 0),
-            ("auto_replica_rebalance_interval_ms", self.auto_replica_rebalance_interval_ms >= 100),
-            ("auto_replica_rebalance_max_moves", self.auto_replica_rebalance_max_moves > 0),
-            ("sasl_oauthbearer_jwks_endpoint_refresh_ms", self.sasl_oauthbearer_jwks_endpoint_refresh_ms > 0),
-            (
-                "sasl_oauthbearer_jwks_endpoint_retry_backoff_ms",
-                self.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms > 0,
-            ),
-            (
-                "sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms",
-                self.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms > 0,
-            ),
-            ("zookeeper_tick_ms", (1..=100_000_000).contains(&self.zookeeper_tick_ms)),
-            ("zookeeper_frame_bytes_max", self.zookeeper_frame_bytes_max >= 1_024),
-            ("zookeeper_replication_factor", self.zookeeper_replication_factor > 0),
-            ("delegation_token_expiry_check_interval_ms", self.delegation_token_expiry_check_interval_ms > 0),
-        ];
-        for (name, holds) in positive {
-            if !holds {
-                let setting = SETTINGS.iter().find(|setting| setting.name == name).expect("named above");
-                return Err(format!("{name} = {} is too small", (setting.get)(self)));
-            }
-        }
-        self.check_groups()?;
-        self.check_transactions()?;
-        self.check_cluster()?;
-        self.check_listeners()?;
-        SubjectMapping::parse(&self.ssl_principal_mapping_rules)
-            .map(drop)
-            .map_err(|error| format!("ssl_principal_mapping_rules: {error}"))
-    }
-}
-
-impl Config {
-    /// The error names the first setting whose figure is not positive.
-    fn check_positive(&self, figures: &[(&str, i64)]) -> Result<(), String> {
-        let Some((name, _)) = figures.iter().find(|(_, figure)| *figure <= 0) else { return Ok(()) };
-        let setting = SETTINGS.iter().find(|setting| setting.name == *name).expect("the name of a setting");
-        Err(format!("{name} = {} is too small", (setting.get)(self)))
-    }
-
-    /// Kafka's `TransactionLogConfig` and `TransactionStateManagerConfig` check the same.
-    fn check_transactions(&self) -> Result<(), String> {
-        self.check_positive(&[
-            ("transaction_max_timeout_ms", self.transaction_max_timeout_ms.into()),
-            ("transactional_id_expiration_ms", self.transactional_id_expiration_ms.into()),
-            (
-                "transaction_remove_expired_transaction_cleanup_interval_ms",
-                self.transaction_remove_expired_transaction_cleanup_interval_ms.into(),
-            ),
-            ("transaction_state_log_num_partitions", self.transaction_state_log_num_partitions.into()),
-            (
-                "transaction_state_log_replication_factor",
-                self.transaction_state_log_replication_factor.into(),
-            ),
-            ("transaction_state_log_min_isr", self.transaction_state_log_min_isr.into()),
-            (
-                "transaction_state_log_segment_bytes",
-                i64::from(self.transaction_state_log_segment_bytes) - ((1 << 20) - 1),
-            ),
-        ])
-    }
-
-    /// How many replicas the topic of offsets gets where there are so many brokers.
-    pub fn offsets_replicas(&self, brokers: usize) -> i16 {
-        match self.offsets_topic_replication_factor {
-            -1 => brokers.clamp(1, 3) as i16,
-            factor => factor,
-        }
-    }
-
-    /// Kafka's `GroupCoordinatorConfig` checks the same.
-    fn check_groups(&self) -> Result<(), String> {
-        self.check_positive(&[
-            ("group_min_session_timeout_ms", self.group_min_session_timeout_ms.into()),
-            ("group_max_session_timeout_ms", self.group_max_session_timeout_ms.into()),
-            ("group_max_size", self.group_max_size.into()),
-            ("group_consumer_min_session_timeout_ms", self.group_consumer_min_session_timeout_ms.into()),
-            ("group_consumer_session_timeout_ms", self.group_consumer_session_timeout_ms.into()),
-            (
-                "group_consumer_min_heartbeat_interval_ms",
-                self.group_consumer_min_heartbeat_interval_ms.into(),
-            ),
-            ("group_consumer_heartbeat_interval_ms", self.group_consumer_heartbeat_interval_ms.into()),
-            ("group_consumer_max_size", self.group_consumer_max_size.into()),
-            (
-                "group_consumer_regex_refresh_interval_ms",
-                // Kafka's least value is 10 s.
-                i64::from(self.group_consumer_regex_refresh_interval_ms) - 9_999,
-            ),
-            ("offsets_retention_minutes", self.offsets_retention_minutes.into()),
-            ("offsets_retention_check_interval_ms", self.offsets_retention_check_interval_ms),
-            ("offsets_topic_num_partitions", self.offsets_topic_num_partitions.into()),
-            ("offsets_topic_replication_factor", self.offsets_replicas(1).into()),
-            ("offsets_topic_segment_bytes", i64::from(self.offsets_topic_segment_bytes) - ((1 << 20) - 1)),
-        ])?;
-        for (name, value) in [
-            ("group_initial_rebalance_delay_ms", self.group_initial_rebalance_delay_ms),
-            ("offset_metadata_max_bytes", self.offset_metadata_max_bytes),
-        ] {
-            if value < 0 {
-                return Err(format!("{name} = {value} is too small"));
-            }
-        }
-        let ordered = [
-            (
-                ("group_min_session_timeout_ms", self.group_min_session_timeout_ms),
-                ("group_max_session_timeout_ms", self.group_max_session_timeout_ms),
-            ),
-            (
-                ("group_consumer_min_session_timeout_ms", self.group_consumer_min_session_timeout_ms),
-                ("group_consumer_session_timeout_ms", self.group_consumer_session_timeout_ms),
-            ),
-            (
-                ("group_consumer_session_timeout_ms", self.group_consumer_session_timeout_ms),
-                ("group_consumer_max_session_timeout_ms", self.group_consumer_max_session_timeout_ms),
-            ),
-            (
-                ("group_consumer_min_heartbeat_interval_ms", self.group_consumer_min_heartbeat_interval_ms),
-                ("group_consumer_heartbeat_interval_ms", self.group_consumer_heartbeat_interval_ms),
-            ),
-            (
-                ("group_consumer_heartbeat_interval_ms", self.group_consumer_heartbeat_interval_ms),
-                ("group_consumer_max_heartbeat_interval_ms", self.group_consumer_max_heartbeat_interval_ms),
-            ),
-            (
-                ("group_consumer_heartbeat_interval_ms", self.group_consumer_heartbeat_interval_ms),
-                ("group_consumer_session_timeout_ms", self.group_consumer_session_timeout_ms),
-            ),
-        ];
-        match ordered.iter().find(|((_, low), (_, high))| low > high) {
-            Some(((low, least), (high, most))) => {
-                Err(format!("{low} = {least} must not be greater than {high} = {most}"))
-            }
-            None => Ok(()),
-        }
-    }
-}
-
-impl Config {
-    /// The address in the list of voters, if this node is one.
-    pub fn voter_address(&self) -> Option<&HostPort> {
-        self.controller_quorum_voters.address(self.node_id)
-    }
-
-    fn check_cluster(&self) -> Result<(), String> {
-        if self.controller_quorum_voters.is_empty() {
-            return match self.process_roles.broker() && self.process_roles.controller() {
-                true => Ok(()),
-                false => {
-                    Err("process_roles requires controller_quorum_voters: a standalone node has both roles"
-                        .into())
-                }
-            };
-        }
-        if self.cluster_secret_file.is_none() {
-            return Err("controller_quorum_voters requires cluster_secret_file, a secret shared by all nodes of the cluster".into());
-        }
-        let node_id = self.node_id;
-        match (self.process_roles.controller(), self.voter_address().is_some()) {
-            (true, false) => Err(format!(
-                "process_roles includes controller, but node {node_id} is not in controller_quorum_voters; add it there on all nodes, or \
-                 set process_roles = \"broker\""
-            )),
-            (false, true) => Err(format!(
-                "node {node_id} is in controller_quorum_voters, so process_roles must include controller"
-            )),
-            (false, false) if self.cluster_listen.is_none() => {
-                Err("cluster_listen is required on a node that is not in controller_quorum_voters".into())
-            }
-            _ if self.cluster_advertise.as_ref().is_some_and(|address| address.port == 0) => Err(
-                "cluster_advertise has port 0, which other nodes cannot connect to; specify the actual port"
-                    .into(),
-            ),
-            _ => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]

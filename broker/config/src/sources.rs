@@ -91,6 +91,8 @@ pub struct Loaded {
     pub merged: Merged,
     /// What came of settings of Kafka.
     pub from_kafka: FromKafka,
+    /// What is wrong; empty after [`read`].
+    pub problems: Vec<ConfigError>,
 }
 
 impl Loaded {
@@ -139,6 +141,20 @@ pub fn read(
     environment: impl Iterator<Item = (OsString, OsString)>,
     overrides: &[(String, String)],
 ) -> Result<Loaded, ConfigError> {
+    let mut loaded = read_all(file, environment, overrides)?;
+    if loaded.problems.is_empty() { Ok(loaded) } else { Err(loaded.problems.swap_remove(0)) }
+}
+
+/// As [`read`], but continues after an invalid setting, and collects [`Loaded::problems`].
+///
+/// # Errors
+/// The file cannot be read or parsed.
+pub fn read_all(
+    file: Option<&Path>,
+    environment: impl Iterator<Item = (OsString, OsString)>,
+    overrides: &[(String, String)],
+) -> Result<Loaded, ConfigError> {
+    let mut problems = Vec::new();
     let has_file = file.is_some();
     let file = file.map(File::read).transpose()?;
     // What is no text is no name of ours.
@@ -157,16 +173,16 @@ pub fn read(
     let mut beside_own_file = Vec::new();
     if let Some((origin, entries)) = &own {
         // Who has a file of this broker means no variables that somebody else has set for Kafka.
-        entries.iter().try_for_each(|(key, value)| merged.apply(origin, key, value))?;
+        problems.extend(entries.iter().filter_map(|(key, value)| merged.apply(origin, key, value).err()));
         beside_own_file = settings.into_iter().chain(default_listeners).collect();
     } else {
         if scope >= Scope::Tools
-            && let Some(folder) = variables::volume(is_mounted)
+            && let Some(folder) = variables::volume(is_mounted, stored_node_id(&merged.config).is_some())
         {
             merged.apply("Kafka image volume", "data_dir", &folder.to_string_lossy())?;
         }
         if of_kafka.is_some() || scope >= Scope::Settings {
-            security::check_conflicts(&settings)?;
+            problems.extend(security::check_conflicts(&settings).err());
             if of_kafka.iter().flatten().any(|given| given.name == security::AUTHORIZER) {
                 settings.retain(|given| given.name != security::AUTHORIZER || !given.value.is_empty());
             }
@@ -176,29 +192,29 @@ pub fn read(
             }
             let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
             let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
-            from_kafka = FromKafka::apply(given, is_whole_broker, &mut merged)?;
+            from_kafka = FromKafka::apply(given, &environment, is_whole_broker, &mut merged, &mut problems);
             from_kafka.add_unknown(unknown);
             from_kafka.warn_of_skipped(&of_clients);
         }
     }
     for (name, value) in &environment {
         if let Some(key) = name.strip_prefix("BROKER_").filter(|_| name != DEFAULTS) {
-            apply_variable(&mut merged, key, value)?;
+            problems.extend(apply_variable(&mut merged, key, value).err());
         }
     }
     for (name, value) in overrides {
-        merged.apply("command line", name, value)?;
+        problems.extend(merged.apply("command line", name, value).err());
     }
-    merged.settle_listen()?;
-    security::check_beside_own_file(&beside_own_file, &merged)?;
+    problems.extend(merged.settle_listen().err());
+    problems.extend(security::check_beside_own_file(&beside_own_file, &merged).err());
     if own.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
         // Version 0.2.0 chose an id because of such variables, and the data directory has it.
         merged.config.node_id = stored_node_id(&merged.config).unwrap_or(merged.config.node_id);
     }
     choose_node_id(&mut merged.config);
-    from_kafka.settle(&mut merged)?;
+    from_kafka.settle(&mut merged, &mut problems);
     if let Some(origin) = variable_that_disables_authorizer(&merged).filter(|_| has_file) {
-        return Err(ConfigError::Refused {
+        problems.push(ConfigError::Refused {
             origin: origin.clone(),
             key: "an empty authorizer.class.name".to_owned(),
             reason: "it could give every client of this node full access. Unset the variable to enforce ACLs, or set the \
@@ -206,8 +222,8 @@ pub fn read(
                 .to_owned(),
         });
     }
-    merged.config.check().map_err(ConfigError::Contradiction)?;
-    Ok(Loaded { merged, from_kafka })
+    problems.extend(merged.config.problems().into_iter().map(ConfigError::Contradiction));
+    Ok(Loaded { merged, from_kafka, problems })
 }
 
 /// What a container image sets, so that everything else beats it: `listen=0.0.0.0:9092 data_dir=/var/lib/broker`.

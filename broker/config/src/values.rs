@@ -96,7 +96,20 @@ impl Value for PathBuf {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// An optional value is written as an empty string when it is absent.
+impl Value for uuid::Uuid {
+    fn read(text: &str) -> Result<Self, String> {
+        let id = protocol::parse_uuid_text(text.trim().trim_end_matches('=')).filter(|id| !id.is_nil());
+        id.ok_or_else(|| "22 characters of URL-safe base64, such as 5L6g3nShT-eMCtK--X86sw".into())
+    }
+    fn to_toml(&self) -> String {
+        self.to_text().to_toml()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(protocol::uuid_text(*self))
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
 /// A list of paths, which may be empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Paths(pub Vec<PathBuf>);
@@ -120,6 +133,7 @@ fn list_items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(|item| item.trim().trim_matches(['"', '\''])).filter(|item| !item.is_empty())
 }
 
+/// An optional value is written as an empty string when it is absent.
 impl<T: Value> Value for Option<T> {
     fn read(text: &str) -> Result<Self, String> {
         if text.is_empty() { Ok(None) } else { T::read(text).map(Some) }
@@ -322,7 +336,7 @@ words_value! {
 
 words_value! {
     /// Mechanisms of SASL.
-    SaslMechanisms of ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"], by default ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"], at least []
+    SaslMechanisms of ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER", "GSSAPI"], by default ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER", "GSSAPI"], at least []
 }
 
 words_value! {

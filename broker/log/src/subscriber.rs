@@ -44,11 +44,20 @@ struct Logging {
     reload: Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>,
 }
 
+fn parse(directives: &str) -> Result<EnvFilter, String> {
+    EnvFilter::try_new(aliases::resolved(directives)).map_err(|error| {
+        format!("invalid log filter {:?} ({error}); expected a level such as info, or a list such as info,broker::net=debug", directives)
+    })
+}
+
+/// Checks a filter without using it.
+pub fn check_filter(directives: &str) -> Result<(), String> {
+    parse(directives).map(drop)
+}
+
 /// Sets up logging for the whole process; the error says what is wrong with the filter.
 pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
-    let filter = EnvFilter::try_new(aliases::resolved(directives)).map_err(|error| {
-        format!("invalid log filter {:?} ({error}); expected a level such as info, or a list such as info,broker::net=debug", directives)
-    })?;
+    let filter = parse(directives)?;
     // journald adds the time itself.
     let under_journald = std::env::var_os("JOURNAL_STREAM").is_some();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

@@ -1,6 +1,7 @@
 //! From a configuration to a running process, and back to a clean shutdown.
 //!
-//! - `server`: the order of startup and shutdown;
+//! - `server`: the order of startup and shutdown; `preflight`: the checks before it; `summary`: what it prints;
+//! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`, `volume`: what the kernel and the file system allow;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
@@ -9,15 +10,19 @@
 //! - `ports`: the table of open ports and their security;
 //! - `signals`, `systemd`, `ready_file`: communication with the service manager.
 
+mod bootstrap_servers;
 mod cores;
 mod data_dirs;
 mod disk_watch;
+mod initial_topics;
 mod io_backend;
 pub mod neighbours;
 pub(crate) mod plan;
 pub mod ports;
+pub mod preflight;
 mod ready_file;
 pub mod server;
 pub mod signals;
+mod summary;
 mod systemd;
 mod volume;

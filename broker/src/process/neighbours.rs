@@ -5,7 +5,11 @@
 //! ```text
 //! TMP/broker-neighbours-USER/PORT/secret     what the nodes know each other by
 //! TMP/broker-neighbours-USER/PORT/members    a line for each, in the order in which they came: ID@HOST:PORT [voter]
+//! TMP/broker-neighbours-USER/PORT/node-ID    the member's data directory; locked while it runs
+//! TMP/broker-neighbours-USER/PORT/chroot/PATH.d/…   the same files for a cluster with a chroot
 //! ```
+//!
+//! The files are stale once no member runs or has its data any more. Release 0.2.0 ignored the chroot, so a cluster that it formed stays at the root.
 //!
 //! Each keeps a copy in its data directory, for the day when somebody has cleaned up. The first one begins the quorum, the others follow; of three or more an odd number
 //! votes, so that any one of three may stop.
@@ -18,12 +22,13 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker_config::settings::zookeeper::ZookeeperListen;
 use broker_config::values::{HostPort, ProcessRoles, Value};
 use broker_config::voters::{QuorumVoter, QuorumVoters};
-use broker_config::{Config, identity};
+use broker_config::{Config, SecurityProtocol, identity};
 use broker_runtime as runtime;
 use broker_server::shard::Shard;
 use broker_server::zookeeper::commands;
@@ -36,6 +41,10 @@ const SECRET: &str = "secret";
 const MEMBERS: &str = "members";
 /// The copy in the data directory.
 const COPY: &str = "neighbours";
+/// In the copy: the chroot that the cluster was formed with.
+const CHROOT: &str = "chroot";
+/// In the folder of a chroot: release 0.2.0 has formed its cluster.
+const AT_ROOT: &str = "at-root";
 /// More voters than this make nothing safer on one machine.
 const VOTERS_MAX: usize = 3;
 const ADD_VOTER_VERSION: i16 = 0;
@@ -43,11 +52,16 @@ const ADD_VOTER_VERSION: i16 = 0;
 const LOOK: Duration = Duration::from_secs(2);
 
 /// Where the brokers of one cluster on this machine meet.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Neighbours {
     folder: PathBuf,
     copy: PathBuf,
     id: i32,
+    /// None for a member from release 0.2.0.
+    chroot: Option<String>,
+    chroot_registry: Option<PathBuf>,
+    /// The lock on `node-ID`.
+    _running: Option<Arc<File>>,
 }
 
 /// One of them.
@@ -62,7 +76,7 @@ struct Member {
 ///
 /// # Errors
 /// The folder cannot be used: in words.
-pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String> {
+pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neighbours>, String> {
     if !can_join(config) {
         return Ok(None);
     }
@@ -73,16 +87,19 @@ pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String
     let failed = |what: &Path, error: io::Error| format!("cannot use {}: {error}", what.display());
     open_folder(folder.parent().expect("it has one"), user).map_err(|error| failed(&folder, error))?;
     open_folder(&folder, user).map_err(|error| failed(&folder, error))?;
-    let neighbours = Neighbours { folder, copy, id: config.node_id };
+    let registry = folder.join("endpoints");
+    let (folder, chroot) = locate(&folder, &copy, chroot).map_err(|error| failed(&folder, error))?;
+    let mut neighbours = Neighbours { folder, copy, id: config.node_id, chroot, ..Neighbours::default() };
     let own = neighbours.change(|members| {
+        let running = neighbours.announce(&config.data_dir)?;
         if !members.iter().any(|member| member.id == config.node_id) {
             let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: free_port()? };
             let votes = members.is_empty();
             members.push(Member { id: config.node_id, address, votes });
         }
-        Ok(members.clone())
+        Ok((members.clone(), running))
     });
-    let members = own.map_err(|error| failed(&neighbours.folder, error))?;
+    let (members, running) = own.map_err(|error| failed(&neighbours.folder, error))?;
     let own = members.iter().find(|member| member.id == config.node_id).expect("it was added");
     let voters = members.iter().filter(|member| member.votes);
     config.controller_quorum_voters = QuorumVoters(
@@ -93,31 +110,85 @@ pub fn join(config: &mut Config, port: u16) -> Result<Option<Neighbours>, String
     }
     config.cluster_listen = Some(own.address.clone());
     config.cluster_secret_file = Some(neighbours.folder.join(SECRET));
+    let is_automatic = config.zookeeper_listen == ZookeeperListen::Auto && !config.is_secured();
+    neighbours.chroot_registry = is_automatic.then_some(registry);
+    neighbours._running = Some(Arc::new(running));
+    if config.zookeeper_kafka_chroot.is_empty() {
+        config.zookeeper_kafka_chroot = neighbours.chroot.clone().unwrap_or_default();
+    }
     serve_zookeeper_at(config, port);
     Ok(Some(neighbours))
 }
 
+/// The cluster's folder and chroot. A data directory stays with the cluster that it has joined.
+fn locate(root: &Path, copy: &Path, configured: &str) -> io::Result<(PathBuf, Option<String>)> {
+    let stored = fs::read_to_string(copy.join(CHROOT)).ok();
+    let chroot = stored.as_deref().unwrap_or(configured);
+    if chroot != configured {
+        broker_log::warn!(
+            chroot,
+            configured,
+            "the data directory keeps the chroot that its cluster was formed with"
+        );
+    }
+    if chroot.is_empty() {
+        return Ok((root.to_owned(), Some(String::new())));
+    }
+    let folder = root.join(format!("{CHROOT}{chroot}.d"));
+    fs::create_dir_all(&folder)?;
+    let is_former = stored.is_none() && copy.join(SECRET).exists();
+    if is_former {
+        replace(&folder.join(AT_ROOT), &fs::read(copy.join(SECRET))?)?;
+    }
+    let joins_former =
+        stored.is_none() && has_secret(root, &folder.join(AT_ROOT)) && is_in_use(root, &read_members(root)?);
+    Ok(if is_former || joins_former { (root.to_owned(), None) } else { (folder, Some(chroot.to_owned())) })
+}
+
+/// Whether `file` holds the secret of the cluster in `folder`.
+fn has_secret(folder: &Path, file: &Path) -> bool {
+    fs::read(file).is_ok_and(|secret| fs::read(folder.join(SECRET)).is_ok_and(|shared| shared == secret))
+}
+
+/// Whether any member runs, or still has its data.
+fn is_in_use(folder: &Path, members: &[Member]) -> bool {
+    members.iter().any(|member| match File::open(folder.join(format!("node-{}", member.id))) {
+        Ok(file) => {
+            file.try_lock_shared().is_err()
+                || io::read_to_string(file)
+                    .is_ok_and(|dir| has_secret(folder, &Path::new(&dir).join(COPY).join(SECRET)))
+        }
+        // Release 0.2.0 has no such file.
+        Err(_) => TcpListener::bind((Ipv4Addr::LOCALHOST, member.address.port)).is_err(),
+    })
+}
+
 /// Gives `config` the ports that [`join`] would, without touching anything. That of the internal listener is chosen at startup.
-pub fn preview(config: &mut Config, port: u16) {
+pub fn preview(config: &mut Config, port: u16, chroot: &str) -> Result<(), String> {
     if can_join(config) {
+        if !chroot.is_empty() && !coord::znode::path::is_valid(chroot) {
+            return Err(format!("zookeeper.connect has an invalid chroot path {chroot:?}"));
+        }
+        config.cluster_secret_file = None;
         let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: 0 };
         config.controller_quorum_voters = QuorumVoters(vec![QuorumVoter { id: config.node_id, address }]);
         serve_zookeeper_at(config, port);
     }
+    Ok(())
 }
 
 fn can_join(config: &Config) -> bool {
     let was_alone =
         identity::read(&config.data_dir).ok().flatten().is_some() && !config.data_dir.join(COPY).exists();
-    !was_alone
-        && config.controller_quorum_voters.is_empty()
-        && config.process_roles == ProcessRoles::default()
+    !was_alone && !config.is_clustered() && config.process_roles == ProcessRoles::default()
 }
 
 /// `zookeeper.connect` does not ask for an unauthenticated port, so a secured broker keeps it closed.
 fn serve_zookeeper_at(config: &mut Config, port: u16) {
     if config.zookeeper_listen == ZookeeperListen::Auto {
-        config.zookeeper_listen = match config.allows_anonymous_access() {
+        config.zookeeper_listen = match config.allows_anonymous_access()
+            || config.zookeeper_security_protocol != SecurityProtocol::Plaintext
+        {
             true => ZookeeperListen::IfFree(HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port }),
             false => ZookeeperListen::Off,
         };
@@ -178,6 +249,28 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 impl Neighbours {
+    /// Where the clusters of this ZooKeeper port find each other; none if this broker does not share it.
+    pub(super) fn chroot_registry(&self) -> Option<PathBuf> {
+        self.chroot_registry.clone()
+    }
+
+    /// Records this member's data directory, and that it runs while the file is open.
+    fn announce(&self, data_dir: &Path) -> io::Result<File> {
+        let mut file = OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(self.folder.join(format!("node-{}", self.id)))?;
+        file.try_lock().map_err(|_| {
+            io::Error::other(format!(
+                "a broker with id {} is already running; give each broker its own broker.id",
+                self.id
+            ))
+        })?;
+        file.set_len(0)?;
+        file.write_all(std::path::absolute(data_dir)?.as_os_str().as_encoded_bytes())?;
+        Ok(file)
+    }
+
     /// Changes who belongs to them, while nobody else does; both copies are up to date then. A data directory that is not set up yet stays empty.
     fn change<R>(&self, change: impl FnOnce(&mut Vec<Member>) -> io::Result<R>) -> io::Result<R> {
         let lock = File::create(self.folder.join("lock"))?;
@@ -188,7 +281,8 @@ impl Neighbours {
         }
         let (shared, kept) = (self.folder.join(SECRET), self.copy.join(SECRET));
         let mut members = read_members(&self.folder)?;
-        if members.is_empty() || !shared.exists() {
+        let is_member = has_secret(&self.folder, &kept);
+        if members.is_empty() || !shared.exists() || !is_member && !is_in_use(&self.folder, &members) {
             // Somebody has cleaned up, or this is the first.
             members = read_members(&self.copy)?;
             let secret = match fs::read(&kept) {
@@ -197,10 +291,16 @@ impl Neighbours {
                     .into_bytes(),
             };
             replace(&shared, &secret)?;
+        } else if kept.exists() && !is_member {
+            return Err(io::Error::other(
+                "the data directory belongs to another cluster than the brokers that now use this zookeeper.connect; delete the data of one of the \
+                 clusters, or give them different ports",
+            ));
         }
         let outcome = change(&mut members)?;
         write_members(&self.folder, &members)?;
         if is_set_up {
+            self.chroot.iter().try_for_each(|chroot| replace(&self.copy.join(CHROOT), chroot.as_bytes()))?;
             replace(&kept, &fs::read(&shared)?)?;
             write_members(&self.copy, &members)?;
         }
@@ -271,6 +371,7 @@ mod tests {
             folder: temp.path().join("shared"),
             copy: temp.path().join(format!("data-{id}")).join(COPY),
             id,
+            ..Neighbours::default()
         };
         let add = |id: i32| {
             let data = temp.path().join(format!("data-{id}"));
@@ -283,6 +384,7 @@ mod tests {
             identity::write(&data, &own).unwrap();
             open_folder(&temp.path().join("shared"), fs::metadata(temp.path()).unwrap().uid()).unwrap();
             let change = |members: &mut Vec<Member>| {
+                neighbours(id).announce(&data)?;
                 if !members.iter().any(|member| member.id == id) {
                     let address = HostPort { host: "127.0.0.1".into(), port: 9_000 + id as u16 };
                     members.push(Member { id, address, votes: members.is_empty() });

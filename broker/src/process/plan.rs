@@ -5,7 +5,6 @@ use broker_engine::node::{Error, SHARD_CACHE_BYTES_MIN};
 use broker_runtime::cgroup::GroupLimits;
 use broker_runtime::descriptors::{Descriptors, Needs};
 use broker_runtime::{cores, limits, memory};
-use coord::config::TopicDefaults;
 
 use crate::process::cores::chosen;
 
@@ -53,7 +52,6 @@ impl Plan {
                 Shards::on(&cores, count.unwrap_or(cores.len()), true)?
             }
         };
-        super::data_dirs::check(config)?;
         let shards = shards.for_directories(config)?;
         let is_explicit = config.cores != Cores::All || config.shards.is_some();
         if let Some(quota) = groups.cpus.filter(|cpus| is_explicit && *cpus < shards.cores.len() as f64) {
@@ -71,7 +69,6 @@ impl Plan {
                  plus {SHARD_CACHE_BYTES_MIN} for the cache); increase memory, use fewer cores or shards, or lower socket_request_max_bytes",
             )));
         }
-        TopicDefaults::from_properties(&config.topic_defaults).map_err(Error::Unsuitable)?;
         limits::check_threads(shards.cores.len())
             .map_err(|error| Error::system("cannot start threads", error))?;
         limits::check_file_size(config.journal_file_bytes.0).map_err(Error::Unsuitable)?;
@@ -85,7 +82,7 @@ fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
     let needs = Needs {
         shards,
         journal_files: config.journal_files_max.into(),
-        is_in_cluster: !config.controller_quorum_voters.is_empty(),
+        is_in_cluster: config.is_clustered(),
     };
     let descriptors = Descriptors::share_out(limit, needs).map_err(Error::Unsuitable)?;
     if limit < OPEN_FILES_MIN {

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use broker_config::console::Console;
-use broker_config::settings::security::ClientAuth;
-use broker_config::{ClusterTls, Config, Listener};
+use broker_config::settings::security::{ClientAuth, ClusterAuthentication};
+use broker_config::{ClusterTls, Config, Listener, ZOOKEEPER_LISTENER};
 use broker_engine::node::BrokerInfo;
 use broker_transport::cluster;
 
@@ -42,7 +42,12 @@ impl PortTable {
                 ClusterTls::Required => "TLS",
             };
             let address = bound.unwrap_or_else(|| address.to_string());
-            rows.push(["cluster", &address, encryption, "cluster secret", "no"].map(str::to_owned));
+            let is_open = config.cluster_secret_file.is_none()
+                && config.cluster_authentication == ClusterAuthentication::None;
+            rows.push(
+                ["cluster", &address, encryption, if is_open { "none" } else { "cluster secret" }, "no"]
+                    .map(str::to_owned),
+            );
         }
         let admin = info.map_or_else(|| config.admin.to_string(), |info| info.admin_address.to_string());
         rows.push(["admin HTTP", &admin, "none", admin_authentication(config), "no"].map(str::to_owned));
@@ -52,10 +57,7 @@ impl PortTable {
                 None if is_required => address.to_string(),
                 None => format!("{address} (when free)"),
             };
-            rows.push(
-                ["ZooKeeper", &address, "none", "none (digest optional)", "znode ACLs only"]
-                    .map(str::to_owned),
-            );
+            rows.push(zookeeper_row(config, &address));
         }
         PortTable(rows)
     }
@@ -81,11 +83,25 @@ fn listener_row(config: &Config, listener: &Listener, address: String) -> Row {
     let acls = match config.authorizer_rules() {
         Some(rules) if rules.allow_everyone_if_no_acl_found => "yes (allow if no ACL is found)",
         Some(_) => "yes",
-        None if config.controller_quorum_voters.is_empty() => "no",
+        None if !config.is_clustered() => "no",
         None => "if any broker enforces them",
     };
     let encryption = if protocol.has_tls() { "TLS" } else { "none" };
     [format!("Kafka {}", listener.name), address, encryption.to_owned(), authentication, acls.to_owned()]
+}
+
+fn zookeeper_row(config: &Config, address: &str) -> Row {
+    let (protocol, own) = (
+        config.zookeeper_security_protocol,
+        config.for_listener(ZOOKEEPER_LISTENER).expect("checked with the configuration"),
+    );
+    let certificate = (protocol.has_tls() && own.ssl_client_auth == ClientAuth::Required)
+        .then(|| "client certificate".to_owned());
+    let sasl = protocol.has_sasl().then(|| format!("SASL ({})", own.zookeeper_mechanisms().join(", ")));
+    let required = certificate.into_iter().chain(sasl).collect::<Vec<_>>().join(" and ");
+    let authentication = if required.is_empty() { "none (digest optional)" } else { &required };
+    ["ZooKeeper", address, if protocol.has_tls() { "TLS" } else { "none" }, authentication, "znode ACLs only"]
+        .map(str::to_owned)
 }
 
 fn admin_authentication(config: &Config) -> &'static str {

@@ -6,7 +6,6 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io::{self, Write};
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, mpsc};
@@ -15,9 +14,7 @@ use std::time::{Duration, Instant};
 use broker_config::live::LiveConfig;
 use broker_config::settings::zookeeper::settings_within;
 use broker_config::sources::Merged;
-use broker_config::{
-    ClientListener, Config, Cores, Durability, HostPort, IoBackend, Listener, SecurityProtocol, host_name,
-};
+use broker_config::{ClientListener, Config, HostPort, IoBackend, Listener, host_name};
 use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardMetadata};
 use broker_engine::coordinators::groups::{self, Groups};
 use broker_engine::coordinators::kinds::Change;
@@ -41,41 +38,37 @@ use broker_runtime::{self as runtime, Background, ExecutorOptions, Guard, Pulse,
 use broker_server::access::{discovery, login, reload};
 use broker_server::api;
 use broker_server::hosts::replication;
+use broker_server::net::per_ip::PerIpLimits;
 use broker_server::net::table::recorder;
 use broker_server::net::{Limits, Net, Services, accept};
 use broker_server::security;
 use broker_server::security::jwks::{self, KeysInUse};
-use broker_server::security::tls::{self, ListenerTls};
+use broker_server::security::tls::ListenerTls;
 use broker_server::shard::event::{Event, Phase};
 use broker_server::shard::quotas::ClientQuotas;
 use broker_server::shard::{Replication, Shard};
 use broker_server::zookeeper::{self, relay};
-use broker_transport::cluster::{self, Cluster, Purpose, Secret};
+use broker_transport::cluster::{self, Cluster, Purpose};
 use broker_transport::net::listener::{Accepting, ListenerId, Listeners, bind, bind_at_once};
 use coord::metadata::MetadataImage;
 use storage::disk::file_system_space;
 use tokio::sync::watch;
 
-use crate::process::io_backend::IoPlan;
 use crate::process::neighbours::{self, Neighbours};
 use crate::process::plan::Plan;
-use crate::process::ports::PortTable;
+use crate::process::preflight::Prepared;
+use crate::process::summary::summary;
 use crate::process::systemd::Notifier;
-use crate::process::{data_dirs, disk_watch, ready_file, signals, volume};
+use crate::process::{bootstrap_servers, data_dirs, disk_watch, initial_topics, ready_file, signals, volume};
 
 const LOGGER: &str = "broker::process::server";
 
-/// Checks the configuration against this machine.
-pub fn check(config: &Config) -> Result<(), Error> {
-    IoPlan::new(config)?;
-    Plan::new(config).map(|_| ())
-}
-
 /// Runs the broker until it is told to stop, alone or beside its neighbours. Signals are blocked already; logging is set up.
-pub fn run(mut settings: Merged, neighbours: Option<Neighbours>) -> Result<(), Error> {
+pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbours>) -> Result<(), Error> {
     let started = Instant::now();
-    let mut io = IoPlan::new(&settings.config)?;
-    let Plan { shards, shard_memory_bytes, descriptors } = Plan::new(&settings.config)?;
+    let Prepared { mut io, plan, first_users, token_keys, admin_token, token_key, per_ip, secured, .. } =
+        prepared;
+    let Plan { shards, shard_memory_bytes, descriptors } = plan;
     let count = shards.cores.len();
     descriptors.enforce();
     memory::keep_within(shard_memory_bytes * count as u64)
@@ -88,18 +81,9 @@ pub fn run(mut settings: Merged, neighbours: Option<Neighbours>) -> Result<(), E
         volume::fit(&mut settings, total_bytes, data_dirs.ids.shards_at(position, count));
     }
     let is_admin_given = settings.is_given("admin");
-    let config = settings.config;
-    let first_users = login::first_users(&config).map_err(Error::Unsuitable)?;
-    let token_keys = Arc::new(KeysInUse::begin(&config).map_err(Error::Unsuitable)?);
-    let secret = |setting, file: &Option<PathBuf>| {
-        file.as_ref().map(|file| Secret::read(setting, file)).transpose().map_err(Error::Unsuitable)
-    };
-    let admin_token = secret("admin_token_file", &config.admin_token_file)?;
-    let token_key = secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file)?;
-    let secured = config
-        .client_listeners()
-        .and_then(|listeners| listeners.iter().map(|listener| tls::load(&config, listener)).collect());
-    let secured: Vec<Option<ListenerTls>> = secured.map_err(Error::Unsuitable)?;
+    let forbids_acls = settings.has_kafkas_default_authorizer();
+    let mut config = settings.config;
+    bootstrap_servers::resolve(&mut config)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
     let zookeeper = zookeeper::listener::listen_for(&config, count)?;
     let admin_socket = if is_admin_given { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
@@ -125,6 +109,7 @@ pub fn run(mut settings: Merged, neighbours: Option<Neighbours>) -> Result<(), E
         admin_address: admin_socket.address,
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
         has_neighbours: neighbours.is_some(),
+        chroot_registry: neighbours.as_ref().and_then(Neighbours::chroot_registry),
         cluster,
         event_loop: io.event_loop,
         file_access: io.files,
@@ -153,8 +138,9 @@ pub fn run(mut settings: Merged, neighbours: Option<Neighbours>) -> Result<(), E
         internal: internal.unwrap_or_default(),
         zookeeper: zookeeper.unwrap_or_default(),
         secured,
+        per_ip,
     };
-    let mut broker = Broker::start(broker, sockets, token_keys, neighbours)?;
+    let mut broker = Broker::start(broker, sockets, token_keys, neighbours, forbids_acls)?;
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::Settling)?;
     data_dirs::raise_generations(&broker.info.data_dirs)?;
@@ -221,6 +207,7 @@ struct Sockets {
     zookeeper: Vec<TcpListener>,
     /// For each listener what its clients agree on with this broker, if it has TLS.
     secured: Vec<Option<ListenerTls>>,
+    per_ip: Option<Arc<PerIpLimits>>,
 }
 
 /// The main thread's view of the running shards.
@@ -240,6 +227,7 @@ impl Broker {
         sockets: Sockets,
         token_keys: Arc<KeysInUse>,
         neighbours: Option<Neighbours>,
+        forbids_acls: bool,
     ) -> Result<Broker, Error> {
         let (events_in, events) = mpsc::channel();
         signals::forward(events_in.clone())
@@ -273,6 +261,8 @@ impl Broker {
                 internal: internal.next(),
                 zookeeper: zookeeper.next(),
                 secured: sockets.secured.clone(),
+                per_ip: sockets.per_ip.clone(),
+                forbids_acls,
                 background: background.clone(),
                 open_in_broker: open_in_broker.clone(),
                 phases: phases.clone(),
@@ -438,6 +428,9 @@ struct ShardTask {
     secured: Vec<Option<ListenerTls>>,
     background: Background,
     open_in_broker: Arc<AtomicUsize>,
+    per_ip: Option<Arc<PerIpLimits>>,
+    /// The authorizer is off by default, which must not open a cluster that has used it.
+    forbids_acls: bool,
     phases: watch::Receiver<Phase>,
     events: mpsc::Sender<Event>,
 }
@@ -508,6 +501,14 @@ impl ShardTask {
             listening.map_err(|error| Error::system("cannot listen for cluster nodes", error))?;
         }
         shard.start().await?;
+        if self.forbids_acls && shard.live().authorizer.is_none() && !shard.image().security().acls.is_empty()
+        {
+            return Err(Error::Unsuitable(
+                "the cluster has ACLs, but authorizer.class.name is not set, which would disable them; set it to \
+                 org.apache.kafka.metadata.authorizer.StandardAuthorizer, or to the empty value"
+                    .to_owned(),
+            ));
+        }
         if id == CONTROLLER_SHARD {
             runtime::spawn(report_suppressed_logs(Rc::clone(&shard)));
         }
@@ -523,6 +524,9 @@ impl ShardTask {
         }
         // Before any shard lets clients in: their connections may move here.
         let net = open_net(&shard, self.open_in_broker);
+        if let Some(limits) = self.per_ip {
+            net.per_ip.get_or_init(|| limits);
+        }
         for (index, tls) in self.secured.iter().cloned().enumerate() {
             if let Some(tls) = tls {
                 net.set_tls(ListenerId(index as u16), tls);
@@ -560,15 +564,22 @@ impl ShardTask {
                 runtime::spawn(neighbours::vote(Rc::clone(&shard), neighbours));
             }
         }
+        let registry = info.chroot_registry.as_ref().filter(|_| id == CONTROLLER_SHARD);
+        let registration =
+            registry.map(|registry| zookeeper::listener::listen_privately(&shard, registry)).transpose();
+        let registration =
+            registration.map_err(|error| Error::system("cannot register with the local clusters", error))?;
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
             runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.secured));
             discovery::wait_for_first_users(&shard).await;
+            initial_topics::create(&shard).await;
         }
         reached(Phase::Serving);
         drop(starting);
 
         enter(&mut self.phases, Phase::Leaving).await;
+        drop(registration);
         if id == CONTROLLER_SHARD {
             let patience = Duration::from_millis(info.config.shutdown_timeout_ms);
             controller::membership::leave(&shard, patience).await;
@@ -633,67 +644,6 @@ fn open_net(shard: &Rc<Shard>, open_in_broker: Arc<AtomicUsize>) -> Rc<Net> {
     );
     assert!(shard.net.set(net.clone()).is_ok(), "sockets are opened once");
     net
-}
-
-/// What a person sees first.
-fn summary(info: &BrokerInfo) -> String {
-    let config = &info.config;
-    let online = info.data_dirs.paths().map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
-    let offline = info.data_dirs.offline.iter().map(|path| format!("{} (offline)", path.display()));
-    let data_dirs: Vec<String> = online.map(|path| path.display().to_string()).chain(offline).collect();
-    let clients = info.listeners.iter().map(|listener| {
-        let ClientListener { name, address, advertised, protocol } = listener;
-        let told = match info.listeners.len() {
-            1 if *protocol == SecurityProtocol::Plaintext => String::new(),
-            _ if **name == *protocol.name() => format!(", {name}"),
-            _ => format!(", {name}: {}", protocol.name()),
-        };
-        format!("\x20 clients     {address} (advertised as {advertised}{told})\n")
-    });
-    let cluster = info.cluster.as_ref().map_or_else(String::new, |cluster| {
-        format!("\x20 cluster     {} (advertised as {})\n", cluster.address, cluster.advertised)
-    });
-    let zookeeper = info.zookeeper_address.get().map_or_else(String::new, |address| {
-        format!("\x20 zookeeper   {address} (ZooKeeper clients and tools with --zookeeper)\n")
-    });
-    let durability = match config.durability {
-        Durability::Sync => "sync (acknowledged records survive a power failure)",
-        Durability::Write => "write (a power failure can lose acknowledged records)",
-    };
-    format!(
-        "broker {version} is ready (node {node})\n\
-         {clients}\
-         \x20 admin       http://{admin}/ (console, metrics, health)\n\
-         {zookeeper}\
-         {cluster}\
-         \x20 data        {data}\n\
-         \x20 cores       {cores}\n\
-         \x20 memory      {memory} MiB\n\
-         \x20 durability  {durability}\n\
-         \n{ports}\n\
-         Press Ctrl-C to stop.\n",
-        version = env!("CARGO_PKG_VERSION"),
-        ports = PortTable::bound(info),
-        cluster = cluster,
-        zookeeper = zookeeper,
-        node = config.node_id,
-        clients = clients.collect::<String>(),
-        admin = info.admin_address,
-        data = data_dirs.join(", "),
-        cores = describe_cores(info),
-        memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
-    )
-}
-
-fn describe_cores(info: &BrokerInfo) -> String {
-    if !info.cores_are_fixed {
-        return format!("not pinned ({} shards)", info.shards());
-    }
-    let repeated = info.cores.iter().skip(1).position(|core| *core == info.cores[0]);
-    match repeated {
-        None => format!("{} (one shard per core)", Cores::List(info.cores.clone())),
-        Some(last) => format!("{} ({} shards)", Cores::List(info.cores[..=last].to_vec()), info.shards()),
-    }
 }
 
 /// Suppresses repeated log lines and reports their number, until the shard is closed.

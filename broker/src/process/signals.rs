@@ -27,6 +27,13 @@ pub fn forward(events: mpsc::Sender<Event>) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether one of the blocked signals has arrived, before [`forward`] takes them.
+pub(super) fn is_stop_pending() -> bool {
+    let immediately = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the set and the timeout live through the call, and no details are asked for.
+    unsafe { libc::sigtimedwait(&stop_signals(), std::ptr::null_mut(), &immediately) > 0 }
+}
+
 fn wait() -> libc::c_int {
     let set = stop_signals();
     let mut signal = 0;

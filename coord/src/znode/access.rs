@@ -1,4 +1,4 @@
-//! Who may do what with a node: ZooKeeper's schemes `world`, `ip`, `digest` and `auth`.
+//! Who may do what with a node: ZooKeeper's schemes `world`, `ip`, `digest`, `sasl`, `x509` and `auth`.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -26,9 +26,9 @@ pub fn entry_bytes(id: &str) -> usize {
 /// Something that a client has shown to be.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
-    /// How it was shown: `ip`, `digest`.
+    /// How it was shown: `ip`, `digest`, `sasl`, `x509`.
     pub scheme: &'static str,
-    /// What it is: an address, or `user:` and the digest of user and password.
+    /// What it is: an address, a user, a distinguished name, or `user:` and the digest of user and password.
     pub id: String,
 }
 
@@ -60,11 +60,21 @@ impl Identities {
             "digest" => {}
             // It says nothing that is not known.
             "ip" => return Ok(()),
+            "x509" if self.known.iter().any(|known| known.scheme == scheme) => return Ok(()),
             _ => return Err(ErrorCode::AUTH_FAILED),
         }
         let id = digest(credentials).ok_or(ErrorCode::AUTH_FAILED)?;
         self.is_super |= super_digest == Some(&id);
-        let identity = Identity { scheme: "digest", id };
+        self.insert(Identity { scheme: "digest", id })
+    }
+
+    /// Takes an identity that SASL or TLS has proved.
+    pub(super) fn add_proved(&mut self, identity: Identity, super_users: &[String]) -> Result<(), ErrorCode> {
+        self.is_super |= super_users.contains(&format!("{}:{}", identity.scheme, identity.id));
+        self.insert(identity)
+    }
+
+    fn insert(&mut self, identity: Identity) -> Result<(), ErrorCode> {
         if !self.known.contains(&identity) {
             if self.bytes() + entry_bytes(&identity.id) > IDENTITIES_BYTES_MAX {
                 return Err(ErrorCode::AUTH_FAILED);
@@ -169,6 +179,8 @@ fn is_valid(scheme: &str, id: &str) -> bool {
         "world" => id == "anyone",
         "ip" => range(id).is_some(),
         "digest" => id.split(':').count() == 2,
+        "sasl" => !id.is_empty(),
+        "x509" => id.contains('='),
         _ => false,
     }
 }

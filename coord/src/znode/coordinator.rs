@@ -180,7 +180,7 @@ impl ZnodeCoordinator {
             tree.put(path, &given(&open, Some(b"")));
         }
         tree.put(path::CONFIG, &given(&readable, Some(b"")));
-        let mut view = View::new(settings.shows_kafka);
+        let mut view = View::new(settings.shows_kafka, &settings.kafka_chroot);
         view.set_protected(settings.protects_kafka);
         ZnodeCoordinator {
             quotas: Quotas::new(settings.enforces_quotas),
@@ -341,8 +341,11 @@ impl ZnodeCoordinator {
         if !self.view.is_news(image, controller) {
             return Output::default();
         }
-        let watched =
-            self.watches.by_path().map(|(path, _)| path).filter(|path| super::kafka::is_shown(path));
+        let watched = self
+            .watches
+            .by_path()
+            .map(|(path, _)| path)
+            .filter(|path| self.view.is_shown(path) || self.view.is_shared(path));
         let watched: Vec<String> = watched.map(str::to_owned).collect();
         let (is_change, events) = self.view.update(image, controller, &watched);
         if !is_change {
@@ -364,7 +367,7 @@ impl ZnodeCoordinator {
 
     /// Adds a watch.
     pub(super) fn watch(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) {
-        if self.view.is_shown(path) || path == "/" {
+        if self.view.is_shown(path) || self.view.is_shared(path) || path == "/" {
             self.view.follow();
         }
         self.watches.add(path, connection, kinds);

@@ -46,6 +46,7 @@ pub mod watches;
 pub mod words;
 pub mod write;
 
+pub use access::Identity;
 pub use coordinator::{Output, ZnodeCoordinator};
 pub use kafka::Asked;
 pub use outbox::Delivery;

@@ -37,7 +37,7 @@ pub struct Found<'a> {
 pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
     match view.is_shown(path) {
         true => view.find(path).map(|found| found.stat),
-        false => Some(tree.get(path)?.stat()),
+        false => tree.get(path).map(|node| node.stat()).or(view.is_shared(path).then(Stat::default)),
     }
 }
 
@@ -67,16 +67,34 @@ impl<'a> Source<'a> {
             }
             return self.view.find(path).ok_or(ErrorCode::NO_NODE);
         }
+        if self.is_generated(path) {
+            let Found { data, stat } = self.view.find(path).ok_or(ErrorCode::NO_NODE)?;
+            let num_children = self.added_children(path).len() as i32;
+            return Ok(Found {
+                data,
+                stat: Stat { data_length: stat.data_length, num_children, ..Stat::default() },
+            });
+        }
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
         let data = match self.quotas.stats(path) {
             Some(stats) => Some(stats.into_bytes().into()),
             None => node.state.data.map(Cow::Borrowed),
         };
         let mut stat = node.stat();
-        if path == "/" {
-            stat.num_children += self.view.roots(self.who).len() as i32;
-        }
+        stat.num_children += self.added_children(path).len() as i32;
         Ok(Found { data, stat })
+    }
+
+    /// Whether the node exists only in the view.
+    fn is_generated(&self, path: &str) -> bool {
+        self.view.is_shown(path) || self.view.is_shared(path) && self.tree.get(path).is_none()
+    }
+
+    /// The children that the view adds to the stored ones.
+    fn added_children(&self, parent: &str) -> Vec<String> {
+        let mut names = self.view.added_children(parent, self.who);
+        names.retain(|name| self.tree.get(&path::child(parent, name)).is_none());
+        names
     }
 
     /// A node that the client may read.
@@ -99,10 +117,11 @@ impl<'a> Source<'a> {
         if self.view.is_shown(path) {
             return self.view.children(path).into_iter().map(Cow::Owned).collect();
         }
-        let Some(node) = self.tree.get(path) else { return Vec::new() };
-        let mut names: Vec<Cow<'a, str>> = node.child_names().map(Cow::Borrowed).collect();
-        if path == "/" {
-            names.extend(self.view.roots(self.who).iter().map(|name| Cow::Borrowed(*name)));
+        let mut names: Vec<Cow<'a, str>> =
+            self.tree.get(path).iter().flat_map(|node| node.child_names()).map(Cow::Borrowed).collect();
+        let added = self.added_children(path);
+        if !added.is_empty() {
+            names.extend(added.into_iter().map(Cow::Owned));
             names.sort();
         }
         names
@@ -114,7 +133,7 @@ impl<'a> Source<'a> {
     /// There is none, or the client may neither read nor change that.
     pub fn acl(&self, path: &str) -> Result<(Vec<Acl<'a>>, Stat), ErrorCode> {
         let stat = self.find(path)?.stat;
-        if self.view.is_shown(path) {
+        if self.is_generated(path) {
             return Ok((vec![Acl::OPEN], stat));
         }
         let acl = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?.acl();
@@ -129,7 +148,7 @@ impl<'a> Source<'a> {
     /// # Errors
     /// There is no such node, or the client may not read it.
     pub fn describe(&self, path: &str) -> Result<(NodeKind, i32), ErrorCode> {
-        if self.view.is_shown(path) {
+        if self.is_generated(path) {
             return Ok((NodeKind::Generated, 0));
         }
         self.readable(path)?;

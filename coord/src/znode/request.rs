@@ -7,11 +7,13 @@ use protocol::zookeeper::{
     WatcherKind,
 };
 
+use super::access::{Identities, Identity};
 use super::coordinator::{Output, Timer, ZnodeCoordinator, answer_frame};
 use super::draft::Draft;
 use super::kafka::{self, staged_bytes};
 use super::limits::STAGED_BYTES_MAX;
 use super::record::ZnodeRecord;
+use super::settings::ZnodeSettings;
 use super::watches::{self, ConnectionId};
 use super::write::{self, Context};
 use super::{path, read, restore};
@@ -93,6 +95,7 @@ impl ZnodeCoordinator {
                 self.close(connection);
                 Output::default()
             }
+            Request::Ping if xid == protocol::zookeeper::xid::KEEP_ALIVE => Output::default(),
             Request::Op(op) => self.change(connection, session, header, op),
             Request::Multi(ops) => self.transaction(connection, session, xid, ops),
             Request::SetAcl { path, acl, version } => {
@@ -260,12 +263,13 @@ impl ZnodeCoordinator {
             who: &client.who,
             restored: &client.restored,
             session,
+            view: &self.view,
             quotas: &self.quotas,
             is_full: self.node_bytes() > self.settings.memory_bytes,
             planted: self.settings.planted,
         };
         let reply = write(&mut draft, context);
-        let records = draft.records;
+        let records = if reply.is_ok() { draft.records } else { Vec::new() };
         if !self.reserve.admit(&records) {
             self.answer(connection, xid, self.last_zxid(), Err(ErrorCode::QUOTA_EXCEEDED));
             return Output::default();
@@ -318,17 +322,36 @@ impl ZnodeCoordinator {
         })
     }
 
-    fn authenticate(&mut self, connection: ConnectionId, xid: i32, scheme: &str, credentials: &[u8]) {
-        let super_digest = self.settings.super_digest.as_deref();
-        let client = self.clients.get_mut(&connection).expect("it was looked up");
+    /// SASL or TLS has proved who the client is.
+    pub fn authenticated(&mut self, connection: ConnectionId, identity: Identity) {
+        if self
+            .add_identity(connection, |who, settings| who.add_proved(identity, &settings.super_users))
+            .is_err()
+        {
+            self.close(connection);
+        }
+    }
+
+    fn add_identity(
+        &mut self,
+        connection: ConnectionId,
+        add: impl FnOnce(&mut Identities, &ZnodeSettings) -> Result<(), ErrorCode>,
+    ) -> Result<(), ErrorCode> {
+        let Some(client) = self.clients.get_mut(&connection) else { return Ok(()) };
         let before = client.who.bytes();
-        let added = client.who.add(scheme, credentials, super_digest);
+        let added = add(&mut client.who, &self.settings);
         let more_bytes = client.who.bytes() - before;
         client.identity_bytes += more_bytes;
         self.identity_bytes += more_bytes;
         let own_bytes = client.identity_bytes;
         let has_room = more_bytes == 0 || self.has_room_for_identities(own_bytes);
-        match added.and(if has_room { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) }) {
+        added.and(if has_room { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) })
+    }
+
+    fn authenticate(&mut self, connection: ConnectionId, xid: i32, scheme: &str, credentials: &[u8]) {
+        match self.add_identity(connection, |who, settings| {
+            who.add(scheme, credentials, settings.super_digest.as_deref())
+        }) {
             Ok(()) => self.answer(connection, xid, 0, Ok(Reply::Nothing)),
             Err(code) => {
                 let frame = answer_frame(xid, 0, &Err(code));

@@ -15,7 +15,7 @@ use protocol::zookeeper::{ErrorCode, NodeCopy, NodeKind, permission};
 use super::draft::Draft;
 use super::node::{Lifetime, NodeState};
 use super::path;
-use super::write::{Context, TIME_TO_LIVE_MAX_MS, allow, find};
+use super::write::{Context, TIME_TO_LIVE_MAX_MS, allow, find, store_shared};
 
 /// The node that a connection has restored last and those of its ancestors that it has restored too.
 #[derive(Debug, Default)]
@@ -66,6 +66,7 @@ pub(super) fn restore(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let acl = context.who.resolve(&copy.acl)?;
+    path::split(copy.path).map_or(Ok(()), |(parent, _)| store_shared(draft, context, parent))?;
     let allow_on_parent = |permission| {
         let (parent, _) = path::split(copy.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let parent = find(draft, parent)?;

@@ -11,10 +11,14 @@ pub struct ZnodeSettings {
     pub memory_bytes: usize,
     /// The user and digest of who may do everything.
     pub super_digest: Option<String>,
+    /// The authenticated identities that may do everything, as `SCHEME:ID`.
+    pub super_users: Vec<String>,
     /// Whether quotas refuse anything.
     pub enforces_quotas: bool,
     /// Whether the broker's own topics are shown.
     pub shows_kafka: bool,
+    /// The path under which they are; empty for the root.
+    pub kafka_chroot: String,
     /// Whether only the super user reads and changes them.
     pub protects_kafka: bool,
     /// What clients may write each time that disk space is low. Bytes.
@@ -29,8 +33,10 @@ impl Default for ZnodeSettings {
             tick_ms: 2_000,
             memory_bytes: 1 << 30,
             super_digest: None,
+            super_users: Vec::new(),
             enforces_quotas: false,
             shows_kafka: true,
+            kafka_chroot: String::new(),
             protects_kafka: false,
             reserve_bytes: 64 << 20,
             planted: Planted::default(),

@@ -7,6 +7,7 @@ use protocol::zookeeper::{Acl, CreateMode, ErrorCode, Op, OpCode, OpResult, Stat
 
 use super::access::{Identities, list_bytes};
 use super::draft::Draft;
+use super::kafka::View;
 use super::node::{Lifetime, NodeState};
 use super::path;
 use super::quota::Quotas;
@@ -26,6 +27,8 @@ pub struct Context<'a> {
     pub who: &'a Identities,
     /// Its session.
     pub session: i64,
+    /// The nodes that exist without being stored.
+    pub view: &'a View,
     /// Limits of parts of the tree.
     pub quotas: &'a Quotas,
     /// Whether the tree may have no further nodes.
@@ -39,7 +42,7 @@ pub struct Context<'a> {
 /// Carries out one operation.
 ///
 /// # Errors
-/// What the client is told; the draft is as it was.
+/// What the client is told; the draft has to be discarded.
 pub fn apply<'a>(
     draft: &mut Draft<'_>,
     context: Context<'_>,
@@ -48,7 +51,15 @@ pub fn apply<'a>(
     if draft.acl_bytes > ACL_BYTES_MAX {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
+    let is_unstored = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
     match op {
+        Op::Create { flags, .. }
+            if is_unstored && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
+        {
+            Err(ErrorCode::NODE_EXISTS)
+        }
+        Op::Delete { .. } if is_unstored => Err(ErrorCode::NOT_EMPTY),
+        Op::Check { version, .. } if is_unstored => next_version(0, *version).map(|_| OpResult::Check),
         Op::Create { kind, path, data, acl, flags, ttl_ms } => {
             let (path, stat) = create(draft, context, path, *data, acl, *flags, *ttl_ms)?;
             Ok(match *kind {
@@ -68,6 +79,25 @@ pub fn apply<'a>(
         }
         Op::GetChildren { .. } | Op::GetData { .. } => Err(ErrorCode::UNIMPLEMENTED),
     }
+}
+
+/// Stores a node that applications share with Kafka, such as `/config`, before its first change. It gets the ACL of its nearest stored ancestor.
+pub(super) fn store_shared(draft: &mut Draft<'_>, context: Context<'_>, path: &str) -> Result<(), ErrorCode> {
+    if !context.view.is_shared(path) || draft.node(path).is_some() {
+        return Ok(());
+    }
+    let acl = path::upwards(path).find_map(|above| draft.node(above)).ok_or(ErrorCode::NO_NODE)?.acl;
+    let data = context.view.find(path).and_then(|found| found.data);
+    create(
+        draft,
+        context,
+        path,
+        data.as_deref(),
+        &acl,
+        CreateMode::Persistent { is_sequential: false }.flags(),
+        None,
+    )
+    .map(drop)
 }
 
 pub(super) fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d [u8]>, ErrorCode> {
@@ -111,6 +141,7 @@ fn create(
         _ => ErrorCode::BAD_ARGUMENTS,
     })?;
     let acl = context.who.resolve(acl)?;
+    store_shared(draft, context, parent)?;
     let above = find(draft, parent)?;
     allow(context, &above, permission::CREATE)?;
     let is_below_ephemeral = matches!(above.lifetime, Lifetime::Session(_));
@@ -172,6 +203,7 @@ fn set_data(
     data: Option<&[u8]>,
     version: i32,
 ) -> Result<Stat, ErrorCode> {
+    store_shared(draft, context, path)?;
     let node = find(draft, path)?;
     allow(context, &node, permission::WRITE)?;
     let more_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
@@ -204,6 +236,7 @@ pub fn set_acl(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let acl = context.who.resolve(acl)?;
+    store_shared(draft, context, path)?;
     let node = find(draft, path)?;
     allow(context, &node, permission::ADMIN)?;
     if context.is_full && list_bytes(&acl) > list_bytes(&node.acl) {

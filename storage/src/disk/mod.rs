@@ -30,7 +30,7 @@ pub use direct::{DirectDisk, DiskObserver, WriteRing};
 pub use direct_file::DirectFile;
 pub use pool::{BufferPool, FrozenBuf, IoBuf, PackedBuf};
 pub use sim::{SimDisk, SimFile};
-pub use sys::{FileSystemSpace, file_system_space};
+pub use sys::{FileSystemSpace, check_writable, file_system_space};
 pub use threaded::FileAccess;
 
 use crate::error::DiskError;

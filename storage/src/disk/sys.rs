@@ -112,3 +112,13 @@ pub(super) fn drop_cache(file: &File) {
     // SAFETY: the descriptor is open through the call; no memory is involved.
     unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
 }
+
+/// Fails unless this process may create files in the directory.
+pub fn check_writable(dir: &Path) -> io::Result<()> {
+    let dir = CString::new(dir.as_os_str().as_bytes())?;
+    // SAFETY: `dir` is a NUL-terminated string that lives through the call.
+    if unsafe { libc::access(dir.as_ptr(), libc::W_OK | libc::X_OK) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}

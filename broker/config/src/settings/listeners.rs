@@ -9,6 +9,7 @@ use coord::config::ConfigType;
 
 use super::Config;
 use super::names::{canonical, find};
+use super::secrets::{HIDDEN, is_secret};
 use crate::values::{HostPort, Value};
 
 /// What is spoken at a listener.
@@ -67,8 +68,21 @@ impl SecurityProtocol {
     }
 }
 
+impl Value for SecurityProtocol {
+    fn read(text: &str) -> Result<Self, String> {
+        Self::from_name(text.trim()).ok_or_else(|| "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".into())
+    }
+    fn to_toml(&self) -> String {
+        self.to_text().to_toml()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.name().to_owned())
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
 /// Settings that a listener may have for itself.
-const OF_LISTENERS: [&str; 8] = [
+const OF_LISTENERS: [&str; 20] = [
     "ssl_keystore_location",
     "ssl_key_location",
     "ssl_truststore_location",
@@ -76,7 +90,19 @@ const OF_LISTENERS: [&str; 8] = [
     "ssl_client_auth",
     "ssl_enabled_protocols",
     "ssl_cipher_suites",
+    "ssl_keystore_password",
+    "ssl_keystore_certificate_chain",
+    "ssl_keystore_key",
+    "ssl_key_password",
+    "ssl_truststore_password",
+    "ssl_truststore_certificates",
     "sasl_enabled_mechanisms",
+    "sasl_plain_without_tls",
+    "sasl_jaas_config",
+    "sasl_kerberos_keytab",
+    "sasl_kerberos_principal",
+    "sasl_kerberos_service_name",
+    "sasl_kerberos_principal_to_local_rules",
 ];
 
 /// The key of a listener's setting in [`Config::of_listeners`].
@@ -95,6 +121,9 @@ pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
 pub const MAIN_LISTENER: &str = "PLAINTEXT";
 /// The name under which a registration has the address of the internal listener.
 pub const CLUSTER_LISTENER: &str = "CLUSTER";
+
+/// The name in the per-listener settings of `zookeeper_listen`.
+pub const ZOOKEEPER_LISTENER: &str = "ZOOKEEPER";
 
 /// One listener, as the settings say it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -261,10 +290,14 @@ impl Config {
     /// A setting of the listener that it cannot have.
     pub fn for_listener(&self, name: &str) -> Result<Config, String> {
         let mut own = self.clone();
+        if name == ZOOKEEPER_LISTENER {
+            (own.sasl_kerberos_service_name, own.sasl_kerberos_principal) = ("zookeeper".to_owned(), None);
+        }
         for setting in OF_LISTENERS {
             let key = listener_key(name, setting);
             let Some(value) = self.of_listeners.get(&key) else { continue };
             (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
+                let value = if is_secret(setting) { HIDDEN } else { value };
                 format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
             })?;
         }
@@ -285,6 +318,7 @@ impl Config {
         };
         let owners: Vec<_> = listeners.iter().filter(|listener| canonical(&listener.name) == owner).collect();
         match owners.as_slice() {
+            [] if owner.eq_ignore_ascii_case(ZOOKEEPER_LISTENER) => Ok(()),
             [] => Err(of_none()),
             [_] => Ok(()),
             [one, other, ..] => Err(format!(
@@ -297,7 +331,7 @@ impl Config {
     pub(crate) fn check_listeners(&self) -> Result<(), String> {
         let listeners = self.client_listeners()?;
         self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
-        for listener in &listeners {
+        for listener in listeners.iter().chain(&self.zookeeper_listener()) {
             let own = self.for_listener(&listener.name)?;
             if listener.protocol.has_tls() {
                 own.crypto_provider().map_err(|error| format!("listener {}: {error}", listener.name))?;

@@ -99,7 +99,36 @@ crate::values::word_value! {
     }
 }
 
+crate::values::word_value! {
+    /// How nodes without `cluster_secret_file` authenticate each other.
+    ClusterAuthentication {
+        /// They need the file.
+        Secret = "secret",
+        /// They do not.
+        None = "none",
+    }
+}
+
 impl Config {
+    /// Whether anything on this node is protected by TLS, SASL or ACLs.
+    pub fn is_secured(&self) -> bool {
+        let mut listeners =
+            self.client_listeners().unwrap_or_default().into_iter().chain(self.zookeeper_listener());
+        self.authorizer_rules().is_some()
+            || self.cluster_tls == ClusterTls::Required
+            || listeners.any(|listener| listener.protocol != SecurityProtocol::Plaintext)
+    }
+
+    /// What a listener with these settings accepts Kerberos tickets for.
+    pub fn kerberos_service(&self) -> Option<broker_kerberos::Service> {
+        Some(broker_kerberos::Service {
+            keytab: self.sasl_kerberos_keytab.clone()?,
+            principal: self.sasl_kerberos_principal.clone(),
+            name: self.sasl_kerberos_service_name.clone(),
+            rules: self.sasl_kerberos_principal_to_local_rules.clone(),
+        })
+    }
+
     /// The authorizer's rules; none if everybody may do everything.
     pub fn authorizer_rules(&self) -> Option<Rules> {
         let is_on = match self.authorizer_class_name {
@@ -151,6 +180,7 @@ impl Config {
             offered.push(plain::NAME);
             offered.extend(self.sasl_oauthbearer_jwks_endpoint_url.as_ref().map(|_| bearer::NAME));
         }
+        offered.extend(self.sasl_kerberos_keytab.as_ref().map(|_| broker_kerberos::NAME));
         offered.retain(|name| self.sasl_enabled_mechanisms.0.iter().any(|enabled| enabled == name));
         offered
     }

@@ -2,7 +2,7 @@
 
 use super::Config;
 use super::listeners::{Listener, listener_key};
-use crate::settings::security::ClientAuth;
+use crate::settings::security::{Authorizer, ClientAuth};
 
 impl Config {
     /// One line for each warning.
@@ -11,6 +11,24 @@ impl Config {
         let mut warnings = self.oauth_warnings();
         if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|one| one.protocol.has_tls()) {
             warnings.push("ssl.client.auth has no effect: no listener uses SSL or SASL_SSL".to_owned());
+        }
+        if self.is_clustered() && self.cluster_secret_file.is_none() {
+            warnings.push(
+                "nodes do not authenticate each other, as with Kafka's PLAINTEXT controller listener: anyone who can reach the internal listener has \
+                 full access; set cluster.secret.file on all nodes"
+                    .to_owned(),
+            );
+        }
+        let denies_all = self
+            .authorizer_rules()
+            .is_some_and(|rules| rules.super_users.is_empty() && !rules.allow_everyone_if_no_acl_found);
+        if denies_all && self.authorizer_class_name == Authorizer::Auto {
+            let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
+            warnings.push(format!(
+                "ACLs are enforced because clients authenticate, and there is no super user, so the clients of {} have no permissions unless ACLs \
+                 exist; set super.users=User:NAME, or set authorizer.class.name= (empty) for Kafka's default of full access",
+                names.join(" and ")
+            ));
         }
         warnings.extend(listeners.iter().flat_map(|listener| self.listener_warnings(listener)));
         warnings
@@ -58,7 +76,7 @@ impl Config {
         if protocol.has_sasl() && own.offered_mechanisms(*protocol).is_empty() {
             warnings.push(format!(
                 "listener {name}: no SASL mechanism is available, so no client can authenticate; PLAIN and OAUTHBEARER require TLS or \
-                 sasl.plain.without.tls=true, and OAUTHBEARER requires sasl.oauthbearer.jwks.endpoint.url"
+                 sasl.plain.without.tls=true, OAUTHBEARER requires sasl.oauthbearer.jwks.endpoint.url, and GSSAPI requires sasl.kerberos.keytab"
             ));
         }
         warnings

@@ -2,9 +2,11 @@
 
 use coord::config::ConfigType;
 use coord::znode::ZnodeSettings;
+use protocol::sasl::digest_md5;
 use protocol::zookeeper::Word;
 
 use crate::settings::Config;
+use crate::settings::listeners::{Listener, SecurityProtocol, ZOOKEEPER_LISTENER};
 use crate::values::{HostPort, Value};
 
 /// The port that ZooKeeper's clients know.
@@ -100,6 +102,23 @@ impl Value for Words {
 }
 
 impl Config {
+    /// The ZooKeeper port as a listener, if it is open.
+    pub fn zookeeper_listener(&self) -> Option<Listener> {
+        let (listen, _) = self.zookeeper_address()?;
+        Some(Listener {
+            name: ZOOKEEPER_LISTENER.to_owned(),
+            protocol: self.zookeeper_security_protocol,
+            listen,
+            advertise: None,
+        })
+    }
+
+    /// The SASL mechanisms of the ZooKeeper port, of which these are the settings.
+    pub fn zookeeper_mechanisms(&self) -> Vec<&'static str> {
+        let digest = (!self.sasl_jaas_config.0.is_empty()).then_some(digest_md5::NAME);
+        digest.into_iter().chain(self.sasl_kerberos_keytab.as_ref().map(|_| broker_kerberos::NAME)).collect()
+    }
+
     /// Where ZooKeeper's clients connect, and whether somebody has asked for that place. A port is taken without being asked for only where everybody may do everything, and
     /// not by brokers whose own port the kernel chooses.
     pub fn zookeeper_address(&self) -> Option<(HostPort, bool)> {
@@ -111,7 +130,8 @@ impl Config {
                 let listeners = self.client_listeners().ok()?;
                 let main = listeners.first()?;
                 // A controller-only node's settings do not say what the brokers require.
-                let is_open = self.allows_anonymous_access() && self.process_roles.broker();
+                let is_open = self.allows_anonymous_access() && self.process_roles.broker()
+                    || self.zookeeper_security_protocol != SecurityProtocol::Plaintext;
                 let host = main.listen.host.clone();
                 (is_open && main.listen.port != 0).then_some((HostPort { host, port: USUAL_PORT }, false))
             }
@@ -126,6 +146,8 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
         memory_bytes: config.zookeeper_memory.map_or(0, |size| usize::try_from(size.0).unwrap_or(usize::MAX)),
         super_digest: config.zookeeper_super_digest.clone(),
         enforces_quotas: config.zookeeper_enforce_quota,
+        super_users: config.zookeeper_super_users.0.iter().map(ToString::to_string).collect(),
+        kafka_chroot: config.zookeeper_kafka_chroot.clone(),
         shows_kafka: config.zookeeper_kafka,
         ..ZnodeSettings::default()
     }

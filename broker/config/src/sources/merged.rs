@@ -7,6 +7,7 @@ use coord::config::broker::topic_default_names;
 use super::ConfigError;
 use crate::settings::listeners::{NamedAddresses, SecurityProtocol};
 use crate::settings::names::{canonical, find, normalised};
+use crate::settings::secrets::{HIDDEN, is_secret};
 use crate::settings::{Config, SETTINGS};
 
 /// The values in force, and their origins.
@@ -24,13 +25,25 @@ impl Merged {
         self.origins.get(name).is_some_and(|origin| !origin.ends_with(super::DEFAULTS))
     }
 
+    /// Whether ACLs are off only because that is Kafka's default.
+    pub fn has_kafkas_default_authorizer(&self) -> bool {
+        self.origins
+            .get("authorizer_class_name")
+            .is_some_and(|origin| origin == super::from_kafka::KAFKAS_DEFAULT)
+    }
+
+    /// Sets a value unless it was given.
+    pub(crate) fn apply_default(&mut self, origin: &str, name: &str, value: &str) -> Result<(), ConfigError> {
+        if self.is_given(name) { Ok(()) } else { self.apply(origin, name, value) }
+    }
+
     /// Sets one value. `origin` is a file, a variable or the command line; `key` is the name as written there.
     pub(crate) fn apply(&mut self, origin: &str, key: &str, value: &str) -> Result<(), ConfigError> {
         let name = normalised(key);
         let bad_value = |allowed| ConfigError::BadValue {
             origin: origin.to_owned(),
             key: key.to_owned(),
-            value: value.to_owned(),
+            value: if is_secret(&name) { HIDDEN } else { value }.to_owned(),
             allowed,
         };
         let is_plain = |known: &str| normalised(known) == name || normalised(origin).ends_with(&name);

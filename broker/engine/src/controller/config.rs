@@ -42,6 +42,8 @@ pub struct ControllerConfig {
     pub client_endpoints: Vec<Endpoint>,
     /// The advertised listener for links between nodes; `None` on a standalone node.
     pub cluster_endpoint: Option<Endpoint>,
+    /// The id that a new cluster gets.
+    pub cluster_id: Option<uuid::Uuid>,
     /// `broker_rack`
     pub rack: Option<String>,
     /// The ids in `controller_quorum_voters`, in the configured order.
@@ -97,6 +99,7 @@ impl ControllerConfig {
                 .cluster
                 .as_ref()
                 .map(|cluster| endpoint(CLUSTER_LISTENER, &cluster.advertised, SecurityProtocol::Plaintext)),
+            cluster_id: config.cluster_id,
             rack: config.broker_rack.clone(),
             voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
             has_local_peers: info.has_neighbours,

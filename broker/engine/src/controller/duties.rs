@@ -59,7 +59,8 @@ pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
 /// What has to be decided once in the beginning.
 async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
-    let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
+    let cluster_id = shard.controller_config().cluster_id;
+    let named = controller.commit(move |image, context| Ok(create_cluster(image, cluster_id, context)));
     // A cluster's controller holds these elections in `watch_sessions`.
     let is_standalone = shard.controller_config().is_standalone();
     let elected = is_standalone.then(|| controller.commit_view(|view| Ok(elect_missing_leaders(view))));

@@ -243,7 +243,8 @@ async fn introduce<H: ControllerHost>(
 async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let controller = shard.metadata().controller.get().expect("started above");
     controller.active().await;
-    let named = controller.commit(|image, context| Ok(create_cluster(image, context)));
+    let cluster_id = shard.controller_config().cluster_id;
+    let named = controller.commit(move |image, context| Ok(create_cluster(image, cluster_id, context)));
     let config = shard.controller_config();
     let (id, rack, endpoints) = (shard.broker_id(), config.rack.clone(), config.client_endpoints.clone());
     let (shards, log_dirs) = (config.shards, shard.log_dirs().clone());

@@ -56,6 +56,8 @@ pub struct BrokerInfo {
     pub zookeeper_address: OnceLock<SocketAddr>,
     /// Whether this broker has formed a cluster automatically with other brokers on this machine.
     pub has_neighbours: bool,
+    /// The directory in which local clusters that share a ZooKeeper port find each other.
+    pub chroot_registry: Option<PathBuf>,
     /// Who asks for operators' pages has to know it, if there is one.
     pub admin_token: Option<Secret>,
     /// By what delegation tokens are made, if there are any.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coord::types::LeaderEpoch;
 use coord::znode::words::{Addressee, Server};
-use coord::znode::{ConnectionId, Delivery, Output, ZnodeCoordinator};
+use coord::znode::{ConnectionId, Delivery, Identity, Output, ZnodeCoordinator};
 use futures::FutureExt;
 use protocol::zookeeper::{ErrorCode, LENGTH_BYTES, Word};
 use storage::StorageError;
@@ -43,6 +43,8 @@ pub struct Home {
 pub enum Incoming {
     /// It is new.
     Connected(SocketAddr, Server),
+    /// Its client has authenticated by SASL or TLS.
+    Authenticated(Identity),
     /// Whole frames, each with its length.
     Frames(Bytes),
     /// It is gone.
@@ -67,7 +69,7 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
             Incoming::Gone => {
                 home.connected.borrow_mut().remove(&connection);
             }
-            Incoming::Frames(_) | Incoming::Word(..) => {}
+            Incoming::Authenticated(_) | Incoming::Frames(_) | Incoming::Word(..) => {}
         }
         let coordinator = match &mut *state {
             PartitionState::Active(coordinator) => coordinator,
@@ -90,6 +92,7 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
                     });
                 });
             }
+            Incoming::Authenticated(identity) => coordinator.authenticated(connection, identity),
             Incoming::Gone => coordinator.disconnected(connection),
             Incoming::Word(word, asked) => {
                 let bytes = coordinator.word(word, &host.facts(asked)).into_bytes();
@@ -119,6 +122,10 @@ fn take_later<H: ZnodeHost>(
             let frame = Bytes::copy_from_slice(frame);
             later(Box::new(move |tree, now| tree.frame(connection, &frame, now)));
         }),
+        Incoming::Authenticated(identity) => later(Box::new(move |tree, _| {
+            tree.authenticated(connection, identity);
+            Output::default()
+        })),
         Incoming::Gone => later(Box::new(move |tree, _| {
             tree.disconnected(connection);
             Output::default()

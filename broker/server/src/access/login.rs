@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_config::settings::secrets::{self, Password};
 use broker_config::{ClientListener, Config};
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_oauth::bearer::{Bearer, BearerError};
@@ -24,13 +25,13 @@ use coord::security::mapping::SubjectMapping;
 use coord::security::sasl::{LoginError, ScramExchange, Step, Surroundings};
 use coord::security::{Principal, ScramCredential, UserLine};
 use protocol::ErrorCode;
-use protocol::sasl::scram::{ClientFirst, Mechanism as ScramMechanism};
-use protocol::sasl::{bearer, plain};
+use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMechanism};
+use protocol::sasl::{bearer, is_same_secret, plain};
 use storage::clock::MonotonicMs;
 
 use crate::net::Connection;
 use crate::security::login::{Exchange, Method, TokenInUse};
-use crate::security::{Session, tokens};
+use crate::security::{Session, kerberos, tokens};
 use crate::shard::Shard;
 
 /// The users that a cluster without any gets.
@@ -38,10 +39,26 @@ use crate::shard::Shard;
 /// # Errors
 /// What is wrong with `bootstrap_users_file`.
 pub fn first_users(config: &Config) -> Result<Vec<UserLine>, String> {
-    let Some(file) = &config.bootstrap_users_file else { return Ok(Vec::new()) };
+    let Some(file) = &config.bootstrap_users_file else {
+        let users = config.bootstrap_users.0.iter();
+        let lines = users.flat_map(|(user, password)| {
+            ScramMechanism::ALL.map(|mechanism| hashed(user, password.reveal(), mechanism))
+        });
+        return Ok(lines.collect());
+    };
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
     let users = text.and_then(|text| UserLine::read_all(&text));
     users.map_err(|error| format!("bootstrap_users_file {}: {error}", file.display()))
+}
+
+fn hashed(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine {
+    let salt = [random_bits(), random_bits()].map(u64::to_be_bytes).concat();
+    let keys = mechanism.keys(&mechanism.salt_password(password, &salt, ITERATIONS_MIN));
+    UserLine {
+        user: user.to_owned(),
+        mechanism,
+        credential: ScramCredential { salt, iterations: ITERATIONS_MIN, keys },
+    }
 }
 
 /// The limit on a principal's name and aliases together, so that they fit into one string of the protocol.
@@ -166,6 +183,10 @@ pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bo
     let method = match ScramMechanism::from_name(mechanism) {
         Some(scram) => Method::Scram(ScramExchange::new(scram)),
         None if mechanism == bearer::NAME => Method::Bearer,
+        None if mechanism == broker_kerberos::NAME => {
+            let service = shard.live().listeners[usize::from(connection.listener.0)].kerberos_service();
+            Method::Kerberos(service.map(broker_kerberos::ServerExchange::new).map(Box::new))
+        }
         None => Method::Plain,
     };
     connection.login.borrow_mut().exchange = Some(Exchange { mechanism, method, token: None, is_raw });
@@ -190,6 +211,8 @@ pub async fn step(
     let Some(mut exchange) = exchange else { return Err(ErrorCode::ILLEGAL_SASL_STATE) };
     let mechanism = exchange.mechanism;
     let mut ends_ms = None;
+    let live = shard.live();
+    let configured_users = &live.listeners[usize::from(connection.listener.0)].sasl_jaas_config;
     let outcome = match &mut exchange.method {
         Method::Scram(scram) => {
             if !scram.has_begun() {
@@ -199,6 +222,19 @@ pub async fn step(
             let image = shard.image();
             let users = Users { image: image.security(), token: exchange.token.as_ref(), decoy_key };
             scram.step(message, &users).map_err(|error| error.to_string())
+        }
+        Method::Kerberos(kerberos) => match kerberos::step(&shard.background, kerberos, message).await {
+            Ok(broker_kerberos::Step::Challenge(message)) => {
+                connection.login.borrow_mut().exchange = Some(exchange);
+                return Ok(Answer { message, lifetime_ms: 0 });
+            }
+            Ok(broker_kerberos::Step::Done { principal, user }) => user
+                .map(|user| Step::Done { user, message: String::new() })
+                .ok_or_else(|| format!("no rule in sasl.kerberos.principal.to.local.rules maps {principal}")),
+            Err(reason) => Err(reason),
+        },
+        Method::Plain if !configured_users.0.is_empty() => {
+            configured_login(configured_users, message).map_err(|error| error.to_string())
         }
         Method::Plain => {
             let decoy_key = decoy_key(shard).await;
@@ -267,16 +303,31 @@ fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64,
     Ok(lifetime_ms)
 }
 
+fn parse_plain(message: &[u8]) -> Result<plain::Login<'_>, LoginError> {
+    let login = plain::Login::parse(message)?;
+    if !login.authorization_id.is_empty() && login.authorization_id != login.user {
+        return Err(LoginError::ActsForAnother { user: login.user.to_owned() });
+    }
+    Ok(login)
+}
+
+/// PLAIN with the users of `sasl.jaas.config`. As in Kafka, there are no others on such a listener.
+fn configured_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
+    let login = parse_plain(message)?;
+    let (user, known) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
+    match is_same_secret(login.password, known.unwrap_or_default()) && known.is_some() {
+        true => Ok(Step::Done { user, message: String::new() }),
+        false => Err(LoginError::WrongPassword { user }),
+    }
+}
+
 /// The password is checked by what SCRAM has of it. That takes milliseconds, on purpose, so it is done beside the shards.
 fn plain_login(
     shard: &Shard,
     message: &[u8],
     decoy_key: &[u8],
 ) -> impl Future<Output = Result<Step, LoginError>> + use<> {
-    let begun = plain::Login::parse(message).map_err(LoginError::from).and_then(|login| {
-        if !login.authorization_id.is_empty() && login.authorization_id != login.user {
-            return Err(LoginError::ActsForAnother { user: login.user.to_owned() });
-        }
+    let begun = parse_plain(message).map(|login| {
         let image = shard.image();
         let known = image.security().credentials.of(login.user).next();
         let known = known.map(|(mechanism, credential)| (mechanism, credential.clone()));
@@ -291,7 +342,7 @@ fn plain_login(
             };
             keys.are_of(mechanism, &mechanism.salt_password(&password, &salt, iterations))
         });
-        Ok((user, check))
+        (user, check)
     });
     async move {
         let (user, check) = begun?;

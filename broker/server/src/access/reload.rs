@@ -10,7 +10,9 @@ use broker_runtime as runtime;
 use broker_transport::net::listener::ListenerId;
 
 use crate::security::jwks::{KeysInUse, Source};
-use crate::security::tls::{Fingerprint, ListenerTls, fingerprint, listener_fingerprint, load};
+use crate::security::tls::{
+    Fingerprint, ListenerTls, all_listeners, fingerprint, listener_fingerprint, load,
+};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::security::tls";
@@ -54,7 +56,7 @@ impl Watched {
 /// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` is what [`load`] gave
 /// each listener at startup. Runs on shard 0.
 pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>) {
-    let listeners = shard.config().client_listeners().unwrap_or_default().into_iter().zip(loaded).zip(0..);
+    let listeners = all_listeners(shard.config()).into_iter().zip(loaded).zip(0..);
     let listeners =
         listeners.filter_map(|((listener, tls), id)| Some((ListenerId(id), listener, tls?.fingerprint)));
     let mut watched = Watched { listeners: listeners.collect(), key_set: None };

@@ -6,7 +6,7 @@
 //! - `shared_buffers`: receive buffers for small requests, and buffers for encrypted responses;
 //! - `lingering`: closed connections with zero-copy sends still in progress;
 //! - `affinity` decides when another shard should serve a connection, and `moving` transfers it;
-//! - `table`: all connections of a shard; closes idle and stalled ones.
+//! - `table`: all connections of a shard; closes idle and stalled ones; `per_ip`: limits for each client address.
 
 pub mod accept;
 mod affinity;
@@ -14,6 +14,7 @@ pub(crate) mod connection;
 mod frames;
 mod lingering;
 mod moving;
+pub mod per_ip;
 mod shared_buffers;
 pub mod table;
 #[cfg(test)]

@@ -24,6 +24,7 @@ use rustls::ServerConfig;
 
 use super::connection::{CloseReason, Connection, DispatchOutcome};
 use super::moving::MovedConnection;
+use super::per_ip::PerIpLimits;
 use super::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffers};
 use crate::security::tls::ListenerTls;
 
@@ -106,6 +107,8 @@ pub type NoteRefusal = dyn Fn(&Connection, &str);
 pub(super) enum Refusal {
     /// `max.connections` is reached.
     TooMany,
+    /// `max.connections.per.ip` is reached.
+    TooManyFromAddress,
     /// The file descriptors that are left are for the journal, segments, other nodes and operators.
     NoDescriptor,
     /// The broker stops.
@@ -146,6 +149,8 @@ pub struct Net {
     connections_max: Cell<usize>,
     connections: RefCell<AHashMap<u64, Rc<Connection>>>,
     open_in_broker: Arc<AtomicUsize>,
+    /// Set before the first connection, if there are such limits.
+    pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
     next_id: Cell<u64>,
     started: Instant,
     /// For each listener what its clients agree on with this broker, if it has TLS. New connections take what is there.
@@ -196,6 +201,7 @@ impl Net {
             lingering: Cell::new(0),
             connections: RefCell::default(),
             open_in_broker,
+            per_ip: Default::default(),
             next_id: Cell::new(0),
             started: Instant::now(),
             tls: RefCell::default(),
@@ -214,7 +220,7 @@ impl Net {
         all[index] = Some(tls);
     }
 
-    pub(super) fn tls(&self, listener: ListenerId) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn tls(&self, listener: ListenerId) -> Option<Arc<ServerConfig>> {
         let all = self.tls.borrow();
         Some(Arc::clone(&all.get(usize::from(listener.0))?.as_ref()?.config))
     }
@@ -243,8 +249,11 @@ impl Net {
         if self.stopping.get() {
             return Err(Refusal::Stopping);
         }
+        if self.per_ip.get().is_some_and(|limits| !limits.admit(connection.peer.ip())) {
+            return Err(Refusal::TooManyFromAddress);
+        }
         if self.open_in_broker.fetch_add(1, Ordering::Relaxed) >= self.connections_max.get() {
-            self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+            self.release(connection);
             return Err(Refusal::TooMany);
         }
         self.counters.accepted.increment();
@@ -260,6 +269,7 @@ impl Net {
         }
         let why = match why {
             Refusal::TooMany => "max.connections reached",
+            Refusal::TooManyFromAddress => "max.connections.per.ip reached",
             _ => "the remaining file descriptors are reserved for data files; raise LimitNOFILE",
         };
         broker_log::warn!(host = %peer.ip(), why, "rejecting new connections");
@@ -268,7 +278,7 @@ impl Net {
     /// Takes in a connection that another shard has let go of; it counts in the broker already. False: the broker is stopping, and it is closed.
     pub(super) fn take_over(&self, connection: &Rc<Connection>) -> bool {
         if self.stopping.get() {
-            self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+            self.release(connection);
             return false;
         }
         self.counters.moved_here.increment();
@@ -285,8 +295,15 @@ impl Net {
     }
 
     pub(super) fn forget(&self, connection: &Connection) {
-        self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+        self.release(connection);
         self.remove(connection);
+    }
+
+    fn release(&self, connection: &Connection) {
+        self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+        if let Some(limits) = self.per_ip.get() {
+            limits.release(connection.peer.ip());
+        }
     }
 
     fn remove(&self, connection: &Connection) {

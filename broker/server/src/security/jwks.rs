@@ -14,12 +14,11 @@ use broker_engine::node::BrokerInfo;
 use broker_oauth::bearer::TokenKeys;
 use broker_oauth::jwk::{KeySet, SymmetricKeys};
 use broker_runtime::metrics::Samples;
+use broker_tls::stores::{self, trusted_certificates};
 use percent_encoding::percent_decode_str;
 use rustls::crypto::aws_lc_rs;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
-
-use super::tls::certificates;
 
 const LOGGER: &str = "broker::security::jwks";
 
@@ -237,7 +236,10 @@ fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
 /// What asks the server. The files of authorities are read each time: systems renew them.
 fn client(config: &Config) -> Result<Agent, String> {
     let authorities = match &config.sasl_oauthbearer_jwks_endpoint_truststore_location {
-        Some(file) => certificates("sasl_oauthbearer_jwks_endpoint_truststore_location", file)?,
+        Some(file) => trusted_certificates(
+            stores::Source::File("sasl_oauthbearer_jwks_endpoint_truststore_location", file),
+            None,
+        )?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     if authorities.is_empty() {

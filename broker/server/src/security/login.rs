@@ -63,4 +63,6 @@ pub(crate) enum Method {
     Scram(ScramExchange),
     Plain,
     Bearer,
+    /// None while a background thread has it.
+    Kerberos(Option<Box<broker_kerberos::ServerExchange>>),
 }

@@ -5,10 +5,12 @@
 //! - `authorize`: checks a session against the ACLs;
 //! - `tls`: loads certificates and keys;
 //! - `jwks`: loads the keys that verify OAUTHBEARER tokens;
+//! - `kerberos`: runs GSSAPI steps off the shard;
 //! - `tokens`: the secrets of delegation tokens.
 
 pub(crate) mod authorize;
 pub mod jwks;
+pub(crate) mod kerberos;
 pub(crate) mod login;
 mod session;
 pub mod tls;

@@ -14,26 +14,28 @@ use broker_engine::znodes::front::{Front, Sink};
 use broker_engine::znodes::home::{self, Incoming};
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, TcpStream};
+use broker_transport::net::listener::ListenerId;
 use broker_transport::net::socket;
+use broker_transport::net::tls::server_session;
 use bytes::Bytes;
 use coord::znode::ConnectionId;
 use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Reader, Word};
 
+use super::gate::{Gate, split_frame};
 use super::locate::{self, Place};
-use super::{relay, words};
+use super::wire::Wire;
+use super::{login, relay, words};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::connection";
 
-/// Bytes that are received at once, at most.
-const RECEIVE_BYTES: usize = 64 << 10;
 /// Requests that may be without an answer.
 const UNANSWERED_MAX: usize = 1_000;
 /// Bytes of such requests, beside a single larger one.
 const UNANSWERED_BYTES_MAX: usize = 8 << 20;
 /// Bytes that may wait for a client that does not take them.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
-/// A client sends its whole connect request, or a four-letter word, within this time.
+/// A client sends its whole connect request, or a four-letter word, and completes a required login within this time.
 const FIRST_BYTES: Duration = Duration::from_secs(30);
 /// The shard or node that has the tree answers a four-letter word within this time.
 const WORD_ANSWER: Duration = Duration::from_secs(10);
@@ -75,27 +77,36 @@ impl Upstream {
     }
 }
 
-/// Serves a client until it is gone.
-pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
+/// Serves a client until it is gone. `is_private`: it has come to the port for [other local clusters](super::chroots).
+pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_private: bool) {
+    let listener = ListenerId(shard.broker.listeners.len() as u16);
+    let tls = shard.net.get().and_then(|net| server_session(net.tls(listener)?).ok());
+    if tls.is_none() && shard.config().zookeeper_security_protocol.has_tls() {
+        return;
+    }
     let id = shard.znodes.fronts.next_id(shard.id);
     let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.fronts.buffers);
     buffers.set_limit(shard.znodes.settings.memory_bytes / shard.count());
     let front = Front::new(id, Rc::clone(&stream), buffers);
+    let wire = Rc::new(Wire::new(stream, Rc::clone(&front), tls));
     shard.znodes.fronts.open(id, Sink::Socket(Rc::clone(&front)));
     // No session outlasts a client that stalls for so long.
     let send_timeout = Duration::from_millis(config_timeout_ms(&shard, i32::MAX));
-    runtime::spawn(send_all(Rc::clone(&stream), Rc::clone(&front), send_timeout));
-    let mut upstream = None;
-    let end = receive_all(&shard, &stream, &front, id, peer, &mut upstream).await;
+    runtime::spawn(send_all(Rc::clone(&wire), send_timeout));
+    let mut gate = None;
+    let end = receive_all(&shard, &wire, id, peer, is_private, &mut gate).await;
     match end {
+        Err(End::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            login::note_failure(&shard, peer, &error.to_string())
+        }
         Err(error @ (End::TooLarge(..) | End::NoTree)) => {
             broker_log::warn!(%peer, %error, "ZooKeeper connection closed")
         }
         Err(error) => broker_log::debug!(%peer, %error, "ZooKeeper connection closed"),
         Ok(()) => {}
     }
-    if let Some(upstream) = upstream {
-        upstream.tell(&shard, id, Incoming::Gone);
+    if let Some(gate) = gate {
+        gate.close();
     }
     shard.znodes.fronts.close(id);
     front.end();
@@ -106,43 +117,41 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr) {
 }
 
 /// Sends what the client is told, until nothing comes any more.
-async fn send_all(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>, timeout: Duration) {
+async fn send_all(wire: Rc<Wire>, timeout: Duration) {
+    let (front, mut is_closing) = (&wire.front, false);
     loop {
-        while front.outgoing.borrow().bytes() > 0 {
-            let sent = poll_fn(|cx| {
-                let (mut outgoing, mut stream) = (front.outgoing.borrow_mut(), stream.borrow_mut());
-                outgoing.poll_send_copied(&mut stream, usize::MAX, cx)
-            });
-            if !matches!(runtime::timeout(timeout, sent).await, Some(Ok(_))) {
+        while wire.has_unsent() {
+            if !matches!(runtime::timeout(timeout, poll_fn(|cx| wire.poll_send(cx))).await, Some(Ok(_))) {
                 return front.abort();
             }
             front.recount();
             front.room.wake();
         }
-        if front.is_ended.get() {
+        if is_closing {
             // What was sent still goes out. The client closes its side; if it does not, it is not waited for.
-            socket::end_sending(&*stream.borrow());
+            socket::end_sending(&*wire.stream.borrow());
             runtime::sleep(FAREWELL).await;
-            socket::end_connection(&*stream.borrow());
-            return;
+            return socket::end_connection(&*wire.stream.borrow());
         }
-        front.to_send.wait().await;
+        is_closing = front.is_ended.get();
+        if is_closing { wire.close_session() } else { front.to_send.wait().await }
     }
 }
 
 async fn receive_all(
     shard: &Rc<Shard>,
-    stream: &Rc<RefCell<TcpStream>>,
-    front: &Front,
+    wire: &Wire,
     id: ConnectionId,
     peer: SocketAddr,
-    upstream: &mut Option<Upstream>,
+    is_private: bool,
+    gate: &mut Option<Gate>,
 ) -> Result<(), End> {
+    let front = &wire.front;
     let mut buffer: Vec<u8> = Vec::new();
     let accepted = Instant::now();
     let first = runtime::timeout(FIRST_BYTES, async {
         while buffer.len() < LENGTH_BYTES {
-            receive(stream, &mut buffer).await?;
+            receive(wire, &mut buffer).await?;
         }
         Ok::<_, End>(())
     });
@@ -156,20 +165,20 @@ async fn receive_all(
             }
         });
         answered.await.ok_or(End::NoTree)?;
-        return drain(stream, &mut buffer).await;
+        return drain(wire, &mut buffer).await;
     }
     let frame_bytes_max = shard.config().zookeeper_frame_bytes_max;
     loop {
         if front.is_ended.get() {
             buffer = Vec::new();
-            return drain(stream, &mut buffer).await;
+            return drain(wire, &mut buffer).await;
         }
         let whole = whole_frames(&buffer, frame_bytes_max)?;
         if whole.bytes == 0 {
             front.partial_bytes.set(buffer.len());
             front.recount();
-            let received = receive(stream, &mut buffer);
-            match upstream {
+            let received = receive(wire, &mut buffer);
+            match gate.as_ref().filter(|gate| !gate.awaits_login()) {
                 // From then on the session's timeout ends a connection that stalls.
                 Some(_) => received.await?,
                 None => {
@@ -179,18 +188,25 @@ async fn receive_all(
             }
             continue;
         }
-        if upstream.is_none() {
-            *upstream = Some(connect(shard, id, peer, &buffer[LENGTH_BYTES..]).await?);
-        }
         let rest = buffer.split_off(whole.bytes);
-        let frames = Bytes::from(std::mem::replace(&mut buffer, rest));
-        front.unanswered.set(front.unanswered.get() + whole.count);
-        front.unanswered_bytes.set(front.unanswered_bytes.get() + whole.bytes);
+        let (mut frames, mut count) = (Bytes::from(std::mem::replace(&mut buffer, rest)), whole.count);
         front.partial_bytes.set(buffer.len());
-        front.recount();
-        if let Some(upstream) = upstream {
-            upstream.tell(shard, id, Incoming::Frames(frames));
-        }
+        let gate = match gate {
+            Some(gate) => gate,
+            None => {
+                let gate = gate.insert(Gate::new(
+                    shard,
+                    id,
+                    peer,
+                    front,
+                    find_tree(shard, &frames[LENGTH_BYTES..]).await?,
+                ));
+                gate.connect(split_frame(&mut frames), wire.certificate().as_deref(), is_private);
+                count -= 1;
+                gate
+            }
+        };
+        gate.pass(frames, count).await;
         while !front.is_ended.get() && has_enough(front, &shard.znodes.fronts.buffers) {
             front.room.wait().await;
         }
@@ -228,12 +244,7 @@ fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
 }
 
 /// Finds the tree for a new connection. The client waits for a third of its timeout before it tries elsewhere.
-async fn connect(
-    shard: &Rc<Shard>,
-    id: ConnectionId,
-    peer: SocketAddr,
-    first: &[u8],
-) -> Result<Upstream, End> {
+async fn find_tree(shard: &Rc<Shard>, first: &[u8]) -> Result<Upstream, End> {
     let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
     let granted_ms = config_timeout_ms(shard, asked_ms);
     let upstream = match locate::find(shard, Duration::from_millis(granted_ms / 3)).await {
@@ -241,7 +252,6 @@ async fn connect(
         Some(Place::There(node)) => Upstream::Node(relay::to(shard, node).await.ok_or(End::NoTree)?),
         None => return Err(End::NoTree),
     };
-    upstream.tell(shard, id, Incoming::Connected(peer, None));
     Ok(upstream)
 }
 
@@ -252,18 +262,15 @@ fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {
 }
 
 /// Takes what still comes until the client closes: a connection that is closed before loses its last answer.
-async fn drain(stream: &Rc<RefCell<TcpStream>>, buffer: &mut Vec<u8>) -> Result<(), End> {
+async fn drain(wire: &Wire, buffer: &mut Vec<u8>) -> Result<(), End> {
     loop {
         buffer.clear();
-        receive(stream, buffer).await?;
+        receive(wire, buffer).await?;
     }
 }
 
-async fn receive(stream: &Rc<RefCell<TcpStream>>, buffer: &mut Vec<u8>) -> Result<(), End> {
-    buffer.reserve(RECEIVE_BYTES.min(buffer.len().max(4 << 10)));
-    let wanted = (buffer.capacity() - buffer.len()).min(RECEIVE_BYTES);
-    let received = poll_fn(|cx| socket::poll_receive(&mut stream.borrow_mut(), buffer, wanted, cx)).await?;
-    if received == 0 { Err(End::Closed) } else { Ok(()) }
+async fn receive(wire: &Wire, buffer: &mut Vec<u8>) -> Result<(), End> {
+    if wire.receive(buffer).await? { Ok(()) } else { Err(End::Closed) }
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! The sockets of `zookeeper_listen`, one for each shard, and who is let in.
 
+use std::fs::File;
 use std::io;
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -70,14 +72,26 @@ pub async fn take_over(shard: Rc<Shard>) {
 
 /// Listens on the socket and serves every connection until the shard stops listening. Call it on the shard's executor.
 pub fn listen(shard: &Rc<Shard>, socket: StdListener) -> io::Result<()> {
+    listen_as(shard, socket, false)
+}
+
+/// Listens for [other local clusters](super::chroots) that share the ZooKeeper port, for as long as the file is open.
+pub fn listen_privately(shard: &Rc<Shard>, registry: &Path) -> io::Result<File> {
+    let socket = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let port = socket.local_addr()?.port();
+    listen_as(shard, socket, true)?;
+    super::chroots::register(registry, port, &shard.config().zookeeper_kafka_chroot)
+}
+
+fn listen_as(shard: &Rc<Shard>, socket: StdListener, is_private: bool) -> io::Result<()> {
     let socket = Socket::from(socket);
     let listener = TcpListener::listen(socket.try_clone()?, shard.config().socket_listen_backlog_size)?;
-    runtime::spawn(accept_all(Rc::clone(shard), listener));
+    runtime::spawn(accept_all(Rc::clone(shard), listener, is_private));
     shard.znodes.listening(Accepting::new(socket));
     Ok(())
 }
 
-async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener) {
+async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener, is_private: bool) {
     while let Some((stream, peer)) = accept(&mut listener).await {
         shard.pulse.turn();
         let address = peer.ip().to_canonical();
@@ -91,7 +105,7 @@ async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener) {
         }
         let shard = Rc::clone(&shard);
         runtime::spawn(async move {
-            serve(Rc::clone(&shard), stream, peer).await;
+            serve(Rc::clone(&shard), stream, peer, is_private).await;
             shard.znodes.fronts.left(address);
         });
     }

@@ -11,6 +11,7 @@
 //! | 1: frames | as they came, each with its length |
 //! | 2: gone | |
 //! | 3: word | the word; then `leader` or `follower`, what the node is that was asked |
+//! | 4: authenticated | `sasl:` or `x509:`, and the id. Sent from format version 2 on |
 //!
 //! Integers are big-endian. When a link breaks, all connections that use it end: their clients come back by themselves.
 
@@ -26,7 +27,7 @@ use broker_transport::cluster::{Link, Purpose};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::types::BrokerId;
 use coord::znode::words::{Addressee, Server};
-use coord::znode::{ConnectionId, Delivery};
+use coord::znode::{ConnectionId, Delivery, Identity};
 use protocol::zookeeper::Word;
 
 use super::connection::Upstream;
@@ -40,6 +41,7 @@ const CONNECTED: u8 = 0;
 const FRAMES: u8 = 1;
 const GONE: u8 = 2;
 const WORD: u8 = 3;
+const AUTHENTICATED: u8 = 4;
 
 /// Bytes in front of what a client is told.
 const DOWN_HEAD_BYTES: usize = 13;
@@ -60,6 +62,9 @@ impl Upward {
             Incoming::Connected(address, _) => {
                 self.line.connections.borrow_mut().insert(connection);
                 (CONNECTED, Bytes::from(address.to_string()))
+            }
+            Incoming::Authenticated(Identity { scheme, id }) => {
+                (AUTHENTICATED, format!("{scheme}:{id}").into())
             }
             Incoming::Frames(frames) => (FRAMES, frames),
             Incoming::Gone => {
@@ -146,6 +151,11 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
                 }
             }
             FRAMES => Incoming::Frames(frame),
+            AUTHENTICATED => match std::str::from_utf8(&frame).ok().and_then(|text| text.split_once(':')) {
+                Some(("sasl", id)) => Incoming::Authenticated(Identity { scheme: "sasl", id: id.to_owned() }),
+                Some(("x509", id)) => Incoming::Authenticated(Identity { scheme: "x509", id: id.to_owned() }),
+                _ => break,
+            },
             GONE => Incoming::Gone,
             WORD => match word(&frame, server) {
                 Some(incoming) => incoming,

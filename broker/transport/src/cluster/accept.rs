@@ -137,6 +137,7 @@ impl Cluster {
         stream.write_all(&transcript.welcome(&info.secret, verdict)).await?;
         match (verdict, handler) {
             (Verdict::Welcome, Some(handler)) => Ok((stream, hello, handler)),
+            _ if hello.to == handshake::ANY_NODE => Err(LinkError::Unwanted(Verdict::NotServed)),
             (verdict, _) => Err(LinkError::Unwanted(verdict)),
         }
     }

@@ -89,6 +89,11 @@ impl Cluster {
         Ok(Greeting { cluster_id, format_version: FormatVersion::from_level(format_version.into()) })
     }
 
+    /// Authenticates whichever node is at an address, and returns its id.
+    pub async fn identify(&self, address: &HostPort) -> Result<BrokerId, LinkError> {
+        Ok(self.connect(handshake::ANY_NODE, address, Purpose::Control).await?.1.from)
+    }
+
     async fn connect(
         &self,
         node: BrokerId,
@@ -192,6 +197,7 @@ async fn prove(
     // A side that does not believe the proof ends the connection without a word.
     stream.read_exact(&mut welcome).await.map_err(|_| LinkError::NotProved)?;
     match transcript.check_welcome(&info.secret, &welcome)? {
+        Verdict::OtherNode if hello.to == handshake::ANY_NODE => Ok(challenge),
         Verdict::Welcome if challenge.from != hello.to => Err(LinkError::Unwanted(Verdict::OtherNode)),
         Verdict::Welcome if !handshake::same_cluster(challenge.cluster_id, hello.cluster_id) => {
             Err(LinkError::Unwanted(Verdict::OtherCluster))

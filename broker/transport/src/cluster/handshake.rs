@@ -23,6 +23,8 @@ const VERSION: u16 = 1;
 pub const OPENING_BYTES: usize = 64;
 /// Length of welcome.
 pub const WELCOME_BYTES: usize = 1 + PROOF_BYTES;
+/// The addressee of a dialer that only asks for the acceptor's id. The verdict refuses the link, and proves the id.
+pub const ANY_NODE: BrokerId = BrokerId(-1);
 const NONCE_BYTES: usize = 32;
 const DIALER: &str = "link dialer";
 const ACCEPTOR: &str = "link acceptor";

@@ -1,7 +1,6 @@
 //! A node's identity, addresses and keys for links, from its settings.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use broker_config::{ClusterTls, Config, HostPort};
 use coord::types::BrokerId;
@@ -31,7 +30,7 @@ pub struct ClusterInfo {
 
 /// Where the internal listener has to be; none on a node by itself.
 pub fn listen_address(config: &Config) -> Option<&HostPort> {
-    if config.controller_quorum_voters.is_empty() {
+    if !config.is_clustered() {
         return None;
     }
     config.cluster_listen.as_ref().or_else(|| config.voter_address())
@@ -39,10 +38,15 @@ pub fn listen_address(config: &Config) -> Option<&HostPort> {
 
 /// Reads the secret, and works out what others are told.
 pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String> {
-    let file: &PathBuf = config.cluster_secret_file.as_ref().expect("checked with the configuration");
+    let secret = match &config.cluster_secret_file {
+        Some(file) => Secret::read("cluster_secret_file", file)?,
+        // The configuration allows this only with `cluster_authentication = "none"`. A node with a real secret rejects such a peer.
+        None => Secret::new(b"unauthenticated cluster").expect("long enough"),
+    };
     let listened = config.cluster_listen.as_ref();
     let advertised = match (config.voter_address(), &config.cluster_advertise, listened) {
         (Some(voter), ..) => voter.clone(),
+        (None, Some(HostPort { host, port: 0 }), _) => HostPort { host: host.clone(), port: address.port() },
         (None, Some(advertised), _) => advertised.clone(),
         (None, None, listened) => {
             let host = listened.map_or_else(|| address.ip().to_string(), |listened| listened.host.clone());
@@ -53,7 +57,7 @@ pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String>
     let keys = (tls != ClusterTls::Off).then(LinkKeys::new).transpose()?;
     Ok(ClusterInfo {
         me: BrokerId(config.node_id),
-        secret: Secret::read("cluster_secret_file", file)?,
+        secret,
         tls,
         keys,
         tls_peers: TlsPeers::default(),

@@ -31,11 +31,15 @@ pub struct RegisterBroker {
 }
 
 /// Gives a new cluster its id, and every feature its highest level; replies with the id, old or new.
-pub fn create_cluster(image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<Uuid> {
+pub fn create_cluster(
+    image: &MetadataImage,
+    configured_id: Option<Uuid>,
+    context: &mut DecideContext<'_>,
+) -> Decision<Uuid> {
     if !image.cluster_id().is_nil() {
         return Decision::unchanged(image.cluster_id());
     }
-    let cluster_id = context.new_id();
+    let cluster_id = configured_id.unwrap_or_else(|| context.new_id());
     let features = FEATURES.iter().map(|feature| MetadataRecord::FeatureLevel {
         feature: feature.name.to_owned(),
         level: feature.max_level,

@@ -33,16 +33,36 @@ const ROOTS: [&str; 7] =
 /// SASL_PLAINTEXT and SASL_SSL, as endpoints number them.
 const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
-/// Whether a path belongs to what is shown.
-pub fn is_shown(path: &str) -> bool {
+/// The roots that applications share with Kafka, each with the children that are Kafka's.
+const SHARED: [(&str, &[&str]); 5] = [
+    ("admin", &["delete_topics", "preferred_replica_election", "reassign_partitions"]),
+    ("brokers", &["ids", "seqid", "topics"]),
+    ("cluster", &["id"]),
+    ("config", &["brokers", "changes", "clients", "ips", "topics", "users"]),
+    ("feature", &[]),
+];
+
+/// Whether a path is at or below one of Kafka's roots. Release 0.2.0 reserves all of these.
+pub fn is_below_root(path: &str) -> bool {
     let first = path.strip_prefix('/').and_then(|names| names.split('/').next());
     first.is_some_and(|first| ROOTS.contains(&first))
+}
+
+/// Whether a path, without the chroot, is reserved for the cluster's metadata.
+pub fn is_shown(path: &str) -> bool {
+    let mut names = path.split('/').skip(1);
+    let (first, second) = (names.next(), names.next());
+    let shared = SHARED.iter().find(|(root, _)| first == Some(root));
+    is_below_root(path)
+        && shared.is_none_or(|(_, reserved)| second.is_some_and(|name| reserved.contains(&name)))
 }
 
 /// The broker's own topics, configs and brokers.
 #[derive(Debug)]
 pub struct View {
     is_on: bool,
+    /// Empty for the root.
+    chroot: String,
     /// This node requires a login or enforces ACLs.
     is_protected: bool,
     /// Some broker has a SASL listener.
@@ -59,9 +79,10 @@ pub struct View {
 
 impl View {
     /// A view of nothing yet.
-    pub fn new(is_on: bool) -> Self {
+    pub fn new(is_on: bool, chroot: &str) -> Self {
         View {
             is_on,
+            chroot: chroot.to_owned(),
             is_protected: false,
             has_logins: false,
             image: Rc::default(),
@@ -74,7 +95,24 @@ impl View {
 
     /// Whether a path is shown here, and not a node of the tree.
     pub fn is_shown(&self, path: &str) -> bool {
-        self.is_on && is_shown(path)
+        self.is_on && path.strip_prefix(&self.chroot).is_some_and(is_shown)
+    }
+
+    /// Whether a path is a parent of shown nodes that applications may use too. It always exists, and is stored once somebody writes to it or below it.
+    pub fn is_shared(&self, path: &str) -> bool {
+        let root = path.strip_prefix(&self.chroot).and_then(|rest| rest.strip_prefix('/'));
+        self.is_on
+            && path.len() > 1
+            && (path::is_within(&self.chroot, path) || SHARED.iter().any(|(name, _)| root == Some(name)))
+    }
+
+    /// The names in a path after the chroot.
+    fn names<'p>(&self, path: &'p str) -> Vec<&'p str> {
+        path.strip_prefix(&self.chroot)
+            .unwrap_or_default()
+            .split('/')
+            .filter(|name| !name.is_empty())
+            .collect()
     }
 
     /// Whether Kafka's clients have to log in at this node, or ACLs apply to them.
@@ -93,9 +131,10 @@ impl View {
         who.are_super() || !self.acl().is_empty()
     }
 
-    /// Names that a client sees in the root because of it.
-    pub fn roots(&self, who: &Identities) -> &'static [&'static str] {
-        if self.is_on && self.admits(who) { &ROOTS } else { &[] }
+    /// The children that a client sees at `/` or in a shared node because of it.
+    pub fn added_children(&self, path: &str, who: &Identities) -> Vec<String> {
+        let has_some = path == "/" && self.is_on || self.is_shared(path);
+        if has_some && self.admits(who) { self.children(path) } else { Vec::new() }
     }
 
     /// The transaction that has changed it last.
@@ -195,10 +234,4 @@ impl View {
         children.sort();
         children
     }
-}
-
-/// The names in a path.
-fn names(path: &str) -> Vec<&str> {
-    debug_assert!(path::is_valid(path), "checked before");
-    path.split('/').skip(1).collect()
 }

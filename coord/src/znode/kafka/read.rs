@@ -2,7 +2,7 @@
 
 use serde_json::json as value;
 
-use super::{View, json, names};
+use super::{ROOTS, View, json};
 use crate::config::ConfigResourceType;
 use crate::metadata::names::ZNODES_TOPIC;
 use crate::types::BrokerId;
@@ -30,7 +30,13 @@ pub(super) const DEFAULT: &str = "<default>";
 impl View {
     pub(super) fn node(&self, path: &str) -> Option<Shown> {
         let image = &self.image;
-        Some(match names(path).as_slice() {
+        if let Some(below) =
+            self.chroot.strip_prefix(path.trim_end_matches('/')).and_then(|rest| rest.strip_prefix('/'))
+        {
+            return Some(folder(below.split('/').next()));
+        }
+        Some(match self.names(path).as_slice() {
+            [] => folder(ROOTS),
             ["brokers" | "config", "topics", ZNODES_TOPIC, ..] => return None,
             ["brokers"] => folder(["ids", "seqid", "topics"]),
             ["brokers", "seqid"] => Shown::default(),

@@ -45,7 +45,7 @@ fn view() -> View {
         },
     ];
     image.replay_all(&records).expect("they fit");
-    let mut view = View::new(true);
+    let mut view = View::new(true, "");
     view.update(&Rc::new(image), 4, &[]);
     view
 }

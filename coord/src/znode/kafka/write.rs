@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpCode, Reply};
 
 use super::read::DEFAULT;
-use super::{View, json, names, quotas};
+use super::{View, json, quotas};
 use crate::config::ConfigResourceType;
 use crate::metadata::names::{self as topic_names, ZNODES_TOPIC};
 use crate::security::quotas::QuotaEntity;
@@ -124,7 +124,7 @@ impl View {
                 (*kind, data.unwrap_or_default())
             }
             Op::SetData { data, .. } => {
-                let is_staged = matches!(names(path).as_slice(), ["config", "topics", topic] if staged.contains_key(*topic));
+                let is_staged = matches!(self.names(path).as_slice(), ["config", "topics", topic] if staged.contains_key(*topic));
                 if self.find(path).is_none() && !is_staged {
                     return Err(ErrorCode::NO_NODE);
                 }
@@ -162,7 +162,7 @@ impl View {
     /// The tools announce changes of configs by a sequential node. Nobody waits for it here.
     fn announce(&mut self, kind: i32, path: &str, flags: i32) -> Option<Reply<'static>> {
         let is_sequential = CreateMode::from_flags(flags).is_some_and(CreateMode::is_sequential);
-        if !is_sequential || !path.starts_with("/config/changes/") {
+        if !is_sequential || !path.strip_prefix(&self.chroot)?.starts_with("/config/changes/") {
             return None;
         }
         let path = format!("{path}{:010}", self.announced);
@@ -175,7 +175,7 @@ impl View {
 
     fn ask(&self, path: &str, data: &[u8], staged: &mut Staged) -> Result<Option<Asked>, ErrorCode> {
         let bad = ErrorCode::BAD_ARGUMENTS;
-        Ok(Some(match names(path).as_slice() {
+        Ok(Some(match self.names(path).as_slice() {
             ["config", "topics", topic] => {
                 let configs = json::read_configs(data).ok_or(bad)?;
                 if self.image.topic(topic).is_none() {

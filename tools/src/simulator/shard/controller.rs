@@ -73,6 +73,7 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
     let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
     let listener = CLUSTER_LISTENER.to_owned();
     ControllerConfig {
+        cluster_id: None,
         data_dir: PathBuf::from("/"),
         shards: 1,
         is_broker: true,

@@ -5,22 +5,31 @@
 //!
 //! - [`names`]: what is not used, and why;
 //! - `variables`: those of container images, which begin with `KAFKA_`;
+//! - `images`: what their start scripts do; `placeholders`: config providers and templates;
+//! - `logins`: users and keytabs from JAAS configuration;
+//! - `zookeeper`: what `zookeeper.connect` says about the cluster;
 //! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
+mod images;
+mod logins;
 pub mod names;
+mod placeholders;
 mod quorum;
 pub(super) mod security;
 pub(crate) mod variables;
+mod zookeeper;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
 
 use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
+pub use self::zookeeper::{chroot_of, port_of};
 
 use super::ConfigError;
 use super::merged::{Merged, nearest, topic_default};
-use crate::settings::listeners::split_listener_key;
+use crate::settings::listeners::{host_name, split_listener_key};
 use crate::settings::names::{canonical, find, normalised};
 
 /// A setting as it was given.
@@ -84,7 +93,14 @@ pub struct Unused {
 /// What is left to do when all settings are known.
 #[derive(Debug, Default)]
 pub struct FromKafka {
+    /// Whether there is a `server.properties`, or variables that are meant for a broker.
+    is_in_use: bool,
     settings: BTreeMap<String, Given>,
+    environment: BTreeMap<String, String>,
+    /// Why the values of these settings cannot be used.
+    unresolved: BTreeMap<String, String>,
+    /// Whether users or a keytab come from JAAS configuration or an image's variables.
+    has_own_users: bool,
     refused_if: Vec<(Given, &'static Refusal)>,
     /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
     client_auth_origin: Option<String>,
@@ -97,7 +113,7 @@ pub struct FromKafka {
 const PORT: &str = "9092";
 
 /// Stands for a file as the origin of a value.
-const KAFKAS_DEFAULT: &str = "Kafka's default";
+pub(super) const KAFKAS_DEFAULT: &str = "Kafka's default";
 
 /// Names of settings that are understood here, though they are no settings of this broker.
 const TRANSLATED: [&str; 8] = [
@@ -111,9 +127,38 @@ const TRANSLATED: [&str; 8] = [
     "port",
 ];
 
+/// Variables that the start scripts of images read.
+const OF_START_SCRIPTS: [&str; 18] = [
+    "certificate_password",
+    "client_password",
+    "client_passwords",
+    "client_user",
+    "client_users",
+    "cluster_id",
+    "create_topics",
+    "create_topics_separator",
+    "initial_controllers",
+    "inter_broker_password",
+    "inter_broker_user",
+    "kraft_cluster_id",
+    "ssl_key_credentials",
+    "ssl_keystore_credentials",
+    "ssl_keystore_filename",
+    "ssl_truststore_credentials",
+    "ssl_truststore_filename",
+    "tls_truststore_file",
+];
+
+fn is_translated(name: &str) -> bool {
+    TRANSLATED.contains(&name)
+        || OF_START_SCRIPTS.contains(&name)
+        || name.starts_with("config_providers")
+        || logins::is_jaas_config(name)
+}
+
 /// Whether Kafka's images take a variable of this name.
 fn is_setting_of_kafka(name: &str) -> bool {
-    TRANSLATED.contains(&name)
+    is_translated(name)
         || name.starts_with("listener_name_")
         || find(name).is_some_and(|setting| setting.kafka_name.is_some() || name.starts_with("log_dir"))
         || topic_default(name).is_some()
@@ -146,14 +191,13 @@ fn matches(names: &[&str], name: &str) -> bool {
 impl FromKafka {
     /// Takes settings in the order in which they count: of a name that is there more than once the last one. `is_whole_broker`: they describe a broker of Kafka,
     /// which by default listens on all addresses.
-    ///
-    /// # Errors
-    /// A setting that would be dangerous to ignore, or a value that is not allowed.
     pub(super) fn apply(
         given: impl IntoIterator<Item = Given>,
+        environment: &[(String, OsString)],
         is_whole_broker: bool,
         merged: &mut Merged,
-    ) -> Result<FromKafka, ConfigError> {
+        problems: &mut Vec<ConfigError>,
+    ) -> FromKafka {
         // An empty value must not replace secured listeners with the default.
         let is_set = |given: &Given| {
             !security::is_empty_list(&given.value)
@@ -161,49 +205,62 @@ impl FromKafka {
         };
         let given = given.into_iter().filter(is_set);
         let settings = given.map(|given| (given.name.clone(), given)).collect();
-        let mut from_kafka = FromKafka { settings, ..FromKafka::default() };
+        let environment = environment
+            .iter()
+            .map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned()))
+            .collect();
+        let mut from_kafka = FromKafka { is_in_use: true, settings, environment, ..FromKafka::default() };
+        from_kafka.resolve_values();
         if is_whole_broker && merged.config.listeners.0.is_empty() {
             let host = if from_kafka.is_for_controllers_only() { "127.0.0.1" } else { "0.0.0.0" };
-            merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}"))?;
+            problems.extend(merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}")).err());
         }
-        merged.apply(KAFKAS_DEFAULT, "node_id", "-1")?;
-        from_kafka.translate(merged)?;
-        let controllers = from_kafka.controller_listeners();
-        for given in from_kafka.settings.values() {
-            // Brokers of one machine find each other by it.
-            let is_heeded = given.name == "zookeeper_connect" && port_of(&given.value).is_some();
-            let is_primary_dir =
-                given.name == "metadata_log_dir" && from_kafka.lists_directory(given.value.trim());
-            if TRANSLATED.contains(&given.name.as_str()) || is_heeded || is_primary_dir {
-                continue;
-            }
-            let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, &given.name));
-            if let Some(refusal) = refusal.filter(|refusal| !(refusal.is_harmless)(&given.value)) {
-                from_kafka.refused_if.push((given.clone(), refusal));
-                continue;
-            }
-            if let Some(group) = without_meaning(&given.name) {
-                from_kafka.unused.push(unused(given, group.reason));
-                continue;
-            }
-            if refusal.is_some() {
-                continue;
-            }
-            if given.is_of_listener(&controllers) {
-                from_kafka.unused.push(unused(given, "controllers use the internal listener"));
-                continue;
-            }
-            let value = from_kafka.value_here(given, &controllers)?;
-            let key = if normalised(&given.written) == given.name { &given.written } else { &given.name };
-            match merged.apply(&given.origin, key, &value) {
-                Err(ConfigError::UnknownKey { .. }) => from_kafka.unused.push(unknown(given.clone())),
-                outcome => outcome?,
-            }
+        problems.extend(merged.apply(KAFKAS_DEFAULT, "node_id", "-1").err());
+        problems.extend(from_kafka.translate(merged).err());
+        problems.extend(from_kafka.translate_initial_controllers(merged).err());
+        from_kafka.translate_image_variables(is_whole_broker, merged);
+        for given in from_kafka.settings.clone().values() {
+            problems.extend(from_kafka.apply_one(given, merged).err());
         }
         if from_kafka.settings.contains_key("ssl_client_auth") {
             from_kafka.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
         }
-        Ok(from_kafka)
+        from_kafka
+    }
+
+    fn apply_one(&mut self, given: &Given, merged: &mut Merged) -> Result<(), ConfigError> {
+        let name = given.name.as_str();
+        // Brokers of one machine find each other by it.
+        let is_heeded = name == "zookeeper_connect" && port_of(&given.value).is_some();
+        let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(given.value.trim());
+        let is_overridden = name.starts_with("advertised_") && self.value("advertised_listeners").is_some();
+        if TRANSLATED.contains(&name) && !is_overridden {
+            self.resolved(given)?;
+        }
+        if is_translated(name) || is_heeded || is_primary_dir {
+            return Ok(());
+        }
+        let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, name));
+        let controllers = self.controller_listeners();
+        if let Some(refusal) = refusal.filter(|refusal| !(refusal.is_harmless)(&given.value)) {
+            self.refused_if.push((given.clone(), refusal));
+        } else if let Some(group) = without_meaning(name) {
+            self.unused.push(unused(given, group.reason));
+        } else if given.is_of_listener(&controllers) {
+            self.unused.push(unused(given, "controllers use the internal listener"));
+        } else if refusal.is_none() {
+            let key = if normalised(&given.written) == name { &given.written } else { name };
+            match self
+                .value_here(given, &controllers)
+                .and_then(|value| merged.apply(&given.origin, key, &value))
+            {
+                Err(ConfigError::UnknownKey { .. }) => self.unused.push(unknown(given.clone())),
+                // Only a store that needs the password is a problem, and it says so.
+                Err(error) if name.ends_with("_password") => self.warnings.push(error.to_string()),
+                outcome => outcome?,
+            }
+        }
+        Ok(())
     }
 
     /// Names variables that look like settings and are none.
@@ -319,57 +376,78 @@ impl FromKafka {
     }
 
     /// The value as this broker takes it.
-    fn value_here(&self, given: &Given, controllers: &[String]) -> Result<String, ConfigError> {
-        if let Some((_, rest)) = given.value.split_once("${")
-            && rest.contains('}')
-        {
-            return Err(refused(given, "${…} placeholders are not supported; specify the value directly"));
-        }
+    fn value_here(&mut self, given: &Given, controllers: &[String]) -> Result<String, ConfigError> {
+        self.resolved(given)?;
         match given.name.as_str() {
             "log_dir" | "log_dirs" | "data_dir" => Ok(self.directories(given)?[0].to_owned()),
-            "listeners" | "advertised_listeners" => Ok(quorum::without(&given.value, controllers)),
+            "listeners" => Ok(quorum::without(&given.value, controllers)),
+            "advertised_listeners" => {
+                Ok(quorum::without(&given.value, controllers)
+                    .replace("://:", &format!("://{}:", host_name())))
+            }
             name if name.ends_with("ssl_enabled_protocols") => {
                 // Older ones are in many files, and nobody gains by them.
                 let known =
                     |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
                 Ok(given.value.split(',').map(str::trim).filter(known).collect::<Vec<_>>().join(","))
             }
-            name if name.ends_with("store_location") && is_java_keystore(&given.value) => Err(refused(
-                given,
-                "Java keystores are not supported; convert it to PEM files as described in docs/from-kafka.md",
-            )),
+            "group_coordinator_rebalance_protocols" => {
+                let (missing, served): (Vec<_>, Vec<_>) = given
+                    .value
+                    .split(',')
+                    .map(str::trim)
+                    .partition(|name| matches!(*name, "streams" | "share"));
+                self.warnings.extend(missing.iter().map(|name| {
+                    format!("{}: the {name} protocol is not supported, and is not served", given.written)
+                }));
+                Ok(served.join(","))
+            }
             _ => Ok(given.value.clone()),
         }
     }
 
-    /// Checks what only the whole configuration shows.
-    ///
-    /// # Errors
-    /// A setting that would be dangerous to ignore.
-    pub(super) fn settle(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        self.settle_quorum(merged)?;
-        self.settle_client_auth(merged)?;
-        self.settle_cluster_tls(merged)?;
-        let listeners = merged.config.client_listeners().map_err(ConfigError::Contradiction)?;
+    /// Applies and checks what depends on the whole configuration.
+    pub(super) fn settle(&mut self, merged: &mut Merged, problems: &mut Vec<ConfigError>) {
+        // An error here is reported with the other contradictions.
+        let Ok(listeners) = merged.config.client_listeners() else { return };
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
+        if self.is_in_use && has_tls {
+            problems.extend(self.settle_stores(merged).err());
+        }
+        if self.is_in_use && has_sasl {
+            problems.extend(self.settle_logins(&listeners, merged).err());
+        } else {
+            let logins = self
+                .settings
+                .values()
+                .filter(|given| logins::is_jaas_config(&given.name) || given.name == "client_users");
+            self.unused.extend(logins.map(|given| unused(given, "no listener uses SASL")));
+        }
+        for step in
+            [Self::settle_client_auth, Self::settle_cluster_tls, Self::settle_authorizer, Self::settle_quorum]
+        {
+            problems.extend(step(self, merged).err());
+        }
+        problems.extend(self.check_zookeeper_member(&merged.config).err());
         let why_harmless = |matters| match matters {
             Matters::WithTls if !has_tls => Some("no listener uses TLS"),
             Matters::WithSasl if !has_sasl => Some("no listener uses SASL"),
             _ => None,
         };
         for (given, refusal) in std::mem::take(&mut self.refused_if) {
-            let instead = why_harmless(refusal.matters).ok_or_else(|| refused(&given, refusal.reason))?;
-            self.unused.push(unused(&given, instead));
+            match why_harmless(refusal.matters) {
+                Some(instead) => self.unused.push(unused(&given, instead)),
+                None => problems.push(refused(&given, refusal.reason)),
+            }
         }
         for Unused { given, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
             if security::danger_of_unknown(given).is_some_and(|matters| why_harmless(matters).is_none()) {
                 let reason = format!("it looks like a security setting and cannot be ignored: {reason}");
-                return Err(refused(given, &reason));
+                problems.push(refused(given, &reason));
             }
         }
         self.unused.sort_by(|a, b| a.given.name.cmp(&b.given.name));
-        Ok(())
     }
 
     /// What is said of the unused settings when the broker starts: one line for all that have no meaning, and one for each that nobody knows.
@@ -409,29 +487,5 @@ fn refused(given: &Given, reason: &str) -> ConfigError {
     }
 }
 
-fn is_java_keystore(path: &str) -> bool {
-    let extension = Path::new(path).extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    ["jks", "p12", "pfx", "pkcs12", "keystore", "truststore"]
-        .iter()
-        .any(|known| extension.eq_ignore_ascii_case(known))
-}
-
 #[cfg(test)]
 mod tests;
-
-/// The port, if all the addresses of `zookeeper.connect` are this machine's.
-pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
-    let addresses = zookeeper_connect.split('/').next()?.split(',').map(str::trim);
-    let mut port = None;
-    for address in addresses {
-        let (host, given) = address.rsplit_once(':').unwrap_or((address, "2181"));
-        let host = host.trim_matches(['[', ']']);
-        let is_here = host.eq_ignore_ascii_case("localhost")
-            || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        port = port.or(Some(given.parse().ok()?));
-        if !is_here {
-            return None;
-        }
-    }
-    port
-}

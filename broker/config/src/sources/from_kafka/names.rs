@@ -149,15 +149,11 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "controller.quota.*",
             "alter.log.dirs.replication.quota.*",
             "max.connection.creation.rate",
-            "max.connections.per.ip",
         ],
     },
     Group {
-        reason: "only secure TLS versions and cipher suites are supported, and PEM files have no password",
+        reason: "only secure TLS versions and cipher suites are supported",
         names: &[
-            "ssl.keystore.password",
-            "ssl.key.password",
-            "ssl.truststore.password",
             "ssl.protocol",
             "ssl.provider",
             "ssl.secure.random.implementation",
@@ -170,9 +166,11 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "Kerberos is not supported, and the broker never acts as a SASL client",
+        reason: "the broker never acts as a SASL client",
         names: &[
-            "sasl.kerberos.*",
+            "sasl.kerberos.kinit.cmd",
+            "sasl.kerberos.min.time.before.relogin",
+            "sasl.kerberos.ticket.*",
             "sasl.oauthbearer.assertion.*",
             "sasl.oauthbearer.client.credentials.*",
             "sasl.oauthbearer.header.urlencode",
@@ -194,7 +192,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
 /// Variables of container images that are about the image, not about the broker.
 pub static OF_IMAGES: &[Group] = &[
     Group {
-        reason: "the broker does not use a JVM",
+        reason: "the broker does not use a JVM; it reads only the paths of the JAAS file and of krb5.conf from its options",
         names: &[
             "heap.opts",
             "opts",
@@ -208,20 +206,12 @@ pub static OF_IMAGES: &[Group] = &[
         ],
     },
     Group {
-        reason: "PEM files have no password",
-        names: &["ssl.keystore.credentials", "ssl.key.credentials", "ssl.truststore.credentials"],
-    },
-    Group {
-        reason: "the cluster id is generated automatically",
-        names: &["cluster.id", "kraft.cluster.id", "enable.kraft", "skip.kraft.storage.init"],
-    },
-    Group {
-        reason: "create topics with a client, such as brokerctl topic create",
-        names: &["create.topics", "create.topics.separator"],
+        reason: "the data directory needs no formatting",
+        names: &["enable.kraft", "skip.kraft.storage.init"],
     },
     Group {
         reason: "nodes authenticate each other with `cluster_secret_file`",
-        names: &["inter.broker.user", "inter.broker.password", "controller.user", "controller.password"],
+        names: &["controller.user", "controller.password"],
     },
 ];
 
@@ -277,34 +267,10 @@ pub static REFUSED: &[Refusal] = &[
         reason: "tiered storage is not supported; set it to false to keep all data on the broker's disk",
     },
     Refusal {
-        names: &["max.connections.per.ip.overrides"],
-        matters: Matters::Always,
-        is_harmless: str::is_empty,
-        reason: "per-IP connection limits are not supported, and ignoring this one could admit blocked addresses; use a firewall or ACLs",
-    },
-    Refusal {
-        names: &["max.connections.per.ip"],
-        matters: Matters::Always,
-        is_harmless: |value| value != "0",
-        reason: "per-IP connection limits are not supported, and ignoring a limit of 0 would admit blocked addresses; use a firewall or ACLs",
-    },
-    Refusal {
         names: &["ssl.keystore.type", "ssl.truststore.type", "tls.type"],
         matters: Matters::WithTls,
-        is_harmless: |kind| kind.is_empty() || kind.eq_ignore_ascii_case("PEM"),
-        reason: "certificates and keys must be PEM files; docs/from-kafka.md describes how to convert a keystore",
-    },
-    Refusal {
-        names: &["ssl.keystore.filename", "ssl.truststore.filename"],
-        matters: Matters::WithTls,
-        is_harmless: str::is_empty,
-        reason: "certificates and keys must be PEM files; set their paths in ssl.keystore.location or ssl.truststore.location",
-    },
-    Refusal {
-        names: &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates"],
-        matters: Matters::WithTls,
-        is_harmless: str::is_empty,
-        reason: "inline certificates and keys are not supported; write them to PEM files, and set their paths in ssl.keystore.location or ssl.truststore.location",
+        is_harmless: |kind| ["", "PEM", "JKS", "PKCS12"].iter().any(|known| kind.eq_ignore_ascii_case(known)),
+        reason: "only PEM, JKS and PKCS12 are supported; convert the store with keytool -importkeystore -deststoretype PKCS12",
     },
     Refusal {
         names: &["ssl.engine.factory.class"],
@@ -317,20 +283,5 @@ pub static REFUSED: &[Refusal] = &[
         matters: Matters::WithSasl,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
         reason: "Java plugins are not supported, and ignoring this one would change who can authenticate",
-    },
-    Refusal {
-        names: &["sasl.jaas.config"],
-        matters: Matters::WithSasl,
-        is_harmless: |config| !config.split_whitespace().any(|word| word.starts_with("user_")),
-        reason: "users and passwords are stored in the cluster metadata, not in this file; create a new cluster's initial users with bootstrap.users.file",
-    },
-    Refusal {
-        names: &["client.users", "client.passwords", "opts"],
-        matters: Matters::WithSasl,
-        // Of the options of Java only the file with users matters.
-        is_harmless: |value| {
-            value.is_empty() || (value.starts_with('-') && !value.contains("java.security.auth.login.config"))
-        },
-        reason: "users and passwords are stored in the cluster metadata, not in variables; create a new cluster's initial users with BROKER_BOOTSTRAP_USERS_FILE",
     },
 ];

@@ -3,15 +3,17 @@
 //! Most files speak of one node that is its own controller: that is what a broker without any such setting is. The listeners for controllers are not opened then.
 //! Of a real cluster, the controllers' listener is the internal one.
 
-use super::{FromKafka, refused, unused};
-use crate::settings::listeners::NamedAddresses;
+use super::{FromKafka, unused};
+use crate::identity;
+use crate::settings::Config;
+use crate::settings::listeners::{Listener, MAIN_LISTENER, NamedAddresses, SecurityProtocol, host_name};
+use crate::settings::security::ClusterAuthentication;
 use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 use crate::values::{HostPort, ProcessRoles, Value};
 use crate::voters::QuorumVoters;
 
-const ONLY_ONE: &str =
-    "this node is the only controller; to let other nodes join, set cluster.secret.file on all of them";
+const ONLY_ONE: &str = "this node is the only controller; to let other nodes join, set cluster.secret.file on all of them, or cluster.authentication=none on this one";
 
 /// Named addresses without those of some listeners.
 pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
@@ -47,44 +49,102 @@ impl FromKafka {
         given.is_some_and(|given| without(&given.value, &self.controller_listeners()).is_empty())
     }
 
+    /// The name of the listener that Kafka's brokers would use among themselves.
+    pub(super) fn inter_broker_listener(&self) -> &str {
+        let given = self.value("inter_broker_listener_name").or(self.value("security_inter_broker_protocol"));
+        given.map_or(MAIN_LISTENER, |given| &given.value)
+    }
+
+    fn inter_broker(&self, config: &Config) -> Option<Listener> {
+        let listeners = config.client_listeners().ok()?.into_iter();
+        listeners.min_by_key(|listener| !listener.name.eq_ignore_ascii_case(self.inter_broker_listener()))
+    }
+
+    /// The host at which other brokers reach this one.
+    pub(super) fn inter_broker_host(&self, config: &Config) -> String {
+        let host =
+            self.inter_broker(config).map(|listener| listener.advertise.unwrap_or(listener.listen).host);
+        host.filter(|host| !matches!(host.as_str(), "0.0.0.0" | "::")).unwrap_or_else(host_name)
+    }
+
+    /// Whether the configuration itself says that controllers need no authentication, and secures nothing else.
+    fn is_explicitly_open(&self, config: &Config) -> bool {
+        let is_plaintext = |name: &str| {
+            config.listener_security_protocol_map.of(&name.to_ascii_uppercase())
+                == Some(SecurityProtocol::Plaintext)
+        };
+        let names = self.controller_listeners();
+        !names.is_empty() && names.iter().all(|name| is_plaintext(name)) && !config.is_secured()
+    }
+
+    /// Whether a node that is the only controller opens its internal listener. A directory that was standalone stays so, unless it gets a secret.
+    fn expects_other_nodes(&self, config: &Config) -> bool {
+        let known =
+            identity::read(&config.data_dir).ok().flatten().filter(|known| known.cluster_id.is_some());
+        let was_standalone = known.is_some_and(|known| known.registration == 0);
+        config.cluster_secret_file.is_some()
+            || config.cluster_authentication == ClusterAuthentication::None
+            || self.is_explicitly_open(config) && self.replication_evidence().is_some() && !was_standalone
+    }
+
     pub(super) fn settle_quorum(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let Merged { config, origins } = merged;
-        let has_both_roles = config.process_roles.broker() && config.process_roles.controller();
-        if let Some(given) = self.value("controller_quorum_voters").cloned() {
-            let is_this_node =
-                |voters: &QuorumVoters| matches!(voters.0.as_slice(), [voter] if voter.id == config.node_id);
-            let is_alone = has_both_roles && is_this_node(&config.controller_quorum_voters);
-            if is_alone && config.cluster_secret_file.is_none() {
-                config.controller_quorum_voters = QuorumVoters::default();
-                origins.remove("controller_quorum_voters");
-                self.unused.push(unused(&given, ONLY_ONE));
-            }
-        }
-        if config.voter_address().is_some()
-            && config.cluster_listen.is_none()
-            && let Some(address) = self.controller_address()
-        {
-            config.cluster_listen = Some(address);
-            origins.insert("cluster_listen".into(), "Kafka's controller.listener.names".into());
-        }
+        let has_both_roles = merged.config.process_roles.broker() && merged.config.process_roles.controller();
+        let may_be_alone = has_both_roles && !self.expects_other_nodes(&merged.config);
         if let Some(given) = self.value("controller_quorum_bootstrap_servers").cloned() {
-            if !config.controller_quorum_voters.is_empty() {
+            if !merged.config.controller_quorum_voters.is_empty() {
                 self.unused.push(unused(&given, "controller.quorum.voters takes precedence"));
-            } else if has_both_roles && self.is_own_address(&given.value) {
+            } else if may_be_alone && self.is_own_address(&given.value) {
                 self.unused.push(unused(&given, ONLY_ONE));
             } else {
-                return Err(refused(
-                    &given,
-                    "it refers to other controllers; list all of them in controller.quorum.voters (ID@HOST:PORT,…), and give all nodes the same \
-                     cluster.secret.file",
-                ));
+                merged.apply_default(&given.origin, &given.name, &given.value)?;
             }
         }
-        if has_both_roles && config.controller_quorum_voters.is_empty() {
+        let Merged { config, origins } = merged;
+        if let Some(given) =
+            self.value("controller_quorum_voters").or(self.value("initial_controllers")).cloned()
+            && matches!(config.controller_quorum_voters.0.as_slice(), [voter] if voter.id == config.node_id)
+            && may_be_alone
+        {
+            config.controller_quorum_voters = QuorumVoters::default();
+            origins.remove("controller_quorum_voters");
+            self.unused.push(unused(&given, ONLY_ONE));
+        }
+        if config.is_clustered() {
+            return self.settle_internal_listener(merged);
+        }
+        if has_both_roles {
             // In whatever order they were given.
             config.process_roles = ProcessRoles::default();
         }
         Ok(())
+    }
+
+    fn settle_internal_listener(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+        const ORIGIN: &str = "Kafka's controller.listener.names";
+        if merged.config.cluster_secret_file.is_none() && self.is_explicitly_open(&merged.config) {
+            merged.apply_default(ORIGIN, "cluster_authentication", "none")?;
+        }
+        if !self.is_in_use || merged.config.cluster_listen.is_some() {
+            return Ok(());
+        }
+        if merged.config.process_roles.controller() {
+            return self
+                .controller_address()
+                .map_or(Ok(()), |address| merged.apply(ORIGIN, "cluster_listen", &address.to_string()));
+        }
+        // Kafka's brokers replicate through a client listener, so their configuration has no port to spare.
+        let Some(listener) = self.inter_broker(&merged.config) else { return Ok(()) };
+        let hosts = [
+            ("cluster_listen", listener.listen.host),
+            ("cluster_advertise", self.inter_broker_host(&merged.config)),
+        ];
+        hosts.into_iter().try_for_each(|(setting, host)| {
+            merged.apply_default(
+                "Kafka's inter-broker listener",
+                setting,
+                &HostPort { host, port: 0 }.to_string(),
+            )
+        })
     }
 
     /// Whether the address is that of this node's own listener for controllers.

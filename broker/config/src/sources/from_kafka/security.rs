@@ -10,11 +10,12 @@ use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 
 /// Security settings that no client has, so that a variable of this name is meant for a broker.
-const BROKER_ONLY: [&str; 20] = [
+const BROKER_ONLY: [&str; 23] = [
     "admin_token_file",
     "allow_everyone_if_no_acl_found",
     "authorizer_class_name",
     "bootstrap_users_file",
+    "cluster_authentication",
     "cluster_secret_file",
     "cluster_tls",
     "connections_max_reauth_ms",
@@ -29,7 +30,9 @@ const BROKER_ONLY: [&str; 20] = [
     "super_users",
     "zookeeper_kafka",
     "zookeeper_listen",
+    "zookeeper_security_protocol",
     "zookeeper_super_digest",
+    "zookeeper_super_users",
     "zookeeper_words",
 ];
 

@@ -31,6 +31,8 @@ fn listeners(config: &Config) -> Vec<String> {
         .collect()
 }
 
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+
 const STOCK: &str = "num.network.threads=3\nnum.io.threads=8\nsocket.send.buffer.bytes=102400\nsocket.receive.buffer.bytes=102400\n\
     socket.request.max.bytes=104857600\nnum.partitions=1\nnum.recovery.threads.per.data.dir=1\noffsets.topic.replication.factor=1\n\
     transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\nlog.retention.hours=168\nlog.segment.bytes=1073741824\n\
@@ -114,11 +116,8 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers={servers}\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://:9092,CONTROLLER://:9093"
         );
-        let error = refusal(from_file(&text));
-        assert!(
-            error.contains("controller.quorum.bootstrap.servers is rejected: it refers to other"),
-            "{error}"
-        );
+        assert!(refusal(from_file(&text)).contains("requires cluster_secret_file"));
+        assert!(from_file(&format!("{text}\ncluster.secret.file=/s")).unwrap().merged.config.is_clustered());
     }
 }
 
@@ -157,7 +156,7 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
         ("log.dirs=/a,C:/b".to_owned(), "is a Windows path"),
         ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a Windows path"),
         ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a Windows path"),
-        ("log.dirs=${env:DATA}".to_owned(), "${…} placeholders are not supported"),
+        ("log.dirs=${env:DATA}".to_owned(), "add config.providers=env"),
         (
             "authorizer.class.name=org.example.Mine".to_owned(),
             "authorizer.class.name = \"org.example.Mine\" is invalid",
@@ -165,20 +164,16 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
         ("create.topic.policy.class.name=org.example.Mine".to_owned(), "would lift the restrictions"),
         ("principal.builder.class=org.example.Mine".to_owned(), "would change principal names"),
         ("remote.log.storage.system.enable=True".to_owned(), "tiered storage is not supported"),
-        ("max.connections.per.ip=0".to_owned(), "a limit of 0 would admit blocked addresses"),
-        ("max.connections.per.ip.overrides=1.2.3.4:0".to_owned(), "could admit blocked addresses"),
-        (format!("{sasl}ssl.keystore.type=JKS"), "must be PEM files"),
-        (format!("{sasl}ssl.keystore.location=/a/server.keystore.jks"), "Java keystores are not supported"),
+        ("max.connections.per.ip=0".to_owned(), "requires max.connections.per.ip.overrides"),
+        ("advertised.host.name={{ host }}".to_owned(), "unexpanded placeholder {{ host }}"),
+        (format!("{sasl}ssl.keystore.type=PKCS11"), "only PEM, JKS and PKCS12"),
         (
-            format!("{sasl}listener.name.sasl_ssl.ssl.keystore.location=/a.p12"),
-            "Java keystores are not supported",
+            format!("{sasl}listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN} user_ann=\"s3cret;"),
+            "expected a closing quote",
         ),
-        (format!("{sasl}sasl.enabled.mechanisms=GSSAPI"), "a list of one or more of: SCRAM-SHA-256"),
         (
-            format!(
-                "{sasl}listener.name.sasl_ssl.plain.sasl.jaas.config=a.PlainLoginModule required \\\n username=\"b\" user_alice=\"s3cret\";"
-            ),
-            "users and passwords are stored in the cluster metadata",
+            format!("{sasl}listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN} user_ann=\"${{s3cret}}\";"),
+            "unexpanded placeholder",
         ),
         (
             format!(
@@ -195,7 +190,7 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
         "ssl.keystore.type=JKS\nsasl.jaas.config=a required user_b=\"c\";\nssl.keystore.password=x",
     )
     .unwrap();
-    assert_eq!(unused_names(&loaded), ["sasl.jaas.config", "ssl.keystore.password", "ssl.keystore.type"]);
+    assert_eq!(unused_names(&loaded), ["sasl.jaas.config"]);
 }
 
 #[test]
@@ -224,7 +219,7 @@ fn hosts_and_ports_of_old_files_are_a_listener() {
 
 #[test]
 fn variables_of_kafkas_images_mean_what_they_mean_there() {
-    let confluent = "KAFKA_BROKER_ID=2\nKAFKA_ZOOKEEPER_CONNECT=zookeeper:2181\nKAFKA_HEAP_OPTS=-Xmx1g\nKAFKA_HOME=/opt/kafka\n\
+    let confluent = "KAFKA_BROKER_ID=1\nKAFKA_ZOOKEEPER_CONNECT=zookeeper:2181\nKAFKA_HEAP_OPTS=-Xmx1g\nKAFKA_HOME=/opt/kafka\n\
         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:29092,PLAINTEXT_HOST://localhost:9092\nKAFKA_AUTO_CREATE_TOPICS.ENABLE=False\n\
         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\nKAFKA_LOG_DIRS=/data\nKAFKA_NUM_PARTITONS=3\n\
         KAFKA_PORT_9092_TCP=tcp://10.0.0.1:9092";
@@ -232,7 +227,7 @@ fn variables_of_kafkas_images_mean_what_they_mean_there() {
     let config = &loaded.merged.config;
     assert_eq!(
         (config.node_id, config.auto_create_topics_enable, config.data_dir.to_str()),
-        (2, false, Some("/data"))
+        (1, false, Some("/data"))
     );
     assert_eq!(
         listeners(config),
@@ -256,7 +251,7 @@ fn variables_of_kafkas_images_mean_what_they_mean_there() {
     let with_users = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092\nKAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf";
     assert!(
         refusal(from_variables(with_users))
-            .contains("users and passwords are stored in the cluster metadata")
+            .contains("the JAAS file /etc/kafka/jaas.conf is rejected: No such file")
     );
 }
 
@@ -314,10 +309,16 @@ fn refusal_of(outcome: Result<i32, ConfigError>) -> String {
 
 #[test]
 fn the_volume_of_the_image_whose_place_is_taken_is_used() {
-    let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted));
+    let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted), false);
     assert_eq!(volume("/bitnami/kafka"), Some("/bitnami/kafka/data".into()));
     assert_eq!(volume("/var/lib/kafka/data"), Some("/var/lib/kafka/data".into()));
     assert_eq!(volume("/var/lib/broker"), None);
+    assert_eq!(volume("/bitnami"), Some("/bitnami/kafka/data".into()));
+    assert_eq!(
+        variables::volume(|path| path == Path::new("/bitnami"), true),
+        None,
+        "existing data stays in use"
+    );
 }
 
 #[test]
@@ -353,4 +354,71 @@ fn only_addresses_of_this_machine_make_neighbours() {
     ] {
         assert_eq!(super::port_of(text), port, "{text}");
     }
+}
+
+#[test]
+fn each_listener_gets_the_users_that_kafka_would_give_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("KafkaServer {{ {PLAIN} user_all=a; }}; b.KafkaServer {{ {PLAIN} user_section=b; }}; KafkaClient {{ {PLAIN} user_no=c; }};")).unwrap();
+    let loaded = from_variables(&format!(
+        "KAFKA_LISTENERS=A://:1,B://:2,C://:3\nKAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT,C:SASL_PLAINTEXT\n\
+         KAFKA_SASL_ENABLED_MECHANISMS=PLAIN\nKAFKA_OPTS=-Djava.security.auth.login.config={}\nKAFKA_SASL_JAAS_CONFIG={PLAIN} user_unprefixed=d;\n\
+         KAFKA_LISTENER_NAME_C_PLAIN_SASL_JAAS_CONFIG={PLAIN} username=self password=e user_inline=s3cret;",
+        file.path().display()
+    )).unwrap();
+    let config = &loaded.merged.config;
+    for (listener, user) in [("A", "all"), ("B", "section"), ("C", "inline")] {
+        let own = config.for_listener(listener).unwrap();
+        assert!(own.sasl_jaas_config.0.keys().eq([user]) && own.sasl_plain_without_tls, "{listener}");
+    }
+    assert!(
+        config.authorizer_rules().is_none() && loaded.from_kafka.notes().concat().contains("has full access")
+    );
+    assert!(!crate::example::file(&loaded).contains("s3cret"));
+}
+
+#[test]
+fn only_an_explicitly_open_cluster_needs_no_secret() {
+    let node = |more: &str| {
+        from_file(&format!(
+            "process.roles=broker\nnode.id=4\ncontroller.quorum.voters=1@a:9093\ncontroller.listener.names=C\nlisteners=PLAINTEXT://:9092\n\
+             advertised.listeners=PLAINTEXT://d:9092\nlistener.security.protocol.map=C:PLAINTEXT\n{more}"
+        ))
+    };
+    let open = node("").unwrap();
+    assert_eq!(open.merged.config.cluster_advertise, Some(HostPort { host: "d".into(), port: 0 }));
+    assert!(open.security_warnings().concat().contains("nodes do not authenticate each other"));
+    for secured in [
+        "listener.security.protocol.map=C:SSL",
+        "listener.security.protocol.map=C:SASL_PLAINTEXT",
+        "listeners=PLAINTEXT://:9092,SASL_PLAINTEXT://:9094\ncluster.authentication=none",
+        "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
+    ] {
+        assert!(refusal(node(secured)).contains("requires cluster_secret_file"), "{secured}");
+    }
+}
+
+#[test]
+fn a_member_of_a_zookeeper_cluster_starts_only_with_controllers_or_existing_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = |more: &str| {
+        from_file(&format!(
+            "log.dirs={}\nzookeeper.connect=zk:2181\nadvertised.host.name=k\n{more}",
+            dir.path().display()
+        ))
+    };
+    assert!(
+        refusal(member("broker.id=1\ndefault.replication.factor=3"))
+            .contains("controller.quorum.voters=1@k:9193,")
+    );
+    assert!(refusal(member("broker.id=2")).contains("one of several brokers (broker.id=2)"));
+    assert!(
+        member("broker.id=2\ncontroller.quorum.voters=1@j:9193,2@k:9193\ncluster.secret.file=/s").is_ok()
+    );
+    std::fs::write(
+        dir.path().join("meta.properties"),
+        "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=2\n",
+    )
+    .unwrap();
+    assert!(member("broker.id=2").is_ok());
 }

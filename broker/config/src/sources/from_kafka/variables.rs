@@ -7,13 +7,17 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::{Given, is_setting_of_kafka, security, without_meaning};
+use super::{Given, OF_START_SCRIPTS, is_setting_of_kafka, security, without_meaning};
 use crate::settings::names::{canonical, find};
 use crate::sources::environment::is_of_others;
 
 /// Folders in which the images keep their data: the first at which a volume is mounted is used if no variable names another.
 const VOLUMES: [(&str, &str); 3] =
     [("/bitnami/kafka", "data"), ("/var/lib/kafka/data", ""), ("/kafka", "kafka-logs")];
+
+/// Volumes one level above or below. Releases up to 0.2.0 ignored them, so they apply only if the default directory has no data.
+const OUTER_VOLUMES: [(&str, &str); 3] =
+    [("/bitnami/kafka/data", ""), ("/bitnami", "kafka/data"), ("/var/lib/kafka", "data")];
 
 /// How names begin that clients have, too, or that say nothing of a broker.
 const OF_CLIENTS_TOO: [&str; 18] = [
@@ -76,9 +80,14 @@ impl Scope {
         } else if !given.is_plain_variable() || security::is_broker_only(name) || name == "zookeeper_connect"
         {
             Scope::Settings
-        } else if OF_CLIENTS_TOO.iter().any(|start| name.starts_with(start)) {
+        } else if OF_CLIENTS_TOO.iter().any(|start| name.starts_with(start))
+            || name.ends_with(super::logins::JAAS_CONFIG)
+        {
             Scope::Clients
-        } else if without_meaning(name).is_some() {
+        } else if without_meaning(name).is_some()
+            || OF_START_SCRIPTS.contains(&name)
+            || name.starts_with("config_providers")
+        {
             Scope::Tools
         } else {
             Scope::Settings
@@ -174,7 +183,10 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
 }
 
 /// The volume of the image whose place this broker has taken.
-pub fn volume(is_mounted: impl Fn(&Path) -> bool) -> Option<PathBuf> {
-    let (volume, folder) = VOLUMES.iter().find(|(volume, _)| is_mounted(Path::new(volume)))?;
+pub fn volume(is_mounted: impl Fn(&Path) -> bool, has_data: bool) -> Option<PathBuf> {
+    let (volume, folder) = VOLUMES
+        .iter()
+        .chain(OUTER_VOLUMES.iter().filter(|_| !has_data))
+        .find(|(volume, _)| is_mounted(Path::new(volume)))?;
     Some(if folder.is_empty() { PathBuf::from(volume) } else { Path::new(volume).join(folder) })
 }

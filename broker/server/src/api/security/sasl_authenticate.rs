@@ -45,6 +45,10 @@ pub async fn handle(call: Call) -> Answer {
 /// The same for messages without headers, as after version 0 of SaslHandshake: there is no place for an error but the end of the connection.
 pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
+        // GSSAPI ends with the client's message.
+        Ok(_) if connection.login.borrow().mechanism == Some(broker_kerberos::NAME) => {
+            DispatchOutcome::NoResponse
+        }
         Ok(answer) => {
             let mut frame = BytesMut::with_capacity(4 + answer.message.len());
             frame.put_u32(answer.message.len() as u32);

@@ -1,0 +1,90 @@
+//! Types of settings that hold passwords. They are never shown.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use coord::config::ConfigType;
+use protocol::jaas;
+
+use crate::values::Value;
+
+/// What is shown in place of a secret.
+pub(crate) const HIDDEN: &str = "[hidden]";
+
+/// Whether the value of the setting with this normalised name, of any listener, is secret.
+pub(crate) fn is_secret(name: &str) -> bool {
+    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users"]
+        .iter()
+        .any(|end| name.ends_with(end))
+}
+
+/// A password or a private key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(String);
+
+impl Password {
+    /// The secret.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
+    }
+}
+
+impl Value for Password {
+    fn read(text: &str) -> Result<Self, String> {
+        match text {
+            HIDDEN => Err("the actual value, which --print-config does not show".to_owned()),
+            _ => Ok(Password(text.to_owned())),
+        }
+    }
+    fn to_toml(&self) -> String {
+        HIDDEN.to_owned().to_toml()
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(HIDDEN.to_owned())
+    }
+    const KIND: ConfigType = ConfigType::String;
+}
+
+/// Users with their passwords, from JAAS options of the form `user_NAME="PASSWORD"`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users(pub BTreeMap<String, Password>);
+
+impl Users {
+    /// The text that reads as these users.
+    pub(crate) fn text_of<'u>(users: impl IntoIterator<Item = (&'u str, &'u str)>) -> String {
+        let option =
+            |(name, password)| format!("{}={};", jaas::quote(&format!("user_{name}")), jaas::quote(password));
+        users.into_iter().map(option).collect()
+    }
+}
+
+impl Value for Users {
+    fn read(text: &str) -> Result<Self, String> {
+        const ALLOWED: &str = "JAAS options such as user_ann=\"password\"";
+        let modules = jaas::parse_modules(Password::read(text)?.reveal())
+            .map_err(|error| format!("{ALLOWED} ({error})"))?;
+        // As in Kafka, the first module that has a user decides.
+        let users = modules.iter().rev().flat_map(jaas::LoginModule::users);
+        let users: BTreeMap<_, _> =
+            users.map(|(name, password)| (name.to_owned(), Password(password.to_owned()))).collect();
+        if users.is_empty() != modules.is_empty()
+            || users.iter().any(|(name, password)| name.is_empty() || password.0.is_empty())
+        {
+            return Err(format!("{ALLOWED}, without empty names or passwords"));
+        }
+        Ok(Users(users))
+    }
+    fn to_toml(&self) -> String {
+        self.to_text().to_toml()
+    }
+    fn to_text(&self) -> Option<String> {
+        (!self.0.is_empty()).then(|| HIDDEN.to_owned())
+    }
+    const KIND: ConfigType = ConfigType::String;
+}

@@ -1,0 +1,117 @@
+//! What the start scripts of Kafka's container images do: locate keystores, create topics, and set the cluster id.
+
+use std::path::Path;
+
+use protocol::properties;
+
+use super::{FromKafka, refused};
+use crate::sources::ConfigError;
+use crate::sources::merged::Merged;
+
+/// Where confluentinc/cp-kafka and apache/kafka look for `*_FILENAME` and `*_CREDENTIALS`.
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
+/// Where files are mounted for bitnami/kafka.
+const BITNAMI_DIRS: [&str; 2] = ["/opt/bitnami/kafka/config", "/bitnami/kafka/config"];
+
+/// A file that is mounted for bitnami/kafka.
+pub(super) fn bitnami_file(name: &str) -> Option<String> {
+    BITNAMI_DIRS.iter().map(|dir| format!("{dir}/{name}")).find(|path| Path::new(path).exists())
+}
+
+impl FromKafka {
+    /// For a broker with a TLS listener. Explicit settings take precedence.
+    pub(super) fn settle_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+        for store in ["keystore", "truststore", "key"] {
+            if let Some(given) = self.value(&format!("ssl_{store}_filename")) {
+                let path = format!("{SECRETS_DIR}/{}", self.resolved(given)?);
+                merged.apply_default(&given.origin, &format!("ssl_{store}_location"), &path)?;
+            }
+            let setting = format!("ssl_{store}_password");
+            let Some(given) =
+                self.value(&format!("ssl_{store}_credentials")).filter(|_| !merged.is_given(&setting))
+            else {
+                continue;
+            };
+            let path = format!("{SECRETS_DIR}/{}", self.resolved(given)?);
+            match std::fs::read(&path) {
+                Ok(bytes) => merged.apply(&given.origin, &setting, properties::decode(&bytes).trim())?,
+                // A store that needs the password says so.
+                Err(error) => self.warnings.push(format!("{}: cannot read {path}: {error}", given.origin)),
+            }
+        }
+        if let Some(given) = self.value("certificate_password") {
+            for setting in ["ssl_keystore_password", "ssl_truststore_password"] {
+                merged.apply_default(&given.origin, setting, self.resolved(given)?)?;
+            }
+        }
+        if let Some(given) = self.value("tls_truststore_file") {
+            merged.apply_default(&given.origin, "ssl_truststore_location", self.resolved(given)?)?;
+        }
+        self.settle_bitnami_stores(merged)
+    }
+
+    fn settle_bitnami_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+        const ORIGIN: &str = "the default of bitnami/kafka";
+        let is_pem = self.value("tls_type").is_some_and(|given| given.value.eq_ignore_ascii_case("PEM"));
+        let store =
+            |name| bitnami_file(&format!("certs/kafka.{name}.{}", if is_pem { "pem" } else { "jks" }));
+        let Some(keystore) = store("keystore").filter(|_| merged.config.ssl_keystore_key.is_none()) else {
+            return Ok(());
+        };
+        if merged.config.ssl_keystore_location.is_some() && is_pem {
+            return Ok(());
+        }
+        merged.apply_default(ORIGIN, "ssl_keystore_location", &keystore)?;
+        let key = bitnami_file("certs/kafka.keystore.key").filter(|_| is_pem);
+        for (setting, path) in [("ssl_key_location", key), ("ssl_truststore_location", store("truststore"))] {
+            path.map_or(Ok(()), |path| merged.apply_default(ORIGIN, setting, &path))?;
+        }
+        if !merged.is_given("ssl_client_auth") {
+            merged.apply(ORIGIN, "ssl_client_auth", "required")?;
+            self.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
+        }
+        Ok(())
+    }
+
+    /// Kafka starts despite invalid values here, and so did earlier releases.
+    pub(super) fn translate_image_variables(&mut self, is_whole_broker: bool, merged: &mut Merged) {
+        let mut outcomes = Vec::new();
+        if let Some(given) = self.value("create_topics") {
+            let list = given.value.trim_matches(['"', '\'']);
+            let list = match self.settings.get("create_topics_separator").map(|given| given.value.as_str()) {
+                None | Some(",") => list.to_owned(),
+                Some("" | "$'\\n'" | "$'\n'") => list.replace(',', "+").replace(char::is_whitespace, ","),
+                Some(separator) => list.replace(',', "+").replace(separator, ","),
+            };
+            outcomes
+                .push(self.resolved(given).and_then(|_| merged.apply(&given.origin, "create_topics", &list)));
+        }
+        let named = self
+            .value("cluster_id")
+            .or(self.value("kraft_cluster_id"))
+            .map(|given| (given.origin.as_str(), &given.value));
+        let unprefixed = self.environment.get("CLUSTER_ID").filter(|_| is_whole_broker);
+        if let Some((origin, id)) = named.or(unprefixed.map(|id| ("environment variable CLUSTER_ID", id))) {
+            outcomes.push(merged.apply(origin, "cluster_id", id.trim_matches(['"', '\''])));
+        }
+        self.warnings.extend(
+            outcomes.into_iter().filter_map(Result::err).map(|error| format!("{error}; it is ignored")),
+        );
+        for (command, variable) in
+            [("HOSTNAME", "ADVERTISED_LISTENERS"), ("PORT", "ADVERTISED_LISTENERS"), ("RACK", "BROKER_RACK")]
+        {
+            if self.environment.contains_key(&format!("{command}_COMMAND")) {
+                self.warnings.push(format!("{command}_COMMAND is ignored, because the broker runs no commands; put its result in KAFKA_{variable}"));
+            }
+        }
+    }
+
+    /// `KAFKA_INITIAL_CONTROLLERS` of bitnami/kafka: voters, each followed by a directory id.
+    pub(super) fn translate_initial_controllers(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+        let Some(given) = self.value("initial_controllers") else { return Ok(()) };
+        let voters: Option<Vec<_>> =
+            given.value.split(',').map(|voter| Some(voter.rsplit_once(':')?.0)).collect();
+        let voters = voters.ok_or_else(|| refused(given, "expected a list of ID@HOST:PORT:DIRECTORY_ID"))?;
+        merged.apply(&given.origin, "controller_quorum_voters", &voters.join(","))
+    }
+}

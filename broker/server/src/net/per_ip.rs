@@ -1,0 +1,55 @@
+//! `max.connections.per.ip` and its overrides, counted over all shards.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::Mutex;
+
+use broker_config::Config;
+
+/// The limits, and the open connections of each address.
+#[derive(Debug)]
+pub struct PerIpLimits {
+    default: u32,
+    overrides: HashMap<IpAddr, u32>,
+    open: Mutex<HashMap<IpAddr, u32>>,
+}
+
+impl PerIpLimits {
+    /// None if no limit is set. Resolves host names, which blocks.
+    pub fn new(config: &Config) -> Result<Option<PerIpLimits>, String> {
+        let (default, mut overrides) = (config.max_connections_per_ip, HashMap::new());
+        for limit in &config.max_connections_per_ip_overrides.0 {
+            let addresses = (limit.host.as_str(), 0).to_socket_addrs();
+            let addresses = addresses.map_err(|error| {
+                format!("max.connections.per.ip.overrides: cannot resolve {:?}: {error}", limit.host)
+            })?;
+            overrides.extend(addresses.map(|address| (address.ip().to_canonical(), limit.connections)));
+        }
+        let is_limited = default < i32::MAX as u32 || !overrides.is_empty();
+        Ok(is_limited.then(|| PerIpLimits { default, overrides, open: Mutex::default() }))
+    }
+
+    /// Counts a connection, unless its address is at its limit.
+    pub(super) fn admit(&self, address: IpAddr) -> bool {
+        let (address, mut open) = (address.to_canonical(), self.open.lock().expect("no panic while locked"));
+        let has_room =
+            open.get(&address).unwrap_or(&0) < self.overrides.get(&address).unwrap_or(&self.default);
+        if has_room {
+            *open.entry(address).or_default() += 1;
+        }
+        has_room
+    }
+
+    /// An admitted connection has closed.
+    pub(super) fn release(&self, address: IpAddr) {
+        if let Entry::Occupied(mut count) =
+            self.open.lock().expect("no panic while locked").entry(address.to_canonical())
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Runs the steps of a Kerberos login on a background thread, because they read the keytab and write the replay cache.
+
+use broker_kerberos::{ServerExchange, Step};
+use broker_runtime::Background;
+
+/// The exchange is put back only if it continues.
+pub(crate) async fn step(
+    background: &Background,
+    exchange: &mut Option<Box<ServerExchange>>,
+    message: &[u8],
+) -> Result<Step, String> {
+    let (mut taken, message) = (exchange.take().ok_or("Kerberos is not configured")?, message.to_vec());
+    let (step, taken) = background.run(move || (taken.step(&message), taken)).await;
+    *exchange = matches!(step, Ok(Step::Challenge(_))).then_some(taken);
+    step
+}

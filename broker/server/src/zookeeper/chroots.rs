@@ -1,0 +1,166 @@
+//! Several local clusters behind one ZooKeeper port: `zookeeper.connect=localhost:2181/a` and `localhost:2181/b`.
+//!
+//! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a shared directory: a file whose name is the
+//! port, whose content is the chroot, and which is locked while the broker runs. The holder forwards requests under another cluster's chroot through a
+//! session of their own, one at a time. That session ends with the connection, so clients cannot resume their sessions while there is another cluster.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::future::poll_fn;
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_engine::znodes::front::Front;
+use broker_runtime::{self as runtime, TcpStream};
+use broker_transport::net::send::Outgoing;
+use broker_transport::net::socket;
+use bytes::Bytes;
+use coord::znode::{Delivery, path};
+use protocol::zookeeper::{
+    ErrorCode, LENGTH_BYTES, OpCode, Reader, ReplyHeader, Request, RequestHeader, Writer, xid,
+};
+
+use super::wire::receive;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RECEIVE_BYTES: usize = 4 << 10;
+/// More credentials than this are not replayed to other clusters.
+const PREAMBLE_BYTES_MAX: usize = 64 << 10;
+
+/// Registers a private port for as long as the file is open.
+pub fn register(directory: &Path, port: u16, chroot: &str) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    let path = directory.join(port.to_string());
+    let mut file = File::create(path.with_extension("tmp"))?;
+    file.lock()?;
+    file.write_all(chroot.as_bytes())?;
+    fs::rename(path.with_extension("tmp"), path).map(|()| file)
+}
+
+/// One connection's routes to the other clusters.
+pub(super) struct Router {
+    /// The private port for each chroot; none for this cluster's own.
+    ports: BTreeMap<String, Option<u16>>,
+    sessions: BTreeMap<u16, Rc<RefCell<TcpStream>>>,
+    /// The connect request and the credentials so far, with which each session begins.
+    preamble: Vec<u8>,
+}
+
+impl Router {
+    /// None if no other cluster is running.
+    pub fn new(directory: &Path, own_chroot: &str, connect_request: &[u8]) -> Option<Router> {
+        let running = fs::read_dir(directory).ok()?.filter_map(|entry| {
+            let path = entry.ok()?.path();
+            let (port, file) = (path.file_name()?.to_str()?.parse().ok()?, File::open(&path).ok()?);
+            if !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+                return fs::remove_file(path).ok().and(None);
+            }
+            Some((io::read_to_string(file).ok()?, Some(port)))
+        });
+        let ports: BTreeMap<_, _> = running.chain([(own_chroot.to_owned(), None)]).collect();
+        (ports.len() > 1).then(|| Router {
+            ports,
+            sessions: BTreeMap::new(),
+            preamble: connect_request.to_vec(),
+        })
+    }
+
+    /// Forwards a request if it is for another cluster, whose response then goes to `front`. False: it is for this cluster.
+    pub async fn forward(&mut self, frame: &Bytes, front: &Rc<Front>) -> io::Result<bool> {
+        let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
+        let Ok(RequestHeader { kind, .. }) = RequestHeader::read(&mut reader) else { return Ok(false) };
+        let request = Request::read(kind, &mut reader).unwrap_or(Request::Ping);
+        let owner = |path| {
+            self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
+        };
+        let target = request.path().and_then(owner);
+        // Clients send no pings while they are busy, but all their sessions must stay alive.
+        let for_others = match kind {
+            OpCode::AUTH => unanswered(&request),
+            OpCode::CLOSE => unanswered(&Request::Close),
+            _ => unanswered(&Request::Ping),
+        };
+        if kind == OpCode::AUTH && self.preamble.len() < PREAMBLE_BYTES_MAX {
+            self.preamble.extend_from_slice(&for_others);
+        }
+        if let Some(port) = target.filter(|port| !self.sessions.contains_key(port)) {
+            let stream = TcpStream::connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), TIMEOUT).await?;
+            socket::set_up(&stream)?;
+            let stream = Rc::new(RefCell::new(stream));
+            send(&stream, self.preamble.clone().into()).await?;
+            runtime::spawn(pass_responses(Rc::clone(&stream), Rc::clone(front)));
+            self.sessions.insert(port, stream);
+        }
+        front.unanswered.update(|count| count + usize::from(target.is_some()));
+        for (port, stream) in &self.sessions {
+            send(stream, if target == Some(*port) { frame } else { &for_others }.clone()).await?;
+        }
+        Ok(target.is_some())
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        self.sessions.values().for_each(|stream| socket::end_connection(&*stream.borrow()));
+    }
+}
+
+/// The xid of requests whose responses are not for the client.
+const OWN_XID: i32 = i32::MIN;
+const OWN_CLOSE_XID: i32 = OWN_XID + 1;
+
+fn unanswered(request: &Request<'_>) -> Bytes {
+    let mut writer = Writer::frame();
+    request.write(if matches!(request, Request::Close) { OWN_CLOSE_XID } else { OWN_XID }, &mut writer);
+    writer.into_frame().into()
+}
+
+async fn send(stream: &RefCell<TcpStream>, bytes: Bytes) -> io::Result<()> {
+    let mut outgoing = Outgoing::default();
+    outgoing.push([bytes]);
+    while outgoing.bytes() > 0 {
+        let sent = poll_fn(|cx| outgoing.poll_send_copied(&mut stream.borrow_mut(), usize::MAX, cx));
+        runtime::timeout(TIMEOUT, sent).await.ok_or(io::ErrorKind::TimedOut)??;
+    }
+    Ok(())
+}
+
+/// Passes on responses and events. Ends the client's connection if the session is lost.
+async fn pass_responses(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>) {
+    let mut buffer = Vec::new();
+    let _connect_response = next_frame(&stream, &mut buffer).await;
+    while let Some(frame) = next_frame(&stream, &mut buffer).await {
+        let mut reader = Reader::new(&frame);
+        match ReplyHeader::read(&mut reader) {
+            Ok(ReplyHeader { xid: OWN_XID, error: ErrorCode::OK, .. }) => {}
+            Ok(ReplyHeader { xid: OWN_CLOSE_XID, .. }) => return,
+            Ok(ReplyHeader { xid: OWN_XID, .. }) | Err(_) => break,
+            Ok(header) => {
+                // The zxids of two trees cannot be compared.
+                let mut writer = Writer::frame();
+                ReplyHeader { zxid: -1, ..header }.write(&mut writer);
+                writer.bytes.extend_from_slice(&frame[frame.len() - reader.remaining()..]);
+                front.take(Delivery {
+                    bytes: writer.into_frame(),
+                    answers: usize::from(header.xid != xid::EVENT),
+                    is_end: false,
+                });
+            }
+        }
+    }
+    front.end();
+}
+
+async fn next_frame(stream: &RefCell<TcpStream>, buffer: &mut Vec<u8>) -> Option<Vec<u8>> {
+    loop {
+        let end = buffer.first_chunk().map(|length| LENGTH_BYTES + u32::from_be_bytes(*length) as usize);
+        if let Some(end) = end.filter(|end| *end <= buffer.len()) {
+            return Some(buffer.drain(..end).skip(LENGTH_BYTES).collect());
+        }
+        receive(stream, buffer, RECEIVE_BYTES).await.ok().filter(|is_open| *is_open)?;
+    }
+}

@@ -1,0 +1,174 @@
+//! What a connection's requests pass before they reach the tree: authentication, and the routes to other local clusters.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use broker_engine::znodes::front::Front;
+use broker_engine::znodes::home::Incoming;
+use bytes::Bytes;
+use coord::znode::{ConnectionId, Delivery, Identity};
+use protocol::zookeeper::{
+    ConnectRequest, ConnectResponse, ErrorCode, LENGTH_BYTES, OpCode, Reader, ReplyHeader, Request,
+    RequestHeader, Writer, xid,
+};
+use storage::data_dir::FormatVersion;
+
+use super::chroots::Router;
+use super::connection::Upstream;
+use super::login::{self, Sasl};
+use crate::shard::Shard;
+
+/// The way from one connection to the tree.
+pub(super) struct Gate {
+    shard: Rc<Shard>,
+    id: ConnectionId,
+    peer: SocketAddr,
+    front: Rc<Front>,
+    upstream: Upstream,
+    /// None if the port does not offer SASL.
+    sasl: Option<Sasl>,
+    router: Option<Router>,
+}
+
+impl Gate {
+    pub fn new(
+        shard: &Rc<Shard>,
+        id: ConnectionId,
+        peer: SocketAddr,
+        front: &Rc<Front>,
+        upstream: Upstream,
+    ) -> Gate {
+        upstream.tell(shard, id, Incoming::Connected(peer, None));
+        let sasl = (!shard.live().zookeeper.zookeeper_mechanisms().is_empty()).then(Sasl::default);
+        Gate { shard: Rc::clone(shard), id, peer, front: Rc::clone(front), upstream, sasl, router: None }
+    }
+
+    /// Takes the connect request. `is_private`: another local cluster has forwarded it.
+    pub fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
+        match certificate.map(login::identity_of) {
+            Some(Some(identity)) => self.identify(identity),
+            Some(None) => return self.reject("the client certificate has expired"),
+            None => {}
+        }
+        let registry = self.shard.broker.chroot_registry.as_ref().filter(|_| !is_private);
+        self.router = registry.and_then(|directory| {
+            Router::new(directory, &self.shard.config().zookeeper_kafka_chroot, &frame)
+        });
+        match ConnectRequest::read(&mut Reader::new(&frame[LENGTH_BYTES..])) {
+            Ok(request)
+                if self.router.is_some() && (request.session_id != 0 || request.last_zxid_seen > 0) =>
+            {
+                let mut writer = Writer::frame();
+                ConnectResponse::expired(request.read_only).write(&mut writer);
+                self.front.take(Delivery { bytes: writer.into_frame(), answers: 0, is_end: true });
+            }
+            _ => self.send_to_tree(frame, 1),
+        }
+    }
+
+    /// Whether the port requires SASL, and the client has not authenticated yet.
+    pub fn awaits_login(&self) -> bool {
+        self.shard.config().zookeeper_security_protocol.has_sasl()
+            && !matches!(self.sasl, Some(Sasl::Authenticated))
+    }
+
+    /// Takes `count` whole requests.
+    pub async fn pass(&mut self, mut frames: Bytes, mut count: usize) {
+        while count > 0 && !self.front.is_ended.get() {
+            if !self.awaits_login()
+                && self.router.is_none()
+                && matches!(self.sasl, None | Some(Sasl::Authenticated))
+            {
+                return self.send_to_tree(frames, count);
+            }
+            let frame = split_frame(&mut frames);
+            count -= 1;
+            self.inspect(frame).await;
+        }
+    }
+
+    async fn inspect(&mut self, frame: Bytes) {
+        let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
+        let Ok(RequestHeader { xid, kind }) = RequestHeader::read(&mut reader) else {
+            return self.front.end();
+        };
+        let is_denied = self.awaits_login()
+            && !matches!(kind, OpCode::PING | OpCode::CLOSE | OpCode::AUTH | OpCode::SASL);
+        // Responses that do not come from the tree must not overtake those that do.
+        while (is_denied || kind == OpCode::SASL || self.router.is_some())
+            && self.front.unanswered.get() > 0
+            && !self.front.is_ended.get()
+        {
+            self.front.room.wait().await;
+        }
+        if is_denied {
+            login::note_failure(&self.shard, self.peer, "the ZooKeeper port requires SASL");
+            self.respond(xid, Err(ErrorCode::SASL_REQUIRED));
+        } else if let Some(sasl) = self.sasl.as_mut().filter(|_| kind == OpCode::SASL) {
+            let token = reader.buffer().ok().flatten().unwrap_or_default();
+            let Some((token, identity)) = sasl.step(&self.shard, self.peer, token).await else {
+                return self.respond(xid, Err(ErrorCode::AUTH_FAILED));
+            };
+            identity.into_iter().for_each(|identity| self.identify(identity));
+            self.respond(xid, Ok(token.as_deref()));
+        } else if let Some(router) = &mut self.router {
+            match router.forward(&frame, &self.front).await {
+                Ok(false) => self.send_to_tree(frame, 1),
+                Ok(true) => self.keep_alive(),
+                Err(_) => self.front.end(),
+            }
+        } else {
+            self.send_to_tree(frame, 1);
+        }
+    }
+
+    fn keep_alive(&self) {
+        let mut writer = Writer::frame();
+        Request::Ping.write(xid::KEEP_ALIVE, &mut writer);
+        self.upstream.tell(&self.shard, self.id, Incoming::Frames(writer.into_frame().into()));
+    }
+
+    fn identify(&self, identity: Identity) {
+        // An earlier release would close the relay link, and with it other clients' connections.
+        if matches!(self.upstream, Upstream::Node(_))
+            && self.shard.image().format_version() == FormatVersion::V1
+        {
+            return self.reject("ZooKeeper authentication requires format version 2; see docs/upgrade.md");
+        }
+        self.upstream.tell(&self.shard, self.id, Incoming::Authenticated(identity));
+    }
+
+    fn reject(&self, reason: &str) {
+        login::note_failure(&self.shard, self.peer, reason);
+        self.front.end();
+    }
+
+    /// Responds with a SASL token, or with an error that ends the connection.
+    fn respond(&self, xid: i32, token: Result<Option<&[u8]>, ErrorCode>) {
+        let mut writer = Writer::frame();
+        ReplyHeader { xid, zxid: 0, error: token.err().unwrap_or(ErrorCode::OK) }.write(&mut writer);
+        writer.buffer(token.unwrap_or_default());
+        self.front.take(Delivery { bytes: writer.into_frame(), answers: 0, is_end: token.is_err() });
+    }
+
+    fn send_to_tree(&self, frames: Bytes, count: usize) {
+        if self.front.is_ended.get() {
+            return;
+        }
+        self.front.unanswered.update(|unanswered| unanswered + count);
+        self.front.unanswered_bytes.update(|bytes| bytes + frames.len());
+        self.front.recount();
+        self.upstream.tell(&self.shard, self.id, Incoming::Frames(frames));
+    }
+
+    /// Tells the tree that the connection is gone.
+    pub fn close(self) {
+        self.upstream.tell(&self.shard, self.id, Incoming::Gone);
+    }
+}
+
+/// Takes the first of some whole frames.
+pub(super) fn split_frame(frames: &mut Bytes) -> Bytes {
+    let length = u32::from_be_bytes(*frames.first_chunk().expect("a whole frame"));
+    frames.split_to(LENGTH_BYTES + length as usize)
+}

@@ -1,0 +1,68 @@
+//! Creates the topics of `create_topics`.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_config::settings::lists::InitialTopic;
+use broker_runtime as runtime;
+use broker_server::shard::Shard;
+use broker_server::zookeeper::commands;
+use protocol::ErrorCode;
+use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+
+const LOGGER: &str = "broker::process::initial_topics";
+
+const CREATE_TOPICS_VERSION: i16 = 7;
+const TIMEOUT_MS: i32 = 5_000;
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Returns after one attempt for each topic. Those that need more brokers are retried in the background.
+pub(super) async fn create(shard: &Rc<Shard>) {
+    for topic in shard.config().create_topics.0.iter().filter(|_| shard.config().process_roles.broker()) {
+        let Err(reason) = attempt(shard, topic).await else { continue };
+        broker_log::warn!(topic = topic.name, reason, "cannot create a topic of create_topics yet; retrying");
+        let (shard, topic) = (Rc::clone(shard), topic.clone());
+        runtime::spawn(async move {
+            while !*shard.is_draining.borrow() && attempt(&shard, &topic).await.is_err() {
+                runtime::sleep(RETRY_BACKOFF).await;
+            }
+        });
+    }
+}
+
+/// An error means that a retry may succeed.
+async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> {
+    if shard.image().topic(&topic.name).is_some() {
+        return Ok(());
+    }
+    let policy = topic.cleanup_policy.iter().map(|policy| CreatableTopicConfig {
+        name: "cleanup.policy".into(),
+        value: Some(policy.into()),
+        ..Default::default()
+    });
+    let creatable = CreatableTopic {
+        name: topic.name.as_str().into(),
+        num_partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        configs: policy.collect(),
+        ..Default::default()
+    };
+    let request =
+        CreateTopicsRequest { topics: vec![creatable], timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let outcomes = commands::ask(shard, &request, CREATE_TOPICS_VERSION, |response| {
+        response
+            .topics
+            .iter()
+            .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
+            .collect()
+    });
+    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
+    match ErrorCode(code) {
+        ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {}
+        code if code == ErrorCode::INVALID_REPLICATION_FACTOR || code.is_retriable() => {
+            return Err(reason.unwrap_or_default());
+        }
+        _ => broker_log::error!(topic = topic.name, reason, "cannot create a topic of create_topics"),
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Everything that a start reads and checks before it binds a port or writes a file. `--check` runs the same, and both report all problems at once.
+
+use std::fmt::Display;
+use std::net::ToSocketAddrs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use broker_config::{Config, Listener, ZOOKEEPER_LISTENER, identity};
+use broker_engine::node::Error;
+use broker_server::access::login;
+use broker_server::net::per_ip::PerIpLimits;
+use broker_server::security::jwks::KeysInUse;
+use broker_server::security::tls::{self, ListenerTls};
+use broker_transport::cluster::{self, Secret};
+use coord::config::TopicDefaults;
+use coord::security::UserLine;
+use storage::disk::check_writable;
+
+use super::io_backend::IoPlan;
+use super::plan::Plan;
+
+/// What the configuration refers to, loaded.
+pub struct Prepared {
+    pub(super) io: IoPlan,
+    pub(super) plan: Plan,
+    pub(super) first_users: Vec<UserLine>,
+    pub(super) token_keys: Arc<KeysInUse>,
+    pub(super) admin_token: Option<Secret>,
+    pub(super) token_key: Option<Secret>,
+    pub(super) per_ip: Option<Arc<PerIpLimits>>,
+    /// For each of [`tls::all_listeners`].
+    pub(super) secured: Vec<Option<ListenerTls>>,
+    /// What works, but should be changed.
+    pub warnings: Vec<String>,
+}
+
+/// Collects problems, each once.
+#[derive(Default)]
+pub struct Problems(Vec<String>);
+
+impl Problems {
+    /// The value, or none after noting the error.
+    pub fn note<T>(&mut self, outcome: Result<T, impl Display>) -> Option<T> {
+        let problem = outcome.as_ref().err().map(ToString::to_string);
+        self.0.extend(problem.filter(|problem| !self.0.contains(problem)));
+        outcome.ok()
+    }
+
+    fn into_error(self) -> Error {
+        Error::Unsuitable(match &self.0[..] {
+            [one] => one.clone(),
+            all => format!("{} problems:\n- {}", all.len(), all.join("\n- ")),
+        })
+    }
+}
+
+impl Prepared {
+    /// Fails if there are any problems, including those that were found before.
+    pub fn new(config: &Config, mut problems: Problems) -> Result<Prepared, Error> {
+        let (listeners, mut warnings) = (tls::all_listeners(config), Vec::new());
+        let (io, plan) = (problems.note(IoPlan::new(config)), problems.note(Plan::new(config)));
+        problems.note(TopicDefaults::from_properties(&config.topic_defaults));
+        problems.note(super::data_dirs::check(config));
+        problems.note(storage::data_dir::check(&config.data_dir));
+        warnings.extend(cluster_id_warning(config));
+        if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
+            let directory = Path::new(".").join(file.parent().unwrap_or(file));
+            problems.note(
+                check_writable(&directory)
+                    .map_err(|error| format!("cannot write the ready file {}: {error}", file.display())),
+            );
+        }
+        let mut secret =
+            |setting, file: &Option<PathBuf>| problems.note(Secret::read(setting, file.as_ref()?));
+        let admin_token = secret("admin_token_file", &config.admin_token_file);
+        let token_key = secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file);
+        if config.is_clustered() {
+            secret("cluster_secret_file", &config.cluster_secret_file);
+        }
+        let first_users = problems.note(login::first_users(config)).unwrap_or_default();
+        let token_keys = Arc::new(problems.note(KeysInUse::begin(config)).unwrap_or_default());
+        let per_ip = problems.note(PerIpLimits::new(config)).flatten().map(Arc::new);
+        let mut secured = Vec::new();
+        for listener in &listeners {
+            // An invalid setting of the listener is among the problems already.
+            let own = config.for_listener(&listener.name).ok();
+            secured.push(own.as_ref().and_then(|_| problems.note(tls::load(config, listener))).flatten());
+            warnings.extend(tls::exposed_key(config, listener));
+            let warning = own.and_then(|own| {
+                problems.note(
+                    check_sasl(&own, listener)
+                        .map_err(|error| format!("listener {}: {error}", listener.name)),
+                )
+            });
+            warnings.extend(warning.flatten());
+        }
+        warnings.dedup();
+        match (io, plan) {
+            (Some(io), Some(plan)) if problems.0.is_empty() => Ok(Prepared {
+                io,
+                plan,
+                first_users,
+                token_keys,
+                admin_token,
+                token_key,
+                per_ip,
+                secured,
+                warnings,
+            }),
+            _ => Err(problems.into_error()),
+        }
+    }
+
+    /// For `--check`: also what a start finds out when it binds its ports and opens its directories.
+    pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
+        let listeners = config.client_listeners().unwrap_or_default();
+        let addresses = listeners
+            .iter()
+            .map(|listener| &listener.listen)
+            .chain([&config.admin])
+            .chain(cluster::listen_address(config));
+        for address in addresses {
+            let resolved = (address.host.as_str(), address.port).to_socket_addrs();
+            problems.note(resolved.map_err(|error| format!("cannot listen on {address}: {error}")));
+        }
+        let known = identity::read(&config.data_dir).ok().flatten();
+        if let Some(known) = known.as_ref().filter(|known| known.node_id != config.node_id) {
+            let (path, stored, configured) = (config.data_dir.display(), known.node_id, config.node_id);
+            problems.0.push(format!(
+                "the data directory {path} belongs to node {stored}, but node_id is {configured}"
+            ));
+        }
+        // A node that has started before leaves a failed directory offline.
+        let mut offline: Vec<_> = config
+            .extra_data_dirs
+            .0
+            .iter()
+            .filter_map(|path| Some(storage::data_dir::check(path).err()?.to_string()))
+            .collect();
+        if known.is_none() {
+            problems.0.append(&mut offline);
+        }
+        let Prepared { io, warnings, .. } = Prepared::new(config, problems)?;
+        let fallback = io.obstacles.iter().map(|reason| format!("the broker will use epoll: {reason}"));
+        Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
+    }
+}
+
+/// Returns a warning, if there is one.
+fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, String> {
+    let is_zookeeper = listener.name == ZOOKEEPER_LISTENER;
+    let mechanisms = match (is_zookeeper, listener.protocol.has_sasl()) {
+        (true, _) => own.zookeeper_mechanisms(),
+        (false, true) => own.offered_mechanisms(listener.protocol),
+        (false, false) => return Ok(None),
+    };
+    if is_zookeeper && listener.protocol.has_sasl() && mechanisms.is_empty() {
+        return Err(
+            "SASL requires listener.name.zookeeper.sasl.jaas.config or sasl.kerberos.keytab".to_owned()
+        );
+    }
+    own.kerberos_service()
+        .filter(|_| mechanisms.contains(&"GSSAPI"))
+        .map_or(Ok(()), |service| service.check())?;
+    let uses_stored_users =
+        |name: &&str| name.starts_with("SCRAM-") || *name == "PLAIN" && own.sasl_jaas_config.0.is_empty();
+    let has_no_users = own.bootstrap_users_file.is_none()
+        && own.bootstrap_users.0.is_empty()
+        && matches!(identity::read(&own.data_dir), Ok(None));
+    Ok((has_no_users && !mechanisms.is_empty() && mechanisms.iter().all(uses_stored_users)).then(|| {
+        format!(
+            "listener {}: a new cluster has no users to authenticate; set bootstrap.users.file (see `brokerctl user hash`), or KAFKA_CLIENT_USERS and \
+             KAFKA_CLIENT_PASSWORDS",
+            listener.name
+        )
+    }))
+}
+
+/// Kafka refuses to start in this case. Earlier releases ignored the setting, so their directories have other ids.
+fn cluster_id_warning(config: &Config) -> Option<String> {
+    let (configured, stored) = (config.cluster_id?, identity::read(&config.data_dir).ok()??.cluster_uuid()?);
+    (configured != stored).then(|| {
+        let [configured, stored] = [configured, stored].map(protocol::uuid_text);
+        format!(
+            "the cluster id {configured} is ignored, because the data directory belongs to cluster {stored}"
+        )
+    })
+}
