@@ -8,4 +8,5 @@
 pub mod client;
 pub mod ctl;
 pub mod log_dump;
+mod socket;
 pub mod zookeeper;

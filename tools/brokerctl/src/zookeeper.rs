@@ -2,13 +2,18 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use broker_kerberos::ClientExchange;
+use client_security::Connector;
+use kafka_client::Credentials;
+use protocol::sasl::digest_md5::Response;
 use protocol::zookeeper::{
-    ConnectRequest, ConnectResponse, ErrorCode, Event, EventKind, JuteError, LENGTH_BYTES, Reader, Reply,
-    ReplyHeader, Request, Writer, xid,
+    ConnectRequest, ConnectResponse, ErrorCode, Event, EventKind, JuteError, LENGTH_BYTES, OpCode, Reader,
+    Reply, ReplyHeader, Request, RequestHeader, Writer, xid,
 };
+
+use crate::socket::Socket;
 
 /// Longer frames of a server are not believed.
 const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -53,7 +58,8 @@ pub enum ZookeeperError {
 /// A session with a server.
 #[derive(Debug)]
 pub struct Zookeeper {
-    stream: TcpStream,
+    stream: Socket,
+    connector: Connector,
     address: String,
     session: i64,
     password: Vec<u8>,
@@ -69,6 +75,18 @@ impl Zookeeper {
     /// # Errors
     /// There is no such server.
     pub fn connect(address: &str, timeout: Duration) -> Result<Self, ZookeeperError> {
+        Self::connect_with(&Connector::default(), address, timeout)
+    }
+
+    /// The same with TLS and SASL. A user name and a password are used for DIGEST-MD5.
+    ///
+    /// # Errors
+    /// There is no such server, or authentication fails.
+    pub fn connect_with(
+        connector: &Connector,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Self, ZookeeperError> {
         let nobody = ConnectRequest {
             last_zxid_seen: 0,
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
@@ -76,7 +94,7 @@ impl Zookeeper {
             password: &[],
             read_only: Some(false),
         };
-        Self::open(address, &nobody, timeout)
+        Self::open(connector, address, &nobody, timeout)
     }
 
     /// Takes the session up again over another connection, maybe to another server. The error is SESSION_EXPIRED if it is over.
@@ -91,27 +109,20 @@ impl Zookeeper {
             password: &self.password,
             read_only: Some(false),
         };
-        Self::open(address, &known, self.timeout)
+        Self::open(&self.connector, address, &known, self.timeout)
     }
 
-    fn open(address: &str, request: &ConnectRequest<'_>, timeout: Duration) -> Result<Self, ZookeeperError> {
+    fn open(
+        connector: &Connector,
+        address: &str,
+        request: &ConnectRequest<'_>,
+        timeout: Duration,
+    ) -> Result<Self, ZookeeperError> {
         let failed = |source| ZookeeperError::Connect { address: address.to_owned(), source };
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
-        let mut stream = None;
-        for candidate in address.to_socket_addrs().map_err(failed)? {
-            match TcpStream::connect_timeout(&candidate, timeout) {
-                Ok(connected) => {
-                    stream = Some(connected);
-                    break;
-                }
-                Err(error) => last = error,
-            }
-        }
-        let stream = stream.ok_or(last).map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        stream.set_read_timeout(Some(timeout)).map_err(failed)?;
+        let stream = Socket::open(connector, address, timeout).map_err(failed)?;
         let mut client = Zookeeper {
             stream,
+            connector: connector.clone(),
             address: address.to_owned(),
             session: 0,
             password: Vec::new(),
@@ -135,7 +146,47 @@ impl Zookeeper {
         client.session = response.session_id;
         client.password = response.password.to_vec();
         client.timeout = Duration::from_millis(u64::try_from(response.timeout_ms).unwrap_or_default());
+        if let Some(credentials) = &connector.security.credentials {
+            client.authenticate(credentials)?;
+        }
         Ok(client)
+    }
+
+    fn authenticate(&mut self, credentials: &Credentials) -> Result<(), ZookeeperError> {
+        let failed = |what: String| ZookeeperError::Refused { what, code: ErrorCode::AUTH_FAILED };
+        if let Some(identity) = &credentials.kerberos {
+            let (mut exchange, mut challenge) = (ClientExchange::new(identity, &self.address), Vec::new());
+            loop {
+                let (token, is_last) = exchange.step(&challenge).map_err(failed)?;
+                challenge = self.sasl_step(&token)?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+        }
+        let (challenge, nonce) = (self.sasl_step(&[])?, uuid::Uuid::new_v4().simple().to_string());
+        let response = Response::to(&challenge, &credentials.user, &credentials.password, &nonce)
+            .map_err(|error| failed(error.to_string()))?;
+        let proof = self.sasl_step(response.message().as_bytes())?;
+        match response.verify(&credentials.password) {
+            Some(expected) if expected.as_bytes() == proof => Ok(()),
+            _ => Err(failed("the server's proof of the password".to_owned())),
+        }
+    }
+
+    fn sasl_step(&mut self, token: &[u8]) -> Result<Vec<u8>, ZookeeperError> {
+        let mut writer = Writer::frame();
+        RequestHeader { xid: self.next_xid, kind: OpCode::SASL }.write(&mut writer);
+        writer.buffer(Some(token));
+        self.send(writer)?;
+        let frame = self.receive()?;
+        let mut reader = Reader::new(&frame);
+        match ReplyHeader::read(&mut reader).map_err(|source| self.unreadable(source))?.error {
+            ErrorCode::OK => {
+                Ok(reader.buffer().map_err(|source| self.unreadable(source))?.unwrap_or_default().to_vec())
+            }
+            code => Err(ZookeeperError::Refused { what: "SASL authentication".to_owned(), code }),
+        }
     }
 
     /// The session's id.
@@ -157,7 +208,10 @@ impl Zookeeper {
     }
 
     fn send(&mut self, writer: Writer) -> Result<(), ZookeeperError> {
-        self.stream.write_all(&writer.into_frame()).map_err(|source| self.broken(source))
+        self.stream
+            .write_all(&writer.into_frame())
+            .and_then(|()| self.stream.flush())
+            .map_err(|source| self.broken(source))
     }
 
     fn receive(&mut self) -> Result<Vec<u8>, ZookeeperError> {
@@ -237,11 +291,11 @@ impl Zookeeper {
             }
             // Nobody reads half a frame here: it is looked whether something is there, and read with the usual patience.
             let wait = left.min(self.timeout / 3).max(Duration::from_millis(1));
-            self.stream.set_read_timeout(Some(wait)).map_err(|source| self.broken(source))?;
-            let there = self.stream.peek(&mut [0]);
-            self.stream.set_read_timeout(Some(self.timeout)).map_err(|source| self.broken(source))?;
+            self.stream.tcp().set_read_timeout(Some(wait)).map_err(|source| self.broken(source))?;
+            let there = self.stream.wait_for_data();
+            self.stream.tcp().set_read_timeout(Some(self.timeout)).map_err(|source| self.broken(source))?;
             match there {
-                Ok(0) => return Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
+                Ok(false) => return Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
                 Ok(_) => {
                     let frame = self.receive()?;
                     let mut reader = Reader::new(&frame);
@@ -270,19 +324,7 @@ impl Zookeeper {
 /// What a request is about, for the message of a refusal.
 fn what_of(request: &Request<'_>) -> String {
     match request {
-        Request::Op(op) => op.path().to_owned(),
-        Request::Exists { path, .. }
-        | Request::GetData { path, .. }
-        | Request::GetChildren { path, .. }
-        | Request::GetAcl { path }
-        | Request::SetAcl { path, .. }
-        | Request::Sync { path }
-        | Request::AddWatch { path, .. }
-        | Request::Watches { path, .. }
-        | Request::DescribeNode { path }
-        | Request::CountDescendants { path } => (*path).to_owned(),
-        Request::RestoreNode(copy) => copy.path.to_owned(),
         Request::Auth { scheme, .. } => format!("authentication with scheme {scheme}"),
-        _ => "request".to_owned(),
+        _ => request.path().unwrap_or("request").to_owned(),
     }
 }

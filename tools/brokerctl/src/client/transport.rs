@@ -1,14 +1,14 @@
 //! Blocking TCP and TLS streams. Their futures do the I/O when first polled and never wait for a waker.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use client_security::{Connector, tls};
+use client_security::Connector;
 use kafka_client::{ClientError, Stream, Transport};
 use protocol::wire::Few;
-use rustls::{ClientConnection, StreamOwned};
+
+use crate::socket::Socket;
 
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
 
@@ -21,20 +21,6 @@ impl BlockingTransport {
     pub(super) fn new(connector: Connector) -> BlockingTransport {
         BlockingTransport { connector, origin: Instant::now() }
     }
-
-    fn open(&self, address: &str, timeout: Duration) -> io::Result<Socket> {
-        let stream = connect_tcp(address, timeout)?;
-        let Some((config, name)) = self.connector.tls_with(address)? else {
-            return Ok(Socket::Plain(stream));
-        };
-        let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        let mut stream = StreamOwned::new(session, stream);
-        // Complete the handshake now, so that a rejected certificate is reported as a connection failure.
-        while stream.conn.is_handshaking() {
-            stream.conn.complete_io(&mut stream.sock).map_err(explain_tls_error)?;
-        }
-        Ok(Socket::Tls(Box::new(stream)))
-    }
 }
 
 impl Transport for BlockingTransport {
@@ -42,7 +28,7 @@ impl Transport for BlockingTransport {
 
     async fn connect(&self, address: &str, timeout: Duration) -> Result<BlockingStream, ClientError> {
         let address = address.to_owned();
-        match self.open(&address, timeout) {
+        match Socket::open(&self.connector, &address, timeout) {
             Ok(socket) => Ok(BlockingStream { socket, address }),
             Err(source) => Err(ClientError::Connect { address, source }),
         }
@@ -101,72 +87,4 @@ impl Stream for BlockingStream {
             Err(error) => Err(self.connection_error(error)),
         }
     }
-}
-
-enum Socket {
-    Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
-}
-
-impl Socket {
-    fn tcp(&self) -> &TcpStream {
-        match self {
-            Socket::Plain(stream) => stream,
-            Socket::Tls(stream) => &stream.sock,
-        }
-    }
-}
-
-impl Read for Socket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Socket::Plain(stream) => stream.read(buffer),
-            Socket::Tls(stream) => match stream.read(buffer) {
-                // Not every broker sends close_notify.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
-                outcome => outcome.map_err(explain_tls_error),
-            },
-        }
-    }
-}
-
-impl Write for Socket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Socket::Plain(stream) => stream.write(bytes),
-            Socket::Tls(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Socket::Plain(stream) => stream.flush(),
-            Socket::Tls(stream) => stream.flush(),
-        }
-    }
-}
-
-/// Replaces a rustls error with a description for operators.
-fn explain_tls_error(error: io::Error) -> io::Error {
-    let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match tls_error.map(tls::explained) {
-        Some(reason) => io::Error::new(error.kind(), reason),
-        None => error,
-    }
-}
-
-fn connect_tcp(address: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "host name resolves to no address");
-    for target in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&target, timeout) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(timeout))?;
-                stream.set_write_timeout(Some(timeout))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

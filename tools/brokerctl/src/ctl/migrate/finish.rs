@@ -67,7 +67,8 @@ pub fn run(
             "no migration is in progress: all selected topics have been switched".to_owned(),
         ));
     }
-    let remarks = migration.prepare(&copies, &PrepareArgs::default())?;
+    let mut remarks = migration.prepare(&copies, &PrepareArgs::default())?;
+    remarks.extend(super::access::copy(migration, &copies, false));
     migration.board.check_new_only();
     migration.board.begin_checks();
     let mut telling = Telling::new(out, is_json);

@@ -161,6 +161,9 @@ pub fn dry_run(
         let header = ["TOPIC", "CONFIG", "SOURCE VALUE", "TARGET VALUE", "ACTION"];
         writeln!(out).and_then(|()| write_table(out, &header, &configs)).map_err(CtlError::stdout)?;
     }
+    for remark in super::access::copy(migration, &planned, true) {
+        writeln!(out, "{}", printable(&remark)).map_err(CtlError::stdout)?;
+    }
     writeln!(out, "No changes were made.").map_err(CtlError::stdout)
 }
 
@@ -199,7 +202,8 @@ pub fn run(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let planned = migration.plan()?;
-    let remarks = migration.prepare(&planned, &args.prepare)?;
+    let mut remarks = migration.prepare(&planned, &args.prepare)?;
+    remarks.extend(super::access::copy(migration, &planned, false));
     let mut telling = Telling::new(out, is_json);
     for remark in remarks {
         telling.event(&remark, "remark", json!({ "text": remark }))?;

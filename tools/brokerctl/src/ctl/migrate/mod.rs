@@ -14,12 +14,14 @@
 //! | `copier` | a worker, of which there are some |
 //! | `batches`, `compare` | record batches as copies get them; whether both have the same |
 //! | `groups` | committed offsets |
+//! | `access` | ACLs, quotas and users |
 //! | `follow`, `finish`, `status` | the steps that people take |
 //! | `cutover` | the outcome that errors of `finish` state |
 //! | `source_changes` | changes to the source topics that fail `finish` |
 //! | `skipped` | uncopied records in skipped topics |
 //! | `pace` | the time left |
 
+mod access;
 mod batches;
 mod board;
 mod compare;

@@ -24,9 +24,20 @@ pub struct SelectionArgs {
     /// Groups to exclude (repeatable)
     #[arg(long = "exclude-group", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     excluded_groups: Vec<Pattern>,
+    /// Do not copy ACLs and quotas
+    #[arg(long, global = true, help_heading = "Selection")]
+    pub no_access: bool,
+    /// Copy all ACLs and quotas even with --topic [default with --topic: only the ACLs of those topics]
+    #[arg(long, global = true, conflicts_with = "no_access", help_heading = "Selection")]
+    all_access: bool,
 }
 
 impl SelectionArgs {
+    /// Whether all ACLs and quotas are to be copied.
+    pub fn has_all_access(&self) -> bool {
+        self.all_access || self.topics.is_empty()
+    }
+
     /// Whether a topic is to be moved.
     pub fn has_topic(&self, topic: &Topic) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&topic.name));

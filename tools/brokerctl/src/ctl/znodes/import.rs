@@ -41,6 +41,9 @@ pub(super) struct ImportArgs {
     /// Digest credentials for the source, if they differ from --auth
     #[arg(long, value_name = "USER:PASSWORD")]
     pub source_auth: Option<String>,
+    /// TLS and SASL settings for the source, in the format of --command-config
+    #[arg(long, value_name = "FILE")]
+    pub source_config: Option<std::path::PathBuf>,
 }
 
 /// The outcome of an import.
@@ -106,7 +109,7 @@ impl From<ZookeeperError> for Failure {
                 "the parent znode does not exist on the target; import it, or create it with 'znodes set'"
             }
             ErrorCode::INVALID_ACL => {
-                "the target rejects its ACL; the broker supports the schemes world, ip and digest"
+                "the target rejects its ACL; the broker supports the schemes world, ip, digest, sasl and x509"
             }
             ErrorCode::QUOTA_EXCEEDED => "a quota, zookeeper_memory or the disk is exhausted on the target",
             _ => "rejected by the target",
@@ -200,6 +203,8 @@ impl<'a> Import<'a> {
             return problem("quotas are not moved by --into; set them again for the new paths");
         }
         let existing = match self.target.read(&path) {
+            // A parent of the cluster's metadata, such as `/config`, that is not stored yet.
+            Ok((Node { kind: Some(NodeKind::Generated), .. }, _)) => None,
             Ok(existing) => Some(existing),
             Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) => None,
             Err(error) => {
@@ -358,6 +363,9 @@ impl<'a> Import<'a> {
     }
 
     fn remove_extra(&mut self, top: &str) -> Result<(), Failure> {
+        if self.target.read(top).is_ok_and(|(node, _)| node.kind == Some(NodeKind::Generated)) {
+            return Ok(());
+        }
         let mut entries = Vec::new();
         let walked = self.target.walk(top, &mut |(path, node)| {
             entries.push((path, node.is_ok_and(|node| node.kind == Some(NodeKind::Ephemeral))));

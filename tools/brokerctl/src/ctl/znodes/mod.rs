@@ -7,9 +7,11 @@ mod import;
 mod server;
 
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use client_security::{Connector, Settings};
 use coord::znode::path;
 use protocol::client::text::printable;
 use protocol::zookeeper::{Acl, CreateMode, ErrorCode, EventKind, Op, OpCode, Reply, Request, WatchMode};
@@ -40,6 +42,9 @@ pub struct ZnodesArgs {
     /// Credentials for digest authentication
     #[arg(long, global = true, value_name = "USER:PASSWORD")]
     auth: Option<String>,
+    /// TLS and SASL settings for the ZooKeeper server, in the format of --command-config
+    #[arg(long, global = true, value_name = "FILE")]
+    zookeeper_config: Option<PathBuf>,
     #[command(subcommand)]
     command: ZnodesCommand,
 }
@@ -66,7 +71,7 @@ enum ZnodesCommand {
         #[arg(long)]
         stat: bool,
     },
-    /// Create a znode or replace its data
+    /// Create a znode, with any missing parents, or replace its data
     Set {
         /// Znode path
         path: String,
@@ -123,7 +128,7 @@ pub fn run(
     input: &mut dyn std::io::BufRead,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let connect = || open(&args.zookeeper, args.auth.as_ref(), global);
+    let connect = || open(&args.zookeeper, args.auth.as_ref(), args.zookeeper_config.as_deref(), global);
     let mut client = match &args.command {
         ZnodesCommand::Import(import) => return run_import(import, args, global, input, out),
         ZnodesCommand::Dump { path } => {
@@ -173,7 +178,7 @@ fn run_import(
         entries = dump::read(input)?;
     } else {
         let auth = import.source_auth.as_ref().or(args.auth.as_ref());
-        let mut source = Server::open(|| open(&import.from, auth, global))?;
+        let mut source = Server::open(|| open(&import.from, auth, import.source_config.as_deref(), global))?;
         source.walk(&import.path, &mut |entry| {
             entries.push(entry);
             Ok(())
@@ -188,15 +193,22 @@ fn run_import(
         dump::warn_kinds_unknown();
     }
     // Only now, or its session could expire while the source is read.
-    let mut target = Server::open(|| open(&args.zookeeper, args.auth.as_ref(), global))?;
+    let mut target =
+        Server::open(|| open(&args.zookeeper, args.auth.as_ref(), args.zookeeper_config.as_deref(), global))?;
     let report = import::import(entries, import, &mut target)?;
     let closed = target.client.close();
     report.print(global.json, out)?;
     Ok(closed?)
 }
 
-fn open(address: &str, auth: Option<&String>, global: &GlobalArgs) -> Result<Zookeeper, CtlError> {
-    let mut client = Zookeeper::connect(address, Duration::from_secs(global.timeout))?;
+fn open(
+    address: &str,
+    auth: Option<&String>,
+    config: Option<&Path>,
+    global: &GlobalArgs,
+) -> Result<Zookeeper, CtlError> {
+    let connector = Connector::new(config.map(Settings::read).transpose()?.unwrap_or_default().security)?;
+    let mut client = Zookeeper::connect_with(&connector, address, Duration::from_secs(global.timeout))?;
     if let Some(credentials) = auth {
         client.ask(&Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())?;
     }
@@ -279,14 +291,23 @@ fn set(client: &mut Zookeeper, path: &str, data: &[u8], version: Option<i32>) ->
     let change = Request::Op(Op::SetData { path, data: Some(data), version: version.unwrap_or(-1) });
     match client.ask(&change, |_| ()) {
         Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) if version.is_none() => {
-            create(client, path, Some(data), vec![Acl::OPEN]).map_err(|error| match error {
-                ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. } => {
-                    CtlError::NotFound(format!("the parent of znode {path} does not exist; create it first"))
-                }
-                other => other.into(),
-            })
+            Ok(create_with_parents(client, path, data)?)
         }
         changed => changed.map_err(CtlError::from),
+    }
+}
+
+fn create_with_parents(client: &mut Zookeeper, path: &str, data: &[u8]) -> Result<(), ZookeeperError> {
+    match (create(client, path, Some(data), vec![Acl::OPEN]), path::split(path)) {
+        (Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }), Some((parent, _))) => {
+            match create_with_parents(client, parent, &[]) {
+                Ok(()) | Err(ZookeeperError::Refused { code: ErrorCode::NODE_EXISTS, .. }) => {
+                    create(client, path, Some(data), vec![Acl::OPEN])
+                }
+                failed => failed,
+            }
+        }
+        (created, _) => created,
     }
 }
 

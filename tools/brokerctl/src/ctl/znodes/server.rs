@@ -80,7 +80,8 @@ impl Server {
 
     /// Whether a path belongs to the cluster's metadata on this server.
     pub(super) fn is_reserved(&self, path: &str) -> bool {
-        self.shows_cluster && kafka::is_shown(path)
+        self.shows_cluster
+            && if self.has_extensions { kafka::is_shown(path) } else { kafka::is_below_root(path) }
     }
 
     /// A node and the names of its children, in order.
