@@ -1,7 +1,7 @@
 # "Setting up a multi-broker cluster", as tutorials of Kafka teach it, with the tools of Kafka 2.8. Sourced by run.
 # The ids of the brokers begin at 0, so broker ID is node ID + 1 to lib/broker.sh.
 
-# tutorial_start ID: from a file with the lines that are taught. The arguments only keep it out of the way of others on the machine.
+# tutorial_start ID: from a file with the lines that are taught.
 tutorial_start() {
   local node=$(($1 + 1)) file=$BROKER_DIR/server-$1.properties port bin
   port=$(free_port)
@@ -13,7 +13,7 @@ log.dirs=$BROKER_DIR/kafka-logs-$1
 log.retention.hours=168
 zookeeper.connect=$ZOOKEEPER
 P
-  env -i TMPDIR="$BROKER_DIR" "$bin" --config "$file" --admin 127.0.0.1:0 --memory 768M --ready-file "$BROKER_DIR/ready-$node" \
+  env -i TMPDIR="$BROKER_DIR" "$bin" --config "$file" --ready-file "$BROKER_DIR/ready-$node" \
     >>"$BROKER_DIR/log-$node" 2>&1 </dev/null &
   BROKER_PIDS[$1]=$!
   BOOTSTRAP=${BOOTSTRAP:+$BOOTSTRAP,}localhost:$port
