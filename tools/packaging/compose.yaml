@@ -4,6 +4,11 @@
 #   brokerctl --bootstrap localhost:19091 cluster
 #
 # Other containers connect to broker-1:9092. The host connects to localhost:19091, 19092 and 19093.
+# The console is at http://localhost:9644. Print its token with:
+#
+#   docker compose -f tools/packaging/compose.yaml exec broker-1 cat /secret/admin-token
+#
+# For full speed, add compose.io-uring.yaml.
 name: broker
 
 x-broker: &broker
@@ -12,25 +17,29 @@ x-broker: &broker
   depends_on:
     secret:
       condition: service_completed_successfully
-  # Container engines block io_uring by default. This profile allows it, and denies system calls that the broker does not use.
-  security_opt: ["seccomp=seccomp.json"]
-  ulimits: { memlock: -1, nofile: 1048576 }
 
 x-settings: &settings
   BROKER_CONTROLLER_QUORUM_VOTERS: 1@broker-1:9093,2@broker-2:9093,3@broker-3:9093
   BROKER_CLUSTER_SECRET_FILE: /secret/cluster
+  BROKER_ADMIN_TOKEN_FILE: /secret/admin-token
   BROKER_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT
   BROKER_DEFAULT_REPLICATION_FACTOR: 3
   BROKER_OFFSETS_TOPIC_REPLICATION_FACTOR: 3
   BROKER_MIN_INSYNC_REPLICAS: 2
 
 services:
-  # Generates the cluster secret on the first run. The brokers use it to authenticate each other.
+  # On the first run, generates the console's token, and the secret with which the brokers authenticate each other.
   secret:
     image: broker
     user: root
     entrypoint: ["sh", "-ec"]
-    command: ["[ -s /secret/cluster ] || { umask 077; head -c 32 /dev/urandom | base64 > /secret/cluster; chown broker /secret/cluster; }"]
+    command:
+      - |
+        umask 077
+        for file in /secret/cluster /secret/admin-token; do
+          [ -s $$file ] || head -c 32 /dev/urandom | base64 > $$file
+          chown broker $$file
+        done
     healthcheck: { disable: true }
     volumes: ["secret:/secret"]
 

@@ -1,197 +1,234 @@
-"""Runs the container image's files as a container engine would, with systemd-nspawn: see `container`.
+"""Tests the container image. Start it with `container`, which builds the image and provides the namespaces.
 
-usage: container.py FOLDER   with the image's files in FOLDER/root, and what podman says of it in FOLDER/image.json
+usage: container.py FOLDER [CASE...]
 """
 
-import atexit
 import json
 import os
 import re
-import signal
-import subprocess
 import sys
+import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any
 
-import yaml
-
+from container_engine import IMAGE, TIMEOUT_SECONDS, Failed, api_socket, compose_up, containers, create, run, start, succeeds
 from patience import wait_until
 
 FOLDER = Path(sys.argv[1])
-ROOT = FOLDER / "root"
 REPO = Path(__file__).parents[3]
-DESCRIPTION = json.loads((FOLDER / "image.json").read_text())[0]
-IMAGE = DESCRIPTION["Config"]
-# What tools/packaging/seccomp.json allows, and container engines do not.
-CALLS = "io_uring_setup io_uring_enter io_uring_register"
-SUBNET = "10.213.77"
-SECONDS = 60
+PACKAGING = REPO / "tools/packaging"
+BROKERCTL = os.environ["BROKERCTL_BIN"]
+READY = "Transitioning from RECOVERY to RUNNING"
+SERVER = "--bootstrap-server localhost:9092"
+# Commands, and what their output matches.
+TOOLS = [
+    (f"kafka-topics {SERVER} --create --if-not-exists --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=9999", r"Created topic a\.b\."),
+    (f"kafka-topics.sh {SERVER} --create --if-not-exists --topic=a.b", ""),
+    ("/opt/kafka/bin/kafka-topics.sh --list --bootstrap-server=PLAINTEXT://localhost:9092", r"a\.b"),
+    (f"kafka-topics {SERVER} --alter --topic a.b --partitions 3", ".*"),
+    (f"kafka-topics {SERVER} --describe --topic 'a.*'", r"Topic: a\.b\t.*PartitionCount: 3\t.*retention.ms=9999.*Leader: 1\tReplicas: 1\tIsr: 1"),
+    (f"/opt/bitnami/kafka/bin/kafka-broker-api-versions.sh {SERVER}", r"\S+:9092 \(id: 1 rack: null\).*"),
+    (f"kafka-cluster cluster-id {SERVER}", r"Cluster ID: [\w-]{22}"),
+    ("cub kafka-ready -b localhost:9092 1 60", ""),
+    ("nc -z localhost 9092", ""),
+    ("echo ruok | nc localhost 9092", ""),
+    ("kafka-storage random-uuid", r"[\w-]{22}"),
+    (r"cd /usr/share/doc/broker; grep -aohE 'docs/[a-z-]+\.md' /usr/bin/broker /usr/bin/brokerctl | xargs ls", "docs/.*"),
+    ("ls /usr/lib/*/libgssapi_krb5.so.2 /etc/ssl/certs/ca-certificates.crt", ".*"),
+]
+TOOL_ERRORS = [
+    (f"kafka-topics {SERVER} --create --topic a.b", "exists"),
+    (f"kafka-topics {SERVER} --describe --topic a", "does not exist"),
+    (f"kafka-topics {SERVER} --delete", "requires --topic"),
+    ("kafka-topics --list --zookeeper localhost:2181", "use --bootstrap-server"),
+    ("kafka-broker-api-versions --bootstrap-server localhost:9", "cannot connect"),
+    ("cub kafka-ready -b localhost:9092 2 2", "expected 2 brokers, found 1"),
+    ("kafka-storage format --add-scram x", "BROKER_BOOTSTRAP_USERS_FILE"),
+    ("kafka-acls.sh --list", "use brokerctl acl"),
+]
 
 
-def shell(*words: str, **options: Any) -> str:
-    return subprocess.run(words, check=True, capture_output=True, text=True, timeout=SECONDS, **options).stdout
-
-
-class Network:
-    """A network without a way out: a switch in a name space of its own, to which containers are connected."""
-
-    def __init__(self) -> None:
-        self.name = f"broker-{os.getpid()}"
-        self.members: list[str] = []
-        shell("ip", "netns", "add", self.name)
-        atexit.register(subprocess.run, ["ip", "netns", "delete", self.name], check=False)
-        shell("ip", "-n", self.name, "link", "add", "switch", "type", "bridge")
-        shell("ip", "-n", self.name, "link", "set", "switch", "up")
-
-    def join(self, host: str) -> str:
-        """A name space for a container of this name."""
-        self.members.append(host)
-        number = len(self.members)
-        name, port = f"{self.name}-{number}", f"port{number}"
-        shell("ip", "netns", "add", name)
-        atexit.register(subprocess.run, ["ip", "netns", "delete", name], check=False)
-        shell("ip", "-n", self.name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", name)
-        shell("ip", "-n", self.name, "link", "set", port, "master", "switch", "up")
-        shell("ip", "-n", name, "address", "add", f"{SUBNET}.{number}/24", "dev", "eth0")
-        for device in ["lo", "eth0"]:
-            shell("ip", "-n", name, "link", "set", device, "up")
-        hosts = "".join(f"{SUBNET}.{at} {member}\n" for at, member in enumerate(self.members, 1))
-        (FOLDER / "hosts").write_text(f"127.0.0.1 localhost\n{hosts}")
-        return name
-
-
-class Container:
-    """A service of a compose file."""
-
-    def __init__(self, host: str, service: dict[str, Any], network: str) -> None:
-        self.host, self.service, self.network = host, service, network
-        self.log = FOLDER / f"log-{host}"
-        self.variables = dict(entry.split("=", 1) for entry in IMAGE["Env"]) | {name: str(value) for name, value in service.get("environment", {}).items()}
-        self.process: subprocess.Popen[bytes] | None = None
-
-    def volumes(self) -> list[str]:
-        """Named volumes are folders. A new one gets the owner of the folder that it covers, as with container engines."""
-        binds = []
-        for volume in self.service.get("volumes", []):
-            name, inside, *flags = volume.split(":")
-            folder, covered = FOLDER / f"volume-{name}", ROOT / inside.lstrip("/")
-            if not folder.exists():
-                folder.mkdir()
-                if covered.exists():
-                    shell("chown", f"--reference={covered}", str(folder))
-                    shell("chmod", f"--reference={covered}", str(folder))
-            binds.append(f"--bind{'-ro' if 'ro' in flags else ''}={folder}:{inside}")
-        return binds
-
-    def start(self) -> None:
-        entrypoint = self.service.get("entrypoint", IMAGE["Entrypoint"])
-        command = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", f"--directory={ROOT}", "--volatile=overlay", f"--machine={self.host}", f"--hostname={self.host}",
-                   f"--network-namespace-path=/run/netns/{self.network}", f"--user={self.service.get('user', IMAGE['User'])}", f"--chdir={IMAGE['WorkingDir']}",
-                   f"--system-call-filter={CALLS}", "--rlimit=NOFILE=1048576", "--rlimit=MEMLOCK=infinity", "--resolv-conf=off", "--timezone=off",
-                   f"--bind-ro={FOLDER}/hosts:/etc/hosts", "--console=pipe", *self.volumes(), *(f"--setenv={name}={value}" for name, value in self.variables.items()),
-                   "--", *entrypoint, *self.service.get("command", [])]
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        atexit.register(self.process.kill)
-
-    def first_process(self) -> int:
-        """The one that the container's name space begins with, as this machine counts."""
-        assert self.process is not None
-        children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
-        return int(children[0])
-
-    def run(self, *words: str, text: str = "") -> str:
-        """As `docker exec`."""
-        there = ["nsenter", f"--target={self.first_process()}", "--mount", "--uts", "--ipc", "--net", "--pid", "--root", "--wd=/"]
-        done = subprocess.run([*there, *words], input=text, env=self.variables, capture_output=True, text=True, timeout=SECONDS, check=False)
-        if done.returncode != 0:
-            raise RuntimeError(f"{words}: {done.stdout}{done.stderr}")
-        return done.stdout
-
-    def is_healthy(self) -> bool:
-        assert self.process is not None
-        if self.process.poll() is not None:
-            raise RuntimeError(f"{self.host} has ended with {self.process.returncode}: {self.log.read_text()[-3000:]}")
-        kind, *command = DESCRIPTION["Healthcheck"]["Test"]
-        assert kind == "CMD"
-        try:
-            self.run(*command)
-        except (RuntimeError, IndexError):
-            return False
-        return True
-
-    def stop(self) -> int:
-        """As `docker stop`; the exit code."""
-        assert self.process is not None
-        os.kill(self.first_process(), signal.SIGTERM)
-        return self.process.wait(SECONDS)
-
-
-def check(holds: bool, what: str) -> None:
+def check(holds: object, what: str) -> None:
     print(f"{'ok    ' if holds else 'FAILED'}  {what}", flush=True)
-    if not holds:
-        sys.exit(1)
+    assert holds, what
 
 
-def exchanged_image(network: Network) -> None:
-    """docs/from-kafka.md: the image in a compose file of Kafka's is exchanged."""
-    blocks = re.findall(r"```yaml\n(.*?)```", (REPO / "docs/from-kafka.md").read_text(), re.DOTALL)
-    service = yaml.safe_load(blocks[0])["services"]["kafka"]
-    kafka = Container("kafka", service, network.join("kafka"))
-    kafka.start()
-    wait_until("the broker is healthy", kafka.is_healthy, SECONDS)
-    for port in ["localhost:9092", "kafka:29092"]:
-        kafka.run("brokerctl", "--bootstrap", port, "produce", "greetings", text=f"by {port}\n")
-    check(True, "a broker with the variables of Kafka's image takes records at each of its listeners")
-    check(kafka.stop() == 0, "it stops cleanly at SIGTERM")
-    kafka.start()
-    wait_until("the broker is healthy again", kafka.is_healthy, SECONDS)
-    read = kafka.run("brokerctl", "consume", "greetings").splitlines()
-    check(read == ["by localhost:9092", "by kafka:29092"], f"after a restart its volume has the records {read}")
-    check("clean=true" in kafka.log.read_text(), "it had nothing to recover")
-    check(kafka.stop() == 0, "it stops cleanly again")
+def error_of(action: Callable[[], object]) -> str:
+    try:
+        action()
+    except Failed as error:
+        return str(error)
+    return ""
 
 
-def elsewhere(network: Network) -> None:
-    """Health does not need a listener at 9092, nor one that lets everybody in."""
-    variables = {"KAFKA_LISTENERS": "SASL_PLAINTEXT://:19092", "KAFKA_NODE_ID": 1, "BROKER_ADMIN": "0.0.0.0:19644"}
-    broker = Container("elsewhere", {"environment": variables, "volumes": ["elsewhere:/var/lib/broker"]}, network.join("elsewhere"))
-    broker.start()
-    wait_until("the broker with a login is healthy", broker.is_healthy, SECONDS)
-    check(broker.stop() == 0, "a broker is healthy whose only listener has another port and wants a login")
+def ctl(*arguments: str, text: str = "") -> str:
+    """brokerctl on the containers' host."""
+    return run(BROKERCTL, *arguments, text=text)
 
 
-def compose_file(network: Network) -> None:
-    """tools/packaging/compose.yaml, as it stands there."""
-    services = yaml.safe_load((REPO / "tools/packaging/compose.yaml").read_text())["services"]
-    secret = Container("secret", services.pop("secret"), network.join("secret"))
-    secret.start()
-    assert secret.process is not None
-    check(secret.process.wait(SECONDS) == 0, "the cluster's secret is made")
-    spaces = {host: network.join(host) for host in services}
-    brokers = [Container(host, service, spaces[host]) for host, service in services.items()]
-    for broker in brokers:
-        broker.start()
-    wait_until("all brokers are healthy", lambda: all(broker.is_healthy() for broker in brokers), SECONDS)
-    first, last = brokers[0], brokers[-1]
+def small_container() -> None:
+    disk, volume = FOLDER / "disk", FOLDER / "volume"
+    volume.mkdir()
+    run("mkfs.ext4", "-q", "-E", "root_owner=999:999", disk, "256M")
+    run("mount", "-o", "loop", disk, volume)
+    broker = create("--memory=256m", "--memory-swap=256m", "--publish=9092:9092", f"--volume={volume}:/var/lib/broker")
+    requested = time.time()
+    run("podman", "start", broker.name)
+    wait_until("a record is accepted", lambda: not error_of(lambda: ctl("produce", "first", text="hello\n")), TIMEOUT_SECONDS, pause=0.02)
+    record = ctl("consume", "first")
+    read = time.time()
+    check(record == "hello", "a container without settings serves its host, with 256 MiB of memory and of disk")
+    started = int(broker.inspect(".State.StartedAt.UnixNano")) / 1e9
+    print(f"        first record read back {read - started:.2f} s after the container's start, {read - requested:.2f} s after `podman start` was called")
+    address = broker.inspect(".NetworkSettings.IPAddress")
+    check(run("podman", "run", "--rm", IMAGE, "brokerctl", "-b", address, "consume", "first") == "hello", "it serves other containers")
 
-    def known() -> list[int]:
-        return [broker["id"] for broker in json.loads(first.run("brokerctl", "--json", "cluster"))["brokers"]]
+    chunk, error = ("x" * 1023 + "\n") * 16 * 1024, ""
+    for _ in range(20):
+        if error := error_of(lambda: ctl("produce", "filler", "--timeout=5", text=chunk)):
+            break
+    check("space" in error or "STORAGE_ERROR" in error, f"a full volume rejects records: {error.strip()}")
+    check(ctl("consume", "first") == "hello", "it still serves consumers")
+    ctl("topic", "delete", "filler", "--yes")
+    deleted = time.monotonic()
+    ctl("produce", "first", "--timeout=100", text="again\n")
+    check(ctl("consume", "first") == "hello\nagain", f"it accepts records {time.monotonic() - deleted:.1f} s after a topic is deleted")
+    broker.wait_until_healthy()
+    broker.stop()
 
-    wait_until(lambda: f"the brokers {known()} are all", lambda: len(known()) == len(brokers), SECONDS)
-    first.run("brokerctl", "topic", "create", "orders", "--partitions", "3")
-    first.run("brokerctl", "produce", "orders", text="before\n")
-    check(last.stop() == 0, "one of three brokers stops cleanly")
-    first.run("brokerctl", "produce", "orders", text="meanwhile\n")
-    last.start()
-    wait_until("it is back", last.is_healthy, SECONDS)
-    read = sorted(last.run("brokerctl", "consume", "orders").splitlines())
-    check(read == ["before", "meanwhile"], f"the three of the compose file are one cluster, which goes on with two {read}")
-    check([broker.stop() for broker in brokers] == [0] * len(brokers), "all stop cleanly")
+
+def tools() -> None:
+    broker = start(f"--security-opt=seccomp={PACKAGING}/seccomp.json", "--read-only", "--cap-drop=all", command=["/etc/kafka/docker/run"])
+    check('event_loop="io_uring"' in broker.logs(), "seccomp.json enables io_uring")
+    for command, pattern in TOOLS:
+        check(re.fullmatch(pattern, broker.shell(command), re.DOTALL), command)
+    for command, message in TOOL_ERRORS:
+        check(message in error_of(partial(broker.shell, command)), f"fails: {command}")
+    broker.shell(f"kafka-topics {SERVER} --delete --topic a.b; kafka-topics {SERVER} --delete --topic a.b --if-exists")
+    check(broker.shell(f"kafka-topics {SERVER} --list") == "", "kafka-topics --delete")
+
+
+def earlier_volume() -> None:
+    """Release 0.2.0 ran the broker directly, as 999:999."""
+    volume = FOLDER / "earlier"
+    volume.mkdir(0o750)
+    os.chown(volume, 999, 999)
+    mount = f"--volume={volume}:/var/lib/broker"
+    broker = start(mount, "--user=999:999", "--entrypoint=/usr/bin/broker")
+    broker.shell("echo kept | brokerctl produce old")
+    broker.stop()
+    broker = start(mount, command=["--listen", "0.0.0.0:9000"])
+    check(broker.shell("brokerctl -b localhost:9000 consume old") == "kept", "flags and volumes of earlier images work")
+
+
+def entry_points() -> None:
+    file = FOLDER / "server.properties"
+    file.write_text("broker.id=7\noffsets.topic.replication.factor=1\n")
+    variable = "--env=KAFKA_BROKER_ID=7"
+    overrides = "exec bin/kafka-server-start.sh config/server.properties --override broker.id=7 --override num.io.threads=2 --override log.dirs=/data/a"
+    # As Testcontainers for Go and Python do.
+    steps = """cd /etc/confluent/docker; . ./bash-config; sed -i /KAFKA_ZOOKEEPER_CONNECT/d configure; echo > ensure
+        echo 'kafka-storage format --ignore-formatted -t "$(kafka-storage random-uuid)" -c /etc/kafka/kafka.properties' >> configure
+        ./configure; exec ./launch"""
+    bitnami = ["/opt/bitnami/scripts/kafka/entrypoint.sh", "/opt/bitnami/scripts/kafka/run.sh"]
+    for what, options, command, data in [
+        ("a mounted server.properties", [f"--volume={file}:/mnt/shared/config/server.properties:ro"], [], "/var/lib/broker"),
+        ("Bitnami's scripts and user", ["--env=KAFKA_CFG_NODE_ID=7", "--user=1001", "--volume=/bitnami"], bitnami, "/bitnami/kafka/data"),
+        ("start-kafka.sh, as the Helm chart's user", [variable, "--user=1000:1000", "--volume=/kafka"], ["start-kafka.sh"], "/kafka/kafka-logs"),
+        ("--override", ["--env=KAFKA_BROKER_ID=1"], ["sh", "-c", overrides], "/data/a"),
+        ("edited steps, as any user", [variable, "--user=123456:0", "--volume=/var/lib/kafka/data"], ["sh", "-ec", steps], "/var/lib/kafka/data"),
+    ]:
+        broker = start(*options, command=command)
+        identity = broker.shell(f"cat {data}/meta.properties")
+        broker.stop()
+        check("node.id=7" in identity and "[KafkaServer id=7] started" in broker.logs(), f"starts and stops with {what}")
+    error = error_of(lambda: run("podman", "run", "--rm", "--env=KAFKA_LISTENERS=invalid", IMAGE))
+    check("KAFKA_LISTENERS" in error and READY not in error, "a failed start is not announced as ready")
+
+
+def secured() -> None:
+    login = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    variables = [
+        "KAFKA_LISTENERS=SASL_PLAINTEXT://:19092",
+        "KAFKA_SASL_ENABLED_MECHANISMS=PLAIN",
+        "KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "KAFKA_SUPER_USERS=User:ann",
+        "BROKER_ADMIN=0.0.0.0:19644",
+    ]
+    users = f'listener.name.sasl_plaintext.plain.sasl.jaas.config={login} user_ann="secret";'
+    broker = start(*(f"--env={variable}" for variable in variables), command=["kafka-server-start", "/etc/kafka/server.properties", "--override", users])
+    client = f'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login} username="ann" password="secret";'
+    broker.shell(f"echo '{client}' >/tmp/right; sed s/secret/wrong/ /tmp/right >/tmp/wrong")
+    for tool in ["kafka-topics --list", "kafka-broker-api-versions", "kafka-cluster cluster-id", "cub kafka-ready 1 60"]:
+        command = f"{tool} --bootstrap-server localhost:19092 --command-config"
+        broker.shell(f"{command} /tmp/right")
+        check(error_of(partial(broker.shell, f"{command} /tmp/wrong")), f"{tool} needs a valid password")
+
+
+def documented_compose_file() -> None:
+    file = FOLDER / "compose.yaml"
+    file.write_text(re.findall(r"```yaml\n(.*?)```", (REPO / "docs/from-kafka.md").read_text(), re.DOTALL)[0])
+    compose_up(file)
+    run("podman", "run", "--rm", "--network=test_default", IMAGE, "kafka-topics", "--bootstrap-server=kafka:29092", "--create", "--topic=greetings")
+    ctl("produce", "greetings", "--no-create", text="hello\n")
+    [broker] = containers()
+    broker.stop()
+    run("podman", "rm", broker.name)
+    compose_up(file)
+    containers()[0].wait_until_healthy()
+    check(ctl("consume", "greetings") == "hello", "the Compose file of from-kafka.md serves an init container and the host, and keeps its data")
+
+
+def console_status(path: str, token: str) -> int:
+    with closing(HTTPConnection("localhost", 9644, timeout=TIMEOUT_SECONDS)) as connection:
+        connection.request("GET", path, headers={"Accept": "text/html,*/*"} | ({"Authorization": f"Bearer {token}"} if token else {}))
+        return connection.getresponse().status
+
+
+def cluster() -> None:
+    compose_up(PACKAGING / "compose.yaml")
+    first, _, third = (container for container in containers() if "broker" in container.name)
+    first.shell("cub kafka-ready -b broker-1:9092 3 100")
+    host = partial(ctl, "--bootstrap=localhost:19091")
+    host("produce", "orders", text="before\n")
+    check(json.loads(host("--json", "topic", "list"))[0]["replication_factor"] == 3, "compose.yaml forms a cluster")
+    token = first.shell("cat /secret/admin-token")
+    statuses = [console_status("/", ""), console_status("/v1/topics", token), console_status("/v1/topics", "")]
+    check(statuses == [200, 200, 401], f"the host reaches the console, with the token only {statuses}")
+    third.stop()
+    host("produce", "orders", text="meanwhile\n")
+    run("podman", "start", third.name)
+    host("cluster", "--wait=100")
+    records = host("consume", "orders").split()
+    check(sorted(records) == ["before", "meanwhile"], f"the cluster survives the restart of a broker {records}")
+    check(succeeds("docker-compose", "-f", PACKAGING / "compose.yaml", "-f", PACKAGING / "compose.io-uring.yaml", "config"), "compose.io-uring.yaml is valid")
+
+
+def testcontainers() -> None:
+    # Both would pull an image.
+    os.environ.update(TESTCONTAINERS_RYUK_DISABLED="true", TESTCONTAINERS_CHECKS_DISABLE="true", TESTCONTAINERS_HOST_OVERRIDE="localhost")
+    run("java", "-XX:TieredStopAtLevel=1", f"-Duser.home={FOLDER}", "Modules", f"{IMAGE}:latest")
+    check(True, "the three Kafka classes of Testcontainers for Java work")
+
+
+def main() -> None:
+    assert os.getppid() == 1, "start this module with the script `container`"
+    os.umask(0o022)
+    cases = {case.__name__: case for case in [small_container, tools, earlier_volume, entry_points, secured, documented_compose_file, cluster, testcontainers]}
+    with api_socket():
+        for name in sys.argv[2:] or cases:
+            try:
+                cases[name]()
+            except BaseException:
+                for container in containers():
+                    print(f"--- {container.name}", *container.logs().splitlines()[-25:], sep="\n", flush=True)
+                raise
+            finally:
+                run("podman", "rm", "--all", "--force", "--time=0", "--volumes")
 
 
 if __name__ == "__main__":
-    ours = Network()
-    exchanged_image(ours)
-    elsewhere(ours)
-    compose_file(ours)
+    main()

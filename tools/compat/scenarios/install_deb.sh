@@ -26,6 +26,7 @@ step "it is enabled, as Debian does it" same "$(systemctl is-enabled broker)" en
 step "it has an account of its own" same "$(stat -c %U /var/lib/broker)" broker
 step "it restarts with what it had" typed 'systemctl restart broker && [ "$(brokerctl consume greetings --from beginning --count 10 | wc -l)" = 10 ]'
 step "manual pages are there" typed 'ls /usr/share/man/man1/broker.1.gz /usr/share/man/man1/brokerctl.1.gz /usr/share/man/man1/bench.1.gz || grep -rq "path-exclude.*/man" /etc/dpkg'
+step "so are the docs that messages point to" typed 'grep -aohE "docs/[a-z-]+\.md" /usr/bin/broker /usr/bin/brokerctl | (cd /usr/share/doc/broker && xargs ls)'
 step "removed, it leaves its data and its settings" typed 'apt-get remove -y broker && [ -d /var/lib/broker/topics ] && [ -f /etc/broker/broker.toml ] && ! systemctl is-active broker'
 step "purged, it leaves its data" typed 'apt-get purge -y broker && [ -d /var/lib/broker/topics ] && [ ! -e /etc/broker/broker.toml ]'
 rm -rf /var/lib/broker
