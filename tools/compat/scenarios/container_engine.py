@@ -78,12 +78,13 @@ def containers() -> list[Container]:
 def api_socket() -> Iterator[None]:
     """Serves Docker's API at DOCKER_HOST."""
     url = os.environ["DOCKER_HOST"] = "unix:///run/podman.sock"
-    with subprocess.Popen(["podman", "system", "service", "--time=0", url]) as service:
+    with subprocess.Popen(["podman", "--log-level=fatal", "system", "service", "--time=0", url]) as service:
         try:
             wait_until("podman's API responds", lambda: succeeds("podman", f"--url={url}", "version"), TIMEOUT_SECONDS)
             yield
         finally:
-            service.terminate()
+            # On SIGTERM, it would wait for the log streams of removed containers.
+            service.kill()
 
 
 def compose_up(*files: Path) -> None:
