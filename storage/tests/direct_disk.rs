@@ -348,9 +348,11 @@ fn what_was_read_may_be_dropped_on_any_thread_and_outlives_the_disk() {
             }
         }
     });
-    assert_eq!(elsewhere.join().expect("no panic"), 50_000);
-    let read = &kept.borrow()[0];
-    assert!(read.iter().enumerate().all(|(i, byte)| *byte == ((i + 4900) / 1000) as u8));
+    assert_eq!(elsewhere.join().expect("no panic"), 50_000 * kept.borrow().len());
+    assert_eq!(kept.borrow().len(), 3, "one for each backend");
+    for read in kept.borrow().iter() {
+        assert!(read.iter().enumerate().all(|(i, byte)| *byte == ((i + 4900) / 1000) as u8));
+    }
 }
 
 #[test]
@@ -393,7 +395,8 @@ fn an_abandoned_open_leaks_no_descriptor() {
         std::fs::write(&path, b"content").expect("written");
         for _ in 0..20 {
             let mut opening = Box::pin(disk.open(&path, OpenMode::READ));
-            assert!(futures::poll!(&mut opening).is_pending());
+            // An I/O thread may have finished already.
+            drop(futures::poll!(&mut opening));
             // Submits the open.
             disk.list(&dir).await.expect("listed");
         }

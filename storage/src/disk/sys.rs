@@ -109,8 +109,20 @@ pub(super) fn start_writeback(file: &File, pos: u64, len: usize) {
 
 /// Drops the file's clean pages from the page cache.
 pub(super) fn drop_cache(file: &File) {
+    drop_cached_range(file, 0, 0);
+}
+
+/// The same for `len` bytes; 0 means up to the end of the file.
+pub(super) fn drop_cached_range(file: &File, pos: u64, len: usize) {
     // SAFETY: the descriptor is open through the call; no memory is involved.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    unsafe {
+        libc::posix_fadvise(
+            file.as_raw_fd(),
+            pos as libc::off_t,
+            len as libc::off_t,
+            libc::POSIX_FADV_DONTNEED,
+        )
+    };
 }
 
 /// Fails unless this process may create files in the directory.

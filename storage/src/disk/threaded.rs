@@ -22,6 +22,8 @@ use std::{
 
 /// The queue depth of one shard, for O_DSYNC writes and for other operations each.
 const THREADS_MAX: usize = 16;
+/// Synced writes of this size leave the page cache at once. The shard has its own cache, and reusing these pages costs far less than touching new ones.
+const UNCACHED_WRITE_BYTES: usize = 256 << 10;
 const PROBE_FILE: &str = ".probe-direct";
 
 /// Whether file data bypasses the page cache.
@@ -113,13 +115,15 @@ impl ThreadedFile {
 
     /// Returns the number of bytes written.
     pub async fn write_at(&self, pos: u64, bytes: Bytes) -> io::Result<usize> {
-        let leaves_dirty_pages = self.threads.access == FileAccess::Buffered && !self.is_dsync;
+        let (is_buffered, is_dsync) = (self.threads.access == FileAccess::Buffered, self.is_dsync);
         self.run(move |file| {
             let written =
                 uninterrupted(|| file.write_at(&bytes, pos)).inspect_err(|_| sys::drop_cache(file))?;
-            if leaves_dirty_pages {
+            if is_buffered && !is_dsync {
                 // Otherwise the next sync writes everything at once, and stalls the journal.
                 sys::start_writeback(file, pos, written);
+            } else if is_buffered && written >= UNCACHED_WRITE_BYTES {
+                sys::drop_cached_range(file, pos, written);
             }
             Ok(written)
         })
