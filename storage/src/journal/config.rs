@@ -23,6 +23,8 @@ pub struct JournalConfig {
     pub shard: u32,
     /// Size of each ring file.
     pub file_bytes: u64,
+    /// An entry that exceeds `file_bytes` but fits in this size gets an oversized file.
+    pub oversized_file_bytes: u64,
     /// How many files a new ring starts with.
     pub initial_files: usize,
     /// How many files the ring may grow to.
@@ -38,6 +40,7 @@ impl JournalConfig {
             new_journal_id,
             shard,
             file_bytes: 64 << 20,
+            oversized_file_bytes: 0,
             initial_files: 2,
             max_files: 32,
             max_commit_bytes: (1 << 20) + (64 << 10),

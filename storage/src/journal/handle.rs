@@ -175,7 +175,7 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::ReadOnly);
         }
         let payload_bytes = parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        let limit_bytes = max_payload_bytes(inner.config.file_bytes);
+        let limit_bytes = self.oversized_payload_bytes_max();
         if payload_bytes > limit_bytes {
             return Err(JournalError::TooLarge { bytes: payload_bytes, limit_bytes });
         }
@@ -184,6 +184,9 @@ impl<D: Disk> Journal<D> {
             inner.seal(state);
         }
         if state.open.is_none() && !inner.open_commit(state, entry_bytes) {
+            if payload_bytes > self.payload_bytes_max() {
+                state.ring.request_oversized(COMMIT_HEADER_BYTES + entry_bytes);
+            }
             inner.maintainer_signal.set();
             return Err(JournalError::Full);
         }
@@ -195,7 +198,12 @@ impl<D: Disk> Journal<D> {
         Ok(AddedEntry { commit, location })
     }
 
-    /// The largest payload of an entry. Bytes.
+    /// The largest payload of an entry. Above [`Journal::payload_bytes_max`], the journal is full for it until an oversized file is ready.
+    pub fn oversized_payload_bytes_max(&self) -> u64 {
+        max_payload_bytes(self.inner.config.file_bytes.max(self.inner.config.oversized_file_bytes))
+    }
+
+    /// The largest payload that fits in a regular file.
     pub fn payload_bytes_max(&self) -> u64 {
         max_payload_bytes(self.inner.config.file_bytes)
     }

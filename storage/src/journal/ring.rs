@@ -77,6 +77,8 @@ pub(super) struct Ring<F> {
     next_file_seq: FileSeq,
     /// An entry was refused for want of a ready file.
     is_starved: bool,
+    /// The room that a refused commit needs, if that is more than a regular file has.
+    oversized_commit_bytes: Option<u64>,
     /// Something failed for want of space; nothing that needs some is tried before something was recycled, or [`Ring::retry`].
     is_out_of_space: bool,
     /// That was told, and no file was prepared since.
@@ -87,6 +89,8 @@ pub(super) struct Ring<F> {
 pub(super) enum Chore<F> {
     Recycle(RetiredFile<F>, FileSeq),
     Create(FileSeq),
+    /// Create a file of so many bytes, in place of the last ready file.
+    Oversize(RetiredFile<F>, FileSeq, u64),
 }
 
 impl<F> Ring<F> {
@@ -99,6 +103,7 @@ impl<F> Ring<F> {
             preparing: 0,
             next_file_seq,
             is_starved: false,
+            oversized_commit_bytes: None,
             is_out_of_space: false,
             is_want_told: false,
         }
@@ -109,10 +114,13 @@ impl<F> Ring<F> {
     pub fn place(&mut self, at_least: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
         let fits = |file: &UsedFile<F>| file.file.bytes - file.tail >= block_align(at_least) as u64;
         if !self.has_current || !self.used.back().is_some_and(fits) {
-            let Some(file) = self.ready.pop_front() else {
-                self.is_starved = true;
+            let Some(too_small) = self.first_ready_with(block_align(at_least) as u64) else {
+                self.is_starved |= self.ready.is_empty();
                 return None;
             };
+            // Files are used in the order of their sequence, so the skipped ones need new numbers.
+            self.retired.extend(self.ready.drain(..too_small).map(|file| RetiredFile::new(file, false)));
+            let file = self.ready.pop_front().expect("found above");
             self.used.push_back(UsedFile {
                 file,
                 tail: FILE_HEADER_BYTES as u64,
@@ -123,6 +131,21 @@ impl<F> Ring<F> {
         }
         let current = self.used.back().expect("a current file was found or made");
         Some((current.file.clone(), current.tail, (current.file.bytes - current.tail) as usize))
+    }
+
+    fn first_ready_with(&self, room: u64) -> Option<usize> {
+        self.ready.iter().position(|file| file.bytes - FILE_HEADER_BYTES as u64 >= room)
+    }
+
+    /// Asks for a file that can take a commit of `bytes`.
+    pub fn request_oversized(&mut self, bytes: usize) {
+        self.oversized_commit_bytes = self.oversized_commit_bytes.max(Some(block_align(bytes) as u64));
+    }
+
+    /// There was no space for an oversized file. That must not hold up other entries, so the file that it was to replace stays ready.
+    pub fn not_oversized(&mut self, kept: RetiredFile<F>) {
+        self.preparing -= 1;
+        self.ready.push_back(kept.file);
     }
 
     /// A commit was sealed: the next one goes behind it.
@@ -160,7 +183,12 @@ impl<F> Ring<F> {
             self.preparing += 1;
             return Some(Chore::Create(self.take_file_seq()));
         }
-        None
+        let room =
+            self.oversized_commit_bytes.take().filter(|room| self.first_ready_with(*room).is_none())?;
+        let replaced = RetiredFile::new(self.ready.pop_back()?, false);
+        self.preparing += 1;
+        // Other entries may reach the file before the large one is retried.
+        Some(Chore::Oversize(replaced, self.take_file_seq(), room + config.file_bytes))
     }
 
     /// The next file to recycle.
@@ -220,6 +248,8 @@ impl<F> Ring<F> {
     pub fn pressure(&self, config: &JournalConfig, released: CommitSeq, waiting_bytes: u64) -> Pressure {
         let complete = self.used.len() - usize::from(self.has_current);
         let current = self.used.back().filter(|_| self.has_current);
+        // No flush can release the current file, so an oversized one must not count as a full ring.
+        let excess = current.map_or(0, |used| used.tail.saturating_sub(config.file_bytes));
         let room = |file: &RingFile<F>| file.bytes - FILE_HEADER_BYTES as u64;
         Pressure {
             ready_bytes: current.map_or(0, |used| used.file.bytes - used.tail)
@@ -227,7 +257,8 @@ impl<F> Ring<F> {
             used_files: self.used.len(),
             free_files: self.ready.len() + self.retired.len() + self.preparing,
             max_files: config.max_files,
-            used_bytes: self.used.iter().map(|used| used.tail - FILE_HEADER_BYTES as u64).sum(),
+            used_bytes: self.used.iter().map(|used| used.tail - FILE_HEADER_BYTES as u64).sum::<u64>()
+                - excess,
             capacity_bytes: (config.file_bytes - FILE_HEADER_BYTES as u64) * config.max_files as u64,
             waiting_bytes,
             oldest_unreleased: released.next(),

@@ -2,7 +2,7 @@
 
 use super::{
     commit::SealedCommit,
-    config::Durability,
+    config::{Durability, JournalConfig},
     entry::{Commit, CommitSeq, JournalEvent},
     handle::{Inner, UnsyncedFile},
     maintain,
@@ -144,6 +144,18 @@ async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResu
         Chore::Recycle(mut retired, seq) => {
             let recycled = maintain::recycle(disk, dir, config, *identity, &mut retired, seq, released).await;
             (recycled, Some(retired))
+        }
+        Chore::Oversize(mut replaced, seq, file_bytes) => {
+            let config = JournalConfig { file_bytes, ..config.clone() };
+            match maintain::recycle(disk, dir, &config, *identity, &mut replaced, seq, released).await {
+                Err(error) if error.is_out_of_space() && replaced.replacement.is_none() => {
+                    tracing::warn!(%error, file_bytes, "no space for a journal file that can hold a large batch");
+                    inner.state.borrow_mut().ring.not_oversized(replaced);
+                    inner.notify(JournalEvent::FileReady);
+                    return Ok(());
+                }
+                outcome => (outcome, Some(replaced)),
+            }
         }
         Chore::Create(seq) => (maintain::create(disk, dir, config, *identity, seq, released).await, None),
     };

@@ -322,9 +322,14 @@ impl<D: Disk> LogInner<D> {
             Some(bypass) => self.place_large(state, entry, bypass, bytes, next, &mut patch_once)?,
             None => None,
         };
+        let can_bypass = entry.kind == EntryKind::Batch && !state.has_gaps && !state.config.cleanup_compact;
+        let (size, limit_bytes) = (bytes.len(), shared.journal.oversized_payload_bytes_max());
         let added = match &large {
             Some(large) => large.added,
-            None if needs_segment => return Err(self.make_ready(state, entry, next)),
+            None if needs_segment && can_bypass => return Err(self.make_ready(state, next)),
+            None if size as u64 > limit_bytes => {
+                return Err(AppendError::LargerThanJournal { size, limit_bytes });
+            }
             None => shared.journal.add_entry(entry, durability, &[bytes], patch_once)?,
         };
         let tail = TailBatch {

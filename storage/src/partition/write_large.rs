@@ -160,18 +160,10 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// A batch that no journal file can hold cannot go to the segment at present: has the segment made ready for it, if its log writes to segments directly at all.
-    pub(super) fn make_ready(
-        &self,
-        state: &mut LogState,
-        header: &EntryHeader,
-        next: NextBatch,
-    ) -> AppendError {
+    /// A batch that no journal file can hold cannot go to the segment at present: has the segment made ready for it.
+    pub(super) fn make_ready(&self, state: &mut LogState, next: NextBatch) -> AppendError {
         let size = next.size as usize;
-        if header.kind != EntryKind::Batch || state.has_gaps || state.config.cleanup_compact {
-            let limit_bytes = self.shared.journal.payload_bytes_max();
-            return AppendError::LargerThanJournal { size, limit_bytes };
-        }
+
         state.large_batches().refused(next);
         self.queue_large_writes(state);
         AppendError::SegmentNotReady { size }

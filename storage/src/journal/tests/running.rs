@@ -446,3 +446,50 @@ fn a_journal_opens_on_a_full_disk_with_the_files_that_it_has() {
     })
     .expect("promises kept");
 }
+
+fn with_oversized_files() -> JournalConfig {
+    JournalConfig { oversized_file_bytes: 1 << 20, ..config() }
+}
+
+#[test]
+fn entries_in_oversized_files_are_recovered() {
+    for seed in 0..60 {
+        let (disk, model) = (SimDisk::new(seed), model());
+        let shared = model.clone();
+        let load =
+            Load { seed, rounds: 1 + seed % 6, largest: 150_000, written_of_ten: 2, shuts_down: false };
+        with_journal(&disk, with_oversized_files(), &model, move |journal, _| async move {
+            run_load(journal.clone(), shared, load).await.expect("a healthy disk");
+            assert!(files(&journal) <= config().max_files);
+        })
+        .expect("promises kept");
+        verify(&disk, &model).expect("promises kept");
+    }
+}
+
+#[test]
+fn an_oversized_entry_holds_up_no_others() {
+    let (disk, model) = (SimDisk::new(12), model());
+    let (shared, small) = (model.clone(), disk.clone());
+    with_journal(&disk, with_oversized_files(), &model, |journal, _| async move {
+        let one = |len| append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, &vec![1; len]);
+        small.fill_up();
+        assert!(matches!(one(500_000), Err(JournalError::Full)));
+        rest().await;
+        assert!(one(40_000).is_ok() && one(40_000).is_ok(), "both files are still ready");
+        small.make_room();
+        let added = append_or_flush(
+            &journal,
+            &shared,
+            batch_of(partition(0), 0),
+            Durability::Sync,
+            &vec![1; 500_000],
+        )
+        .await;
+        journal.durable(added.expect("room").commit).await.expect("a healthy disk");
+        assert!(journal.pressure().used_bytes < journal.pressure().capacity_bytes);
+        assert!(matches!(one(1 << 20), Err(JournalError::TooLarge { .. })));
+    })
+    .expect("promises kept");
+    verify(&disk, &model).expect("promises kept");
+}
