@@ -44,11 +44,14 @@ impl Entry {
     }
 }
 
-/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions to tell.
+/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions to tell; unlike in the JDK, they count only if self-issued.
 pub fn is_ca(certificate: &X509Certificate<'_>) -> bool {
     let may_sign =
         certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-    certificate.version() != X509Version::V3 || (certificate.is_ca() && may_sign)
+    match certificate.version() {
+        X509Version::V3 => certificate.is_ca() && may_sign,
+        _ => certificate.subject().as_raw() == certificate.issuer().as_raw(),
+    }
 }
 
 fn revokes(crl: &CertificateRevocationList<'_>, certificate: &X509Certificate<'_>) -> bool {

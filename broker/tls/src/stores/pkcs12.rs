@@ -51,7 +51,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<Privat
     match Pkcs12Archive::from_pkcs12(&store, password) {
         Ok(archive) => Ok(keys(&archive)),
         Err(Error::UnsupportedEncryptionScheme | Error::InvalidParameters) => {
-            Err("the key's encryption is not supported; convert it with: openssl pkcs8 -topk8 -v2 aes256 -in KEY -out NEW".to_owned())
+            Err("the key's encryption is not supported; convert it with: openssl pkcs8 -topk8 -v2 aes256 -provider legacy -provider default -in KEY -out NEW".to_owned())
         }
         Err(_) => Err("cannot decrypt the key; check ssl.key.password".to_owned()),
     }
