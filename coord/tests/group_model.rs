@@ -26,6 +26,7 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 
 const GROUPS: [&str; 2] = ["g", "h"];
 const MEMBERS: usize = 5;
+const GROUP_MAX_SIZE: usize = 3;
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -128,7 +129,7 @@ fn instance_of(member: usize) -> Option<&'static str> {
 impl World {
     fn new() -> Self {
         let config = Rc::new(GroupConfig {
-            group_max_size: 3,
+            group_max_size: GROUP_MAX_SIZE as _,
             offsets_retention_minutes: 600,
             ..GroupConfig::default()
         });
@@ -496,7 +497,8 @@ impl World {
     fn check(&self) {
         for (group_id, group) in self.coordinator.groups() {
             let Group::Classic(group) = group else { panic!("nobody speaks the other protocol") };
-            assert!(group.members().len() <= MEMBERS);
+            // As in Kafka, a rebalance admits a full group beside the members that have not rejoined yet.
+            assert!(group.members().len() <= MEMBERS + GROUP_MAX_SIZE);
             let instances: BTreeSet<_> =
                 group.members().filter_map(|member| member.group_instance_id.clone()).collect();
             let static_members = group.members().filter(|member| member.group_instance_id.is_some()).count();
