@@ -3,24 +3,61 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use regex::Regex;
+
 use crate::properties;
 
 /// The providers that a configuration declares.
 #[derive(Debug, Default)]
 pub struct Providers {
-    classes: BTreeMap<String, String>,
+    by_name: BTreeMap<String, Provider>,
+}
+
+#[derive(Debug)]
+struct Provider {
+    class: String,
+    /// A regular expression for the names of variables; empty: all.
+    allowlist_pattern: String,
+    /// A comma-separated list; empty: all.
+    allowed_paths: String,
+}
+
+impl Provider {
+    fn read(&self, path: &Path) -> Result<Vec<u8>, String> {
+        let is_inside = |allowed: &str| {
+            !allowed.is_empty() && path.starts_with(allowed) && path.iter().all(|part| part != "..")
+        };
+        if !self.allowed_paths.is_empty() && !self.allowed_paths.split(',').map(str::trim).any(is_inside) {
+            return Err("the file is not in the provider's allowed.paths".to_owned());
+        }
+        std::fs::read(path).map_err(|error| error.to_string())
+    }
+
+    fn check_variable(&self, name: &str) -> Result<(), String> {
+        let pattern = Regex::new(&format!("^(?:{})$", self.allowlist_pattern))
+            .map_err(|error| format!("allowlist.pattern: {error}"))?;
+        match self.allowlist_pattern.is_empty() || pattern.is_match(name) {
+            true => Ok(()),
+            false => Err("the variable does not match the provider's allowlist.pattern".to_owned()),
+        }
+    }
 }
 
 impl Providers {
-    /// Reads `config.providers` and `config.providers.NAME.class` through `setting`.
+    /// Reads `config.providers` and `config.providers.NAME.*` through `setting`.
     pub fn declared<'s>(setting: impl Fn(&str) -> Option<&'s str>) -> Providers {
         let names = setting("config.providers").unwrap_or_default().split(',').map(str::trim);
-        let class =
-            |name| setting(&format!("config.providers.{name}.class")).unwrap_or_default().trim().to_owned();
+        let provider = |name| {
+            let [class, allowlist_pattern, allowed_paths] =
+                ["class", "param.allowlist.pattern", "param.allowed.paths"].map(|key| {
+                    setting(&format!("config.providers.{name}.{key}")).unwrap_or_default().trim().to_owned()
+                });
+            Provider { class, allowlist_pattern, allowed_paths }
+        };
         Providers {
-            classes: names
+            by_name: names
                 .filter(|name| !name.is_empty())
-                .map(|name| (name.to_owned(), class(name)))
+                .map(|name| (name.to_owned(), provider(name)))
                 .collect(),
         }
     }
@@ -30,7 +67,7 @@ impl Providers {
     /// # Errors
     /// A reference cannot be resolved. Kafka would keep it as the value.
     pub fn expand(&self, value: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-        self.replace(value, |class, argument| resolve(class, argument, variable))
+        self.replace(value, |provider, argument| resolve(provider, argument, variable))
     }
 
     /// The value without those references.
@@ -41,7 +78,7 @@ impl Providers {
     fn replace(
         &self,
         value: &str,
-        resolve: impl Fn(&str, &str) -> Result<String, String>,
+        resolve: impl Fn(&Provider, &str) -> Result<String, String>,
     ) -> Result<String, String> {
         let (mut expanded, mut rest) = (String::new(), value);
         while let Some((before, opened)) = rest.split_once("${")
@@ -50,9 +87,9 @@ impl Providers {
             expanded += before;
             let declared = reference
                 .split_once(':')
-                .and_then(|(name, argument)| Some((self.classes.get(name)?, argument)));
+                .and_then(|(name, argument)| Some((self.by_name.get(name)?, argument)));
             expanded += &match declared {
-                Some((class, argument)) => resolve(class, argument)
+                Some((provider, argument)) => resolve(provider, argument)
                     .map_err(|reason| format!("cannot resolve ${{{reference}}}: {reason}"))?,
                 None => format!("${{{reference}}}"),
             };
@@ -62,20 +99,26 @@ impl Providers {
     }
 }
 
-fn resolve(class: &str, argument: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+fn resolve(
+    provider: &Provider,
+    argument: &str,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<String, String> {
     let (path, key) = argument.split_once(':').unwrap_or(("", argument));
+    let class = &provider.class;
     match class.trim_start_matches("org.apache.kafka.common.config.provider.") {
         "EnvVarConfigProvider" | "io.strimzi.kafka.EnvVarConfigProvider" => {
+            provider.check_variable(key)?;
             variable(key).ok_or_else(|| "the environment variable is not set".to_owned())
         }
         "FileConfigProvider" => {
-            let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+            let bytes = provider.read(Path::new(path))?;
             let entries = properties::parse(&bytes).map_err(|error| error.to_string())?;
             let entry = entries.into_iter().rfind(|(name, _)| name == key);
             entry.map(|(_, value)| value).ok_or_else(|| "the file has no such key".to_owned())
         }
         "DirectoryConfigProvider" => {
-            let bytes = std::fs::read(Path::new(path).join(key)).map_err(|error| error.to_string())?;
+            let bytes = provider.read(&Path::new(path).join(key))?;
             Ok(properties::decode(&bytes))
         }
         _ => Err(format!(
@@ -98,7 +141,8 @@ mod tests {
             "config.providers.env.class" => {
                 Some("org.apache.kafka.common.config.provider.EnvVarConfigProvider")
             }
-            _ => Some("com.example.Vault"),
+            "config.providers.vault.class" => Some("com.example.Vault"),
+            _ => None,
         })
     }
 

@@ -71,7 +71,7 @@ fn start_by(start: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker) -> 
 
 fn log_in(broker: &RunningBroker, mechanism: &'static str, password: &str) -> Operator {
     let (user, password) = ("admin".to_owned(), password.to_owned());
-    connect(broker, Credentials { mechanism, user, password, is_token: false, kerberos: None })
+    connect(broker, Credentials { mechanism, user, password, is_token: false, ..Credentials::default() })
 }
 
 fn sasl_address(broker: &RunningBroker) -> SocketAddr {
@@ -575,7 +575,13 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
         let (user, password) = (id.clone(), to_base64(password));
         connect(
             &broker,
-            Credentials { mechanism: "SCRAM-SHA-512", user, password, is_token: true, kerberos: None },
+            Credentials {
+                mechanism: "SCRAM-SHA-512",
+                user,
+                password,
+                is_token: true,
+                ..Credentials::default()
+            },
         )
     };
     let mut worker = connect(&secret);

@@ -59,6 +59,6 @@ pub use offsets::{LogRange, OffsetSpec};
 pub use pool::PooledConnection;
 pub use position::LogPosition;
 pub use produce::ProduceBatch;
-pub use sasl::Credentials;
+pub use sasl::{BearerSource, Credentials};
 pub use transaction::*;
 pub use transport::{Route, Stream, Target, Transport};

@@ -1,6 +1,7 @@
 //! The client side of SASL authentication: PLAIN, SCRAM, OAUTHBEARER and GSSAPI.
 
 use std::fmt;
+use std::sync::Arc;
 
 use broker_kerberos::{ClientExchange, Identity};
 use protocol::ErrorCode;
@@ -14,8 +15,11 @@ use crate::{ClientError, Connection, Stream, check};
 /// Acknowledges an OAUTHBEARER error challenge, after which the broker fails the authentication (RFC 7628).
 const BEARER_ERROR_ACK: &[u8] = &[1];
 
+/// Makes the first OAUTHBEARER message of each connection. It may block to renew the token.
+pub type BearerSource = Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
+
 /// SASL credentials.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct Credentials {
     /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `GSSAPI`.
     pub mechanism: &'static str,
@@ -27,6 +31,8 @@ pub struct Credentials {
     pub is_token: bool,
     /// For GSSAPI.
     pub kerberos: Option<Identity>,
+    /// For OAUTHBEARER; takes precedence over `password`.
+    pub bearer: Option<BearerSource>,
 }
 
 impl fmt::Debug for Credentials {
@@ -38,7 +44,7 @@ impl fmt::Debug for Credentials {
 
 impl<S: Stream> Connection<S> {
     pub(crate) async fn authenticate(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
-        let Credentials { mechanism, user, password, is_token, kerberos } = credentials;
+        let Credentials { mechanism, user, password, is_token, kerberos, bearer } = credentials;
         let what = format!("authenticating to {} with {mechanism}", self.address());
         let handshake = self.call(&SaslHandshakeRequest { mechanism: (*mechanism).into() }).await?;
         let enabled = format!("the broker supports {}", handshake.mechanisms.join(", "));
@@ -56,7 +62,8 @@ impl<S: Stream> Connection<S> {
                 self.authenticate_scram(&what, client).await
             }
             None if *mechanism == bearer::NAME => {
-                if !self.sasl_step(&what, &bearer::message(password)).await?.is_empty() {
+                let message = bearer.as_ref().map_or_else(|| bearer::message(password), |source| source());
+                if !self.sasl_step(&what, &message).await?.is_empty() {
                     self.sasl_step(&what, BEARER_ERROR_ACK).await?;
                 }
                 Ok(())

@@ -34,7 +34,14 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
 
 /// The message that a client sends.
 pub fn message(token: &str) -> Vec<u8> {
-    format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
+    message_with(token, [])
+}
+
+/// The same with SASL extensions (KIP-342).
+pub fn message_with<'e>(token: &str, extensions: impl IntoIterator<Item = (&'e str, &'e str)>) -> Vec<u8> {
+    let extensions: String =
+        extensions.into_iter().map(|(name, value)| format!("{name}={value}{SEPARATOR}")).collect();
+    format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{extensions}{SEPARATOR}").into_bytes()
 }
 
 /// Decodes a part of a JWT or JWK. Like Kafka, it also accepts padding and the standard alphabet, which some providers use.

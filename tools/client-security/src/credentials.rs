@@ -16,11 +16,14 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
         &[plain::NAME, bearer::NAME, broker_kerberos::NAME, digest_md5::NAME],
     ]
     .concat();
-    let wanted = all.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or(broker_kerberos::NAME);
+    let module = login_module(all)?;
+    let default =
+        if module.class.ends_with(".DigestLoginModule") { digest_md5::NAME } else { broker_kerberos::NAME };
+    let wanted = all.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or(default);
     let mechanism = *known.iter().find(|name| **name == wanted).ok_or_else(|| {
         SettingsError(format!("sasl.mechanism = {wanted} is not supported; allowed: {}", known.join(", ")))
     })?;
-    let module = login_module(all)?;
+
     let optional = |option: &str, name: &str| module.option(option).or(all.get(&[name])).map(str::to_owned);
     let required = |option: &str, name: &str| {
         optional(option, name).ok_or_else(|| {
@@ -29,9 +32,12 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     };
     let mut credentials = Credentials { mechanism, ..Credentials::default() };
     match mechanism {
-        bearer::NAME => credentials.password = oauth::token(all, &module)?,
+        bearer::NAME => credentials.bearer = Some(oauth::source(all.clone(), module.clone())?),
         broker_kerberos::NAME => {
-            let keytab = module.option("keyTab").filter(|_| module.is_enabled("useKeyTab"));
+            let keytab = module
+                .option("keyTab")
+                .filter(|_| module.is_enabled("useKeyTab"))
+                .map(jaas::without_file_scheme);
             credentials.kerberos = Some(Identity {
                 service: required("serviceName", "sasl.kerberos.service.name")?,
                 principal: optional("principal", "sasl.kerberos.principal"),

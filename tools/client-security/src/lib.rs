@@ -9,6 +9,7 @@
 pub mod args;
 pub mod connector;
 mod credentials;
+mod https;
 mod oauth;
 pub mod profiles;
 pub mod settings;

@@ -1,24 +1,45 @@
 //! The token for OAUTHBEARER: from a file, or from an identity provider by the client credentials grant (KIP-768).
 
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use broker_tls::stores::{Source, trusted_certificates};
+use kafka_client::BearerSource;
 use protocol::jaas::LoginModule;
+use protocol::sasl::bearer;
 use protocol::sasl::scram::to_base64;
-use rustls::crypto::aws_lc_rs;
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use crate::settings::{Properties, SettingsError};
-use crate::tls::system_truststore;
+use crate::settings::{Properties, Secret, SettingsError, Tls};
+use crate::{https, tls};
 
+/// A new connection gets a new token if the last attempt is this old. Tokens are valid for minutes at least.
+const RENEW_AFTER: Duration = Duration::from_secs(30);
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
-pub(crate) fn token(all: &Properties, module: &LoginModule) -> Result<String, SettingsError> {
+/// Fails if there is no first token.
+#[expect(clippy::disallowed_methods, reason = "tools are not simulated")]
+pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
+    let latest = Mutex::new((token(&all, &module)?, Instant::now()));
+    Ok(Arc::new(move || {
+        let (current, attempted) = &mut *latest.lock().unwrap_or_else(PoisonError::into_inner);
+        if attempted.elapsed() > RENEW_AFTER {
+            match token(&all, &module) {
+                Ok(renewed) => *current = renewed,
+                Err(error) => eprintln!("warning: cannot renew the token: {error}"),
+            }
+            *attempted = Instant::now();
+        }
+        let extensions = module
+            .options
+            .iter()
+            .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?, value.as_str())));
+        bearer::message_with(current, extensions)
+    }))
+}
+
+fn token(all: &Properties, module: &LoginModule) -> Result<String, SettingsError> {
     let url = all.get(&[TOKEN_URL]).ok_or_else(|| {
         SettingsError(format!(
             "{TOKEN_URL} is not set; set it to the identity provider's endpoint, or to file:///path/to/token"
@@ -60,36 +81,49 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
     let basic = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
     let scope = all.get(&["sasl.oauthbearer.scope"]).or(module.option("scope"));
     let form = [("grant_type", "client_credentials")].into_iter().chain(scope.map(|scope| ("scope", scope)));
-    let request =
-        agent(module)?.post(url).header("Authorization", format!("Basic {}", to_base64(basic.as_bytes())));
-    let body = request
-        .header("Accept", "application/json")
-        .send_form(form)
-        .and_then(|mut response| response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec())
+    let request = agent(url, module)?
+        .post(url)
+        .header("Authorization", format!("Basic {}", to_base64(basic.as_bytes())));
+    let mut response =
+        request.header("Accept", "application/json").send_form(form).map_err(|error| error.to_string())?;
+    let body = response
+        .body_mut()
+        .with_config()
+        .limit(RESPONSE_BYTES_MAX)
+        .read_to_vec()
         .map_err(|error| error.to_string())?;
-    let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    response["access_token"]
+    let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    if !response.status().is_success() {
+        let details = ["error", "error_description"].into_iter().filter_map(|name| body[name].as_str());
+        return Err(details.fold(format!("HTTP status {}", response.status()), |text, detail| {
+            format!("{text}: {detail:?}")
+        }));
+    }
+    body["access_token"]
         .as_str()
         .map(str::to_owned)
         .ok_or_else(|| "the response has no access_token".to_owned())
 }
 
-/// As in the Java client, the identity provider's truststore is an option of the login module.
-fn agent(module: &LoginModule) -> Result<Agent, String> {
-    const LOCATION: &str = "ssl.truststore.location";
-    let file = module.option(LOCATION).map(Path::new).or(system_truststore());
-    let trusted = file.map(|file| {
-        trusted_certificates(Source::File(LOCATION, file), module.option("ssl.truststore.password"))
-    });
-    let trusted = trusted.transpose()?.unwrap_or_default();
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned())))
-        .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
-        .build();
-    Ok(Agent::config_builder()
-        .tls_config(tls)
+/// As in the Java client, the TLS settings for the identity provider are options of the login module.
+fn agent(url: &str, module: &LoginModule) -> Result<Agent, String> {
+    let secret = |name| module.option(name).map(|value| Secret(value.to_owned()));
+    let settings = Tls {
+        authorities: module.option("ssl.truststore.location").map(Into::into),
+        inline_authorities: module.option("ssl.truststore.certificates").map(Into::into),
+        truststore_password: secret("ssl.truststore.password"),
+        certificate: module.option("ssl.keystore.location").map(Into::into),
+        keystore_password: secret("ssl.keystore.password"),
+        key_password: secret("ssl.key.password"),
+        ..Tls::default()
+    };
+    let tls = (!url.starts_with("http:"))
+        .then(|| tls::client_config(&settings))
+        .transpose()
+        .map_err(|error| error.0)?;
+    let config = Agent::config_builder()
+        .http_status_as_error(false)
         .max_redirects(0)
-        .timeout_global(Some(REQUEST_TIMEOUT))
-        .build()
-        .new_agent())
+        .timeout_global(Some(REQUEST_TIMEOUT));
+    Ok(https::agent(config.build(), tls))
 }

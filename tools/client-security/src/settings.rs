@@ -10,6 +10,7 @@ use protocol::providers::Providers;
 use crate::credentials;
 
 /// The connection settings of a file, with the references to config providers resolved.
+#[derive(Clone)]
 pub(crate) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
@@ -225,8 +226,12 @@ mod tests {
         let librdkafka = "security.protocol=sasl_ssl\r\nsasl.mechanisms=SCRAM-SHA-512\r\nssl.ca.location=/ca.pem\r\nsasl.username=alice\r\nsasl.password=a\"b = c\r\n";
         let read = |text: &str| Settings::parse(text.as_bytes()).unwrap().security;
         let (java, librdkafka) = (read(java), read(librdkafka));
-        assert_eq!(java.credentials, librdkafka.credentials);
-        assert_eq!(java.credentials.unwrap().password, "a\"b = c");
+        for found in [java.credentials.unwrap(), librdkafka.credentials.unwrap()] {
+            assert_eq!(
+                [found.mechanism, &found.user, &found.password],
+                ["SCRAM-SHA-512", "alice", "a\"b = c"]
+            );
+        }
         assert_eq!(java.tls, librdkafka.tls);
         assert!(java.tls.unwrap().checks_name);
     }
@@ -265,6 +270,7 @@ mod tests {
         std::fs::write(at("ca-of-this-test.pem"), "").unwrap();
         let text = format!(
             "security.protocol=SASL_SSL\nssl.truststore.location=ca-of-this-test.pem\nssl.key.location=missing.key\n\
+             sasl.jaas.config=a.B required extension_cluster=\"a\";\n\
              sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://{}\n",
             at("token").display()
         );
@@ -273,6 +279,9 @@ mod tests {
         let tls = security.tls.unwrap();
         assert_eq!(tls.authorities, Some(at("ca-of-this-test.pem")));
         assert_eq!(tls.key, Some(PathBuf::from("missing.key")), "the name that people know is in the error");
-        assert_eq!(security.credentials.unwrap().password, "abc.def.g");
+        assert_eq!(
+            security.credentials.unwrap().bearer.unwrap()(),
+            b"n,,\x01auth=Bearer abc.def.g\x01cluster=a\x01\x01"
+        );
     }
 }

@@ -61,7 +61,7 @@ fn revealed(secret: &Option<Secret>) -> Option<&str> {
     secret.as_ref().map(|secret| secret.0.as_str())
 }
 
-pub(crate) fn system_truststore() -> Option<&'static Path> {
+fn system_truststore() -> Option<&'static Path> {
     SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|file| file.exists())
 }
 

@@ -131,8 +131,13 @@ fn acls_super_users_and_mapping_rules_apply_under_every_spelling() {
         let own = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
         let listed = by_certificate.call(&own).expect("a response").tokens;
         assert!(listed.len() == 1 && listed[0].renewers.is_empty());
-        let credentials =
-            Some(Credentials { mechanism: "SCRAM-SHA-256", user, password, is_token: true, kerberos: None });
+        let credentials = Some(Credentials {
+            mechanism: "SCRAM-SHA-256",
+            user,
+            password,
+            is_token: true,
+            ..Credentials::default()
+        });
         let by_token = connect(&broker, 2, ClientSecurity { tls: None, credentials });
         let mut connections = [by_certificate, by_token];
         for (index, spelling) in spellings.iter().enumerate() {

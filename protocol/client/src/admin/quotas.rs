@@ -28,7 +28,10 @@ impl<T: Transport> Client<T> {
                 .collect(),
             quotas: entry.values.iter().map(|value| (value.key.to_string(), value.value)).collect(),
         });
-        Ok(entries.collect())
+        let mut entries: Vec<_> = entries.collect();
+        // Kafka's order varies. This puts the user before the client id.
+        entries.iter_mut().for_each(|entry| entry.entity.sort_by(|one, other| other.0.cmp(&one.0)));
+        Ok(entries)
     }
 
     /// Sets an entity's quotas. `None` removes a quota.

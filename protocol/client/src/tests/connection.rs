@@ -101,7 +101,7 @@ fn a_rejected_bearer_token_is_sent_once_and_the_challenge_is_acknowledged() {
     });
     let (user, password) = (String::new(), "abc.def.g".to_owned());
     let credentials =
-        Credentials { mechanism: bearer::NAME, user, password, is_token: false, kerberos: None };
+        Credentials { mechanism: bearer::NAME, user, password, is_token: false, ..Credentials::default() };
     assert!(!format!("{credentials:?}").contains("abc"), "secrets are not printed");
     let client = cluster.client_with(|config| config.credentials = Some(credentials));
     assert_eq!(
