@@ -294,6 +294,7 @@ fn a_copy_whose_source_topic_is_denied_is_not_left_behind() {
         code == 1 && message.contains("topic 'orders'") && message.contains("AUTHORIZATION"),
         "{message}"
     );
-    let finished = brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic orders"), "");
+    let finished =
+        brokerctl(&new, &format!("{migrate} finish --quiet 0 --exclude-topic orders --no-access"), "");
     assert!(finished.starts_with("switched 1 topic"), "{finished}");
 }

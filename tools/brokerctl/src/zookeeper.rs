@@ -217,6 +217,11 @@ impl Zookeeper {
     fn receive(&mut self) -> Result<Vec<u8>, ZookeeperError> {
         let mut length = [0; LENGTH_BYTES];
         self.stream.read_exact(&mut length).map_err(|source| self.broken(source))?;
+        if let [0x15, 0x03, ..] = length {
+            return Err(self.broken(io::Error::other(
+                "the port uses TLS; pass --zookeeper-config with security.protocol=SSL or SASL_SSL",
+            )));
+        }
         let length = u32::from_be_bytes(length) as usize;
         if length > FRAME_BYTES_MAX {
             return Err(self.unreadable(JuteError::Length(length as i32)));

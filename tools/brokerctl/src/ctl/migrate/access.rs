@@ -17,9 +17,10 @@ pub fn copy(migration: &mut Migration<'_>, planned: &[Planned], is_dry_run: bool
     let mut step = Step { migration, is_dry_run, remarks: Vec::new() };
     if !step.migration.selection.no_access {
         let outcomes = [
-            ("ACLs were not copied", step.acls(planned)),
             ("quotas were not copied", step.quotas()),
             ("users were not compared", step.users()),
+            // Last, because they also restrict this tool.
+            ("ACLs were not copied", step.acls(planned)),
         ];
         step.remarks.extend(
             outcomes

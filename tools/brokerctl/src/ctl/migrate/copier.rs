@@ -106,7 +106,7 @@ impl<'a> Worker<'a> {
         names.dedup();
         self.old.refresh_leaders(&mut self.old_leaders, &names)?;
         self.new.refresh_leaders(&mut self.new_leaders, &names)?;
-        if self.fail_recreated(own) {
+        if self.fail_recreated(own) || self.fail_denied(own) {
             return Ok(());
         }
         // Now and then also for copies that do not grow: whether they are copies still.
@@ -152,6 +152,28 @@ impl<'a> Worker<'a> {
             }
         }
         found
+    }
+
+    /// Stops copying topics that the target cluster denies, which would otherwise look leaderless. Returns whether there were any.
+    fn fail_denied(&mut self, own: &Partitions) -> bool {
+        let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        let mut denied: Vec<_> = own
+            .keys()
+            .map(|partition| &partition.topic)
+            .filter(|name| !self.new_leaders.topics().contains_key(*name))
+            .cloned()
+            .collect();
+        denied.dedup();
+        denied.retain(|name| self.new.topic(name, false).is_err_and(|error| error.code() == Some(code)));
+        let is_denied = |partition: &&TopicPartition| denied.contains(&partition.topic);
+        for partition in own.keys().filter(is_denied) {
+            let problem = format!(
+                "cannot write to the target cluster: {}; copied ACLs also apply to this tool's user",
+                code_text(code, None)
+            );
+            self.end(partition, Ended::Failed(problem));
+        }
+        !denied.is_empty()
     }
 
     /// Reads partitions and makes of the answers what their copies get.
