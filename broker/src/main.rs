@@ -14,6 +14,7 @@ use broker_runtime::{self as runtime, Allocator};
 use clap::Parser;
 
 const LOGGER: &str = "broker";
+const SHARED_MEMORY: &str = "/dev/shm";
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -59,6 +60,13 @@ fn run(flags: &Flags) -> Result<(), Error> {
     if let Some(path) = &config.sasl_kerberos_config {
         // SAFETY: no other thread exists yet.
         unsafe { std::env::set_var("KRB5_CONFIG", path) };
+    }
+    // Kerberos logins write to the replay cache, and must work while the disk is full or read-only.
+    if std::env::var_os("KRB5RCACHEDIR").is_none()
+        && storage::disk::check_writable(SHARED_MEMORY.as_ref()).is_ok()
+    {
+        // SAFETY: as above.
+        unsafe { std::env::set_var("KRB5RCACHEDIR", SHARED_MEMORY) };
     }
     let mut planned = config.clone();
     if let Some((port, chroot)) = zookeeper {

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use coord::config::ConfigType;
-use uuid::Uuid;
 
 use crate::console::Console;
 use crate::settings::listeners::{NamedAddresses, ProtocolMap, SecurityProtocol};
@@ -22,9 +21,9 @@ use crate::settings::secrets::{Password, Users};
 use crate::settings::security::{Authorizer, ClientAuth, ClusterAuthentication, ClusterTls, Principals};
 use crate::settings::zookeeper::{Words, ZookeeperListen};
 use crate::values::{
-    Assignors, ByteSize, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend, JournalBypass,
-    LogFormat, Paths, ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms, TlsVersions, Value,
-    ZeroCopy,
+    Assignors, ByteSize, ClusterId, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
+    JournalBypass, LogFormat, Paths, ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms,
+    TlsVersions, Value, ZeroCopy,
 };
 use crate::voters::QuorumVoters;
 
@@ -164,7 +163,7 @@ settings! {
     controller_quorum_bootstrap_servers as "controller.quorum.bootstrap.servers": List<HostPort> = List(Vec::new());
     /// Id of a new cluster, as `kafka-storage random-uuid` prints it. An existing cluster keeps its id. Empty:
     /// generated.
-    cluster_id: Option<Uuid> = None;
+    cluster_id: Option<ClusterId> = None;
     /// Roles of this node: "broker" (hosts partitions and serves clients), "controller" (votes in the metadata
     /// quorum, and must be listed in `controller_quorum_voters`), or both. (Kafka: `process.roles`)
     process_roles as "process.roles": ProcessRoles = ProcessRoles::default();
@@ -382,23 +381,22 @@ settings! {
     /// All TLS settings except the mapping rules can be overridden per listener, as in
     /// `listener.name.external.ssl.keystore.location`. (Kafka: `ssl.keystore.location`)
     ssl_keystore_location as "ssl.keystore.location": Option<PathBuf> = None;
-    /// Password of a JKS or PKCS#12 keystore. (Kafka: `ssl.keystore.password`)
+    /// Password of a JKS or PKCS#12 keystore.
     ssl_keystore_password: Option<Password> = None;
-    /// The certificates as PEM text, instead of `ssl_keystore_location`. (Kafka: `ssl.keystore.certificate.chain`)
+    /// The certificates as PEM text, instead of `ssl_keystore_location`.
     ssl_keystore_certificate_chain: Option<String> = None;
-    /// The private key as PEM text. (Kafka: `ssl.keystore.key`)
+    /// The private key as PEM text.
     ssl_keystore_key: Option<Password> = None;
     /// PEM file with the private key. Empty: the key is in `ssl_keystore_location`.
     ssl_key_location: Option<PathBuf> = None;
-    /// Password of the private key. Empty: that of the keystore. (Kafka: `ssl.key.password`)
+    /// Password of the private key. Empty: that of the keystore.
     ssl_key_password: Option<Password> = None;
     /// PEM, JKS or PKCS#12 file with the CA certificates that verify client certificates, or with the client
     /// certificates themselves. (Kafka: `ssl.truststore.location`)
     ssl_truststore_location as "ssl.truststore.location": Option<PathBuf> = None;
-    /// Password of the truststore. (Kafka: `ssl.truststore.password`)
+    /// Password of the truststore.
     ssl_truststore_password: Option<Password> = None;
     /// The trusted certificates as PEM text, instead of `ssl_truststore_location`.
-    /// (Kafka: `ssl.truststore.certificates`)
     ssl_truststore_certificates: Option<String> = None;
     /// PEM file with certificate revocation lists (CRLs). Empty: none.
     ssl_crl_location: Option<PathBuf> = None;

@@ -96,16 +96,26 @@ impl Value for PathBuf {
     const KIND: ConfigType = ConfigType::String;
 }
 
-impl Value for uuid::Uuid {
+/// A cluster id with its spelling. Many that people use have stray bits in the last character, which Kafka preserves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterId {
+    /// What nodes store and compare.
+    pub uuid: uuid::Uuid,
+    /// What clients are told.
+    pub text: String,
+}
+
+impl Value for ClusterId {
     fn read(text: &str) -> Result<Self, String> {
         let id = protocol::parse_uuid_text(text.trim().trim_end_matches('=')).filter(|id| !id.is_nil());
-        id.ok_or_else(|| "22 characters of URL-safe base64, such as 5L6g3nShT-eMCtK--X86sw".into())
+        id.map(|uuid| ClusterId { uuid, text: text.trim().to_owned() })
+            .ok_or_else(|| "22 characters of URL-safe base64, such as 5L6g3nShT-eMCtK--X86sw".into())
     }
     fn to_toml(&self) -> String {
         self.to_text().to_toml()
     }
     fn to_text(&self) -> Option<String> {
-        Some(protocol::uuid_text(*self))
+        Some(self.text.clone())
     }
     const KIND: ConfigType = ConfigType::String;
 }

@@ -122,7 +122,9 @@ where
                 outcome => return outcome,
             }
         }
-        options.core.map_or(Ok(()), crate::cores::pin_this_thread)?;
+        if let Some(Err(error)) = options.core.map(crate::cores::pin_this_thread) {
+            broker_log::warn!(thread = options.name, %error, "sched_setaffinity failed, so this thread is not pinned to its core");
+        }
         Ok(run(Turns::on_epoll()?).now_or_never().expect("only glommio suspends the event loop"))
     })
 }

@@ -106,7 +106,7 @@ async fn identify_all(
             next_log += LOG_INTERVAL;
             broker_log::warn!(
                 missing = missing.join("; "),
-                "waiting for controller.quorum.bootstrap.servers"
+                "waiting for controller.quorum.bootstrap.servers; see \"A node waits for controllers\" in docs/troubleshoot.md"
             );
         }
         runtime::sleep(RETRY_BACKOFF).await;

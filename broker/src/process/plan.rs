@@ -7,6 +7,7 @@ use broker_runtime::descriptors::{Descriptors, Needs};
 use broker_runtime::{cores, limits, memory};
 
 use crate::process::cores::chosen;
+use crate::process::volume;
 
 const LOGGER: &str = "broker::process::plan";
 
@@ -44,7 +45,11 @@ impl Plan {
         let allowed =
             cores::allowed().map_err(|error| Error::system("cannot read the CPU affinity mask", error))?;
         let shards = match (&config.cores, config.shards.map(|count| count as usize)) {
-            (Cores::All, None) => Shards::by_default(allowed, groups.cpus, total / needed),
+            (Cores::All, None) => Shards::by_default(
+                allowed,
+                groups.cpus,
+                (total / needed).min(volume::shards_max(&config.data_dir)),
+            ),
             (Cores::All, Some(count)) => Shards::on(&allowed, count, count >= allowed.len())?,
             (Cores::List(_), count) => {
                 let cores = chosen(&config.cores, &allowed, cores::on_machine());
@@ -129,7 +134,7 @@ impl Shards {
                 shards = count,
                 quota = cpus,
                 enough_memory_for,
-                "running fewer shards than cores because of the CPU quota or available memory; set --cores to override"
+                "running fewer shards than cores because of the CPU quota, available memory or volume size; set --cores to override"
             );
         }
         Shards { cores: allowed[..count].to_vec(), are_pinned }

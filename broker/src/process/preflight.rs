@@ -1,7 +1,8 @@
 //! Everything that a start reads and checks before it binds a port or writes a file. `--check` runs the same, and both report all problems at once.
 
 use std::fmt::Display;
-use std::net::ToSocketAddrs;
+use std::io::ErrorKind;
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -119,8 +120,19 @@ impl Prepared {
             .map(|listener| &listener.listen)
             .chain([&config.admin])
             .chain(cluster::listen_address(config));
+        // Not a problem, because files are often checked on another machine.
+        let mut foreign = Vec::new();
         for address in addresses {
-            let resolved = (address.host.as_str(), address.port).to_socket_addrs();
+            // Any free port tells whether this machine has the address.
+            let resolved = (address.host.as_str(), 0).to_socket_addrs();
+            if let Ok(found) = &resolved
+                && UdpSocket::bind(found.as_slice())
+                    .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+            {
+                foreign.push(format!(
+                    "this machine does not have the address {address}, so the broker cannot start here"
+                ));
+            }
             problems.note(resolved.map_err(|error| format!("cannot listen on {address}: {error}")));
         }
         let known = identity::read(&config.data_dir).ok().flatten();
@@ -142,7 +154,7 @@ impl Prepared {
         }
         let Prepared { io, warnings, .. } = Prepared::new(config, problems)?;
         let fallback = io.obstacles.iter().map(|reason| format!("the broker will use epoll: {reason}"));
-        Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
+        Ok(warnings.into_iter().chain(foreign).chain(offline).chain(fallback).collect())
     }
 }
 
@@ -178,7 +190,8 @@ fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, Strin
 
 /// Kafka refuses to start in this case. Earlier releases ignored the setting, so their directories have other ids.
 fn cluster_id_warning(config: &Config) -> Option<String> {
-    let (configured, stored) = (config.cluster_id?, identity::read(&config.data_dir).ok()??.cluster_uuid()?);
+    let (configured, stored) =
+        (config.cluster_id.as_ref()?.uuid, identity::read(&config.data_dir).ok()??.cluster_uuid()?);
     (configured != stored).then(|| {
         let [configured, stored] = [configured, stored].map(protocol::uuid_text);
         format!(

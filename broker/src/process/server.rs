@@ -76,6 +76,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     let (locks, data_dirs) = data_dirs::open(&settings.config)?;
     io.probe(&settings.config, data_dirs.paths())?;
     io.log();
+    let unscaled_journal_file_bytes = settings.config.journal_file_bytes.0;
     for (position, path) in data_dirs.paths().enumerate() {
         let total_bytes = file_system_space(path).map_or(0, |space| space.total_bytes);
         volume::fit(&mut settings, total_bytes, data_dirs.ids.shards_at(position, count));
@@ -116,6 +117,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         cores: shards.cores,
         cores_are_fixed: shards.are_pinned,
         shard_memory_bytes,
+        unscaled_journal_file_bytes,
         shard_open_segments: descriptors.shard_segments,
         history: Arc::default(),
         started,

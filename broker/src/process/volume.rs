@@ -1,7 +1,10 @@
 //! Scales the defaults of the journal and the free-space reserve down to a small volume.
 
+use std::path::Path;
+
 use broker_config::ByteSize;
 use broker_config::sources::Merged;
+use storage::disk::file_system_space;
 
 const LOGGER: &str = "broker::process::volume";
 
@@ -10,6 +13,13 @@ const VOLUME_SHARE: u64 = 8;
 /// Holds a batch of the default `message.max.bytes`.
 const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
 const JOURNAL_FILES_MIN: u64 = 4;
+
+/// The number of shards whose smallest journals fill half of the volume that holds, or will hold, `data_dir`.
+pub(super) fn shards_max(data_dir: &Path) -> u64 {
+    let space = Path::new(".").join(data_dir).ancestors().find_map(|path| file_system_space(path).ok());
+    let total_bytes = space.map(|space| space.total_bytes).filter(|bytes| *bytes > 0);
+    total_bytes.map_or(u64::MAX, |bytes| bytes / (2 * JOURNAL_FILES_MIN * JOURNAL_FILE_BYTES_MIN))
+}
 
 /// Lowers the settings that were not given, for a volume of `total_bytes` with the journals of `shards` shards.
 pub(super) fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
@@ -23,7 +33,7 @@ pub(super) fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, sha
     if !origins.contains_key("low_space_bytes") {
         config.low_space_bytes = config.low_space_bytes.min(ByteSize(share.next_multiple_of(1 << 20)));
     }
-    // The number of files shrinks first, because the file size limits the batches of compacted topics.
+    // The number of files shrinks first, because a batch that exceeds a file is slow to write.
     if !origins.contains_key("journal_file_bytes") {
         let bytes = (journal_bytes / JOURNAL_FILES_MIN).next_multiple_of(JOURNAL_FILE_BYTES_MIN);
         config.journal_file_bytes =

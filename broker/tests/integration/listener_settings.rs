@@ -1,6 +1,7 @@
 //! No setting silently weakens a listener's security.
 
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -38,6 +39,22 @@ fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
 }
 
+/// `--check` reads the files that the settings need.
+fn add_credentials(command: &mut Command, dir: &Path) {
+    let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let secret = "A".repeat(43);
+    for (name, content) in [
+        ("store.pem", identity.cert.pem() + &identity.signing_key.serialize_pem()),
+        ("keys.json", format!(r#"{{"keys": [{{"kty": "oct", "k": "{secret}"}}]}}"#)),
+        ("token", secret.clone()),
+        ("secret", secret),
+    ] {
+        std::fs::write(dir.join(name), content).expect("written");
+        std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o600)).expect("changed");
+    }
+    command.args(["--set=ssl_keystore_location=store.pem", "--set=ssl_truststore_location=store.pem"]);
+}
+
 impl Sources<'_> {
     fn add_to(self, command: &mut Command, dir: &Path) {
         if let Some((name, text)) = self.file {
@@ -52,6 +69,9 @@ impl Sources<'_> {
     fn run(self, dir: &Path, flag: &str) -> Result<String, String> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
         self.add_to(command.env_clear().arg(flag), dir);
+        if flag == "--check" {
+            add_credentials(&mut command, dir);
+        }
         let output = command.output().expect("it runs");
         match output.status.code() {
             Some(0) => Ok(String::from_utf8(output.stdout).expect("text")),
@@ -182,7 +202,7 @@ fn security_settings_in_kafkas_files_and_variables_are_applied() {
     ] {
         assert!(row(&sources.check(), "ZooKeeper").is_empty(), "{sources:?}");
     }
-    let node = "node.id=1\ncontroller.quorum.voters=1@a:1,2@b:1\ncluster.secret.file=secret\n";
+    let node = "node.id=1\ncontroller.quorum.voters=1@localhost:1,2@b:1\ncluster.secret.file=secret\n";
     for (more, encryption) in [
         ("", "TLS between hosts, if the peer supports it"),
         ("security.inter.broker.protocol=SASL_SSL", "TLS"),
@@ -191,7 +211,7 @@ fn security_settings_in_kafkas_files_and_variables_are_applied() {
         ("security.inter.broker.protocol=SSL\ncluster.tls=off", "none"),
     ] {
         let printed = file(PROPERTIES, &format!("{node}{more}")).check();
-        assert_eq!(row(&printed, "cluster"), ["a:1", encryption, "cluster secret", "no"], "{more}");
+        assert_eq!(row(&printed, "cluster"), ["localhost:1", encryption, "cluster secret", "no"], "{more}");
     }
     let printed = variables("KAFKA_ADMIN_TOKEN_FILE=token").check();
     assert_eq!(row(&printed, "admin HTTP"), ["127.0.0.1:9644", "none", "bearer token", "no"]);

@@ -56,6 +56,12 @@ def test_cluster_id_is_kept() -> None:
     contains(node.log.read_text(), f"{second} is ignored")
 
 
+def test_cluster_id_is_served_as_configured() -> None:
+    """Its last character has bits that are not part of the UUID."""
+    launch("node", KAFKA_NODE_ID="1", CLUSTER_ID="c3RhcnR1cC1zdWl0ZS1pZB").ready()
+    equal(metadata().cluster_id, "c3RhcnR1cC1zdWl0ZS1pZB")
+
+
 def connect_from(source: str) -> socket.socket | None:
     """None if the broker closes the connection instead of answering."""
     try:

@@ -52,7 +52,12 @@ impl Config {
         let is_chroot = chroot.is_empty() || chroot != "/" && path::is_valid(chroot);
         let admits_clients =
             self.max_connections_per_ip > 0 || !self.max_connections_per_ip_overrides.0.is_empty();
+        let mut super_users = self.zookeeper_super_users.0.iter().map(ToString::to_string);
+        let unmatchable = super_users.find(|user| !user.starts_with("sasl:") && !user.starts_with("x509:"));
         let others = [
+            unmatchable.map_or(Ok(()), |user| {
+                Err(format!("zookeeper_super_users: {user} must begin with sasl: or x509:"))
+            }),
             self.check_groups(),
             self.check_transactions(),
             self.check_cluster(),

@@ -56,11 +56,11 @@ impl Value for Password {
 pub struct Users(pub BTreeMap<String, Password>);
 
 impl Users {
-    /// The text that reads as these users.
+    /// The text that reads as these users. As in Kafka, one with an empty password cannot authenticate.
     pub(crate) fn text_of<'u>(users: impl IntoIterator<Item = (&'u str, &'u str)>) -> String {
         let option =
             |(name, password)| format!("{}={};", jaas::quote(&format!("user_{name}")), jaas::quote(password));
-        users.into_iter().map(option).collect()
+        users.into_iter().filter(|(_, password)| !password.is_empty()).map(option).collect()
     }
 }
 

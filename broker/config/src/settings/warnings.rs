@@ -12,7 +12,10 @@ impl Config {
         if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|one| one.protocol.has_tls()) {
             warnings.push("ssl.client.auth has no effect: no listener uses SSL or SASL_SSL".to_owned());
         }
-        if self.is_clustered() && self.cluster_secret_file.is_none() {
+        if self.is_clustered()
+            && self.cluster_secret_file.is_none()
+            && self.cluster_authentication == super::security::ClusterAuthentication::None
+        {
             warnings.push(
                 "nodes do not authenticate each other, as with Kafka's PLAINTEXT controller listener: anyone who can reach the internal listener has \
                  full access; set cluster.secret.file on all nodes"

@@ -44,6 +44,8 @@ pub struct ControllerConfig {
     pub cluster_endpoint: Option<Endpoint>,
     /// The id that a new cluster gets.
     pub cluster_id: Option<uuid::Uuid>,
+    /// Whether nodes authenticate each other.
+    pub has_secret: bool,
     /// `broker_rack`
     pub rack: Option<String>,
     /// The ids in `controller_quorum_voters`, in the configured order.
@@ -99,7 +101,8 @@ impl ControllerConfig {
                 .cluster
                 .as_ref()
                 .map(|cluster| endpoint(CLUSTER_LISTENER, &cluster.advertised, SecurityProtocol::Plaintext)),
-            cluster_id: config.cluster_id,
+            cluster_id: config.cluster_id.as_ref().map(|id| id.uuid),
+            has_secret: config.cluster_secret_file.is_some(),
             rack: config.broker_rack.clone(),
             voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
             has_local_peers: info.has_neighbours,

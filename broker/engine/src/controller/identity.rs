@@ -60,6 +60,23 @@ fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Resu
     shard.write_identity(identity).map_err(|source| Error::DataDir { path: data_dir.clone(), source })
 }
 
+/// Without a secret, only the configured id keeps a new node out of the wrong cluster. With one, the id may be one that an earlier release ignored.
+pub(super) fn check_cluster_to_join<H: ControllerHost>(
+    shard: &Rc<H>,
+    found: uuid::Uuid,
+) -> Result<(), Error> {
+    let config = shard.controller_config();
+    let Some(configured) =
+        config.cluster_id.filter(|id| *id != found && !config.has_secret && !config.voters.is_empty())
+    else {
+        return Ok(());
+    };
+    let [configured, found] = [configured, found].map(protocol::uuid_text);
+    Err(Error::Unsuitable(format!(
+        "the cluster id is set to {configured}, but the controllers belong to cluster {found}"
+    )))
+}
+
 /// From now on the data directory belongs to the image's cluster, if it did not yet.
 pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity) -> Result<(), Error> {
     let (data_dir, image) = (&shard.controller_config().data_dir, shard.image());
@@ -74,6 +91,7 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
             )));
         }
         None => {
+            check_cluster_to_join(shard, image.cluster_id())?;
             let cluster_id = Some(cluster_id.clone());
             write_identity(shard, &Identity { cluster_id, ..known })?;
         }

@@ -112,7 +112,12 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
             Err(error) => {
                 if !is_told && shard.now_ms() - began_ms > millis(ATTEMPT) {
                     is_told = true;
-                    broker_log::warn!(%error, "waiting for a majority of controller_quorum_voters");
+                    let voters: Vec<_> = shard.controller_config().voters.iter().map(|id| id.0).collect();
+                    broker_log::warn!(
+                        %error,
+                        ?voters,
+                        "waiting for a majority of controller_quorum_voters; start these nodes, or see \"A node waits for controllers\" in docs/troubleshoot.md"
+                    );
                 }
             }
         }

@@ -145,6 +145,9 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     match existing {
         // Its log comes from the leader. A majority of empty voters could otherwise elect one of their own.
         Some(cluster_id) => {
+            if !has_only_partitions {
+                super::identity::check_cluster_to_join(shard, cluster_id)?;
+            }
             broker_log::info!(cluster_id = protocol::uuid_text(cluster_id), "joining an existing cluster");
             shard.set_cluster_id(cluster_id);
         }

@@ -134,6 +134,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.device.clone_from(&shard.info().devices[position]);
     store.journal = JournalConfig {
         file_bytes: config.journal_file_bytes.0,
+        oversized_file_bytes: shard.info().unscaled_journal_file_bytes,
         max_files: config.journal_files_max as usize,
         ..store.journal
     };

@@ -46,6 +46,8 @@ pub struct BrokerInfo {
     pub cores_are_fixed: bool,
     /// Memory of one shard.
     pub shard_memory_bytes: u64,
+    /// `journal_file_bytes` before it was scaled to the volume. It limits batches, so that all nodes accept the same ones.
+    pub unscaled_journal_file_bytes: u64,
     /// Segment files that one shard keeps open.
     pub shard_open_segments: usize,
     /// Where clients connect: at least one.
@@ -77,6 +79,12 @@ pub struct BrokerInfo {
 }
 
 impl BrokerInfo {
+    /// The cluster's id as clients are told: in the configured spelling, if there is one.
+    pub fn cluster_id_text(&self, id: uuid::Uuid) -> String {
+        let configured = self.config.cluster_id.as_ref().filter(|configured| configured.uuid == id);
+        configured.map_or_else(|| protocol::uuid_text(id), |configured| configured.text.clone())
+    }
+
     /// The listener that a connection has come to.
     pub fn listener(&self, id: ListenerId) -> &ClientListener {
         &self.listeners[usize::from(id.0)]

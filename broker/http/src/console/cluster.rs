@@ -53,7 +53,7 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
         })
     });
     Ok(Response::json(&json!({
-        "cluster_id": protocol::uuid_text(view.cluster_id),
+        "cluster_id": info.cluster_id_text(view.cluster_id),
         "node_id": info.config.node_id,
         "version": env!("CARGO_PKG_VERSION"),
         "is_read_only": info.config.console == Console::ReadOnly,

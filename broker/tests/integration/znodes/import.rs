@@ -42,7 +42,7 @@ fn an_old_clusters_nodes_are_not_commands() {
     {
         create(&mut old, path, "data", 0).expect("created");
     }
-    assert_fails(import(&source, &target, "/"), "2 problem(s), the first at /admin");
+    assert_fails(import(&source, &target, "/"), "1 problem(s), the first at /admin/delete_topics");
     assert_fails(import(&source, &target, "/admin/delete_topics/orders"), "--into");
     let line =
         json!({ "path": "/admin/delete_topics/orders", "data": null, "acl": [[31, "world", "anyone"]] });
@@ -50,6 +50,7 @@ fn an_old_clusters_nodes_are_not_commands() {
     assert!(topics(&target).contains("orders"));
     let mut new = connect(&target);
     assert_eq!(get(&mut new, "/z", false), Ok("data".to_owned()), "the rest is copied");
+    assert_eq!(get(&mut new, "/config/app", false), Ok("data".to_owned()));
     import(&source, &target, "/ --into /old").expect("all of it fits there");
     assert_eq!(get(&mut new, "/old/config/app", false), Ok("data".to_owned()));
 }
@@ -198,10 +199,8 @@ fn a_missing_parent_and_an_oversized_node_are_named_with_their_remedies() {
 }
 
 #[test]
-fn setting_a_znode_without_a_parent_names_the_cause() {
+fn setting_a_znode_creates_its_parents() {
     let broker = start_source();
-    let (code, message) = znodes(&broker, "set /app/config x", "").expect_err("no parent");
-    assert!(code == 4 && message.contains("the parent of znode /app/config"), "{code}: {message}");
-    znodes(&broker, "set /app x", "").expect("set");
     znodes(&broker, "set /app/config x", "").expect("set");
+    assert_eq!(get(&mut connect(&broker), "/app/config", false), Ok("x".to_owned()));
 }

@@ -74,6 +74,7 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
     let listener = CLUSTER_LISTENER.to_owned();
     ControllerConfig {
         cluster_id: None,
+        has_secret: true,
         data_dir: PathBuf::from("/"),
         shards: 1,
         is_broker: true,

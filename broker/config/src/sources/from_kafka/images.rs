@@ -4,7 +4,10 @@ use std::path::Path;
 
 use protocol::properties;
 
-use super::{FromKafka, refused};
+use super::{FromKafka, Given, PORT, refused};
+use crate::identity;
+use crate::settings::Config;
+use crate::settings::listeners::Listener;
 use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 
@@ -104,6 +107,46 @@ impl FromKafka {
                 self.warnings.push(format!("{command}_COMMAND is ignored, because the broker runs no commands; put its result in KAFKA_{variable}"));
             }
         }
+    }
+
+    /// Older versions of wurstmeister/kafka make a listener of `KAFKA_ADVERTISED_PROTOCOL_NAME`, and one of `KAFKA_PROTOCOL_NAME`.
+    pub(super) fn translate_protocol_names(&mut self) {
+        if self.value("listeners").is_some()
+            || self.unresolved.keys().any(|name| name.ends_with("port") || name.ends_with("host_name"))
+        {
+            return;
+        }
+        for prefix in ["advertised_", ""] {
+            let Some(name) = self.value(&format!("{prefix}protocol_name")).cloned() else { continue };
+            let [host, port] = ["host_name", "port"]
+                .map(|part| self.settings.remove(&format!("{prefix}{part}")).map(|given| given.value));
+            for (setting, host) in [("listeners", None), ("advertised_listeners", host)] {
+                let own = format!(
+                    "{}://{}:{}",
+                    name.value,
+                    host.unwrap_or_default(),
+                    port.as_deref().unwrap_or(PORT)
+                );
+                let all =
+                    self.value(setting).map_or(own.clone(), |earlier| format!("{},{own}", earlier.value));
+                self.settings.insert(setting.to_owned(), Given::new(&name.origin, setting, &all));
+            }
+        }
+    }
+
+    /// Without the command's result, a new broker would advertise an address that clients cannot reach.
+    pub(super) fn check_hostname_command(
+        &self,
+        listeners: &[Listener],
+        config: &Config,
+    ) -> Result<(), ConfigError> {
+        let is_needed = self.environment.get("HOSTNAME_COMMAND").is_some_and(|command| !command.is_empty())
+            && listeners.iter().all(|listener| listener.advertise.is_none());
+        if !is_needed || !matches!(identity::read(&config.data_dir), Ok(None)) {
+            return Ok(());
+        }
+        let given = Given::new("the environment", "HOSTNAME_COMMAND", "");
+        Err(refused(&given, "the broker runs no commands; put its result in KAFKA_ADVERTISED_HOST_NAME"))
     }
 
     /// `KAFKA_INITIAL_CONTROLLERS` of bitnami/kafka: voters, each followed by a directory id.

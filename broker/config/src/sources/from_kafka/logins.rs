@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 
 use protocol::jaas::{self, LoginModule};
 use protocol::properties;
-use protocol::sasl::plain;
+use protocol::sasl::{bearer, plain};
 
 use super::images::bitnami_file;
 use super::security::AUTHORIZER;
 use super::{FromKafka, Given, KAFKAS_DEFAULT, placeholders, refused};
+use crate::settings::Config;
 use crate::settings::listeners::{Listener, ZOOKEEPER_LISTENER, listener_key};
 use crate::settings::names::canonical;
 use crate::settings::secrets::Users;
@@ -51,6 +52,7 @@ impl FromKafka {
                 let Some((origin, modules)) = self.modules(&listener.name, mechanism, &file)? else {
                     continue;
                 };
+                self.has_login_module = true;
                 // This broker's own settings take precedence.
                 let mut set = |setting: &str, value: &str| match merged.is_given(setting) {
                     true => Ok(()),
@@ -81,10 +83,19 @@ impl FromKafka {
                     for (option, setting) in
                         [("keyTab", "keytab"), ("principal", "principal"), ("serviceName", "service_name")]
                     {
-                        let value = module.option(option).filter(|value| *value != "*");
+                        let value = module
+                            .option(option)
+                            .filter(|value| *value != "*")
+                            .map(jaas::without_file_scheme);
                         value.map_or(Ok(()), |value| set(&format!("sasl_kerberos_{setting}"), value))?;
                     }
                     self.has_own_users = true;
+                } else if mechanism == bearer::NAME {
+                    // The setting would also allow PLAIN.
+                    let has_plain = own.sasl_enabled_mechanisms.0.iter().any(|name| name == plain::NAME);
+                    if !has_plain && of_class(".OAuthBearerLoginModule").next().is_some() {
+                        set("sasl_plain_without_tls", "true")?;
+                    }
                 } else if mechanism.starts_with("SCRAM-") {
                     // A Kafka cluster works only once its brokers' own user exists. It ignores `user_NAME` in a ScramLoginModule.
                     for module in of_class(".ScramLoginModule") {
@@ -207,11 +218,18 @@ impl FromKafka {
     /// Kafka has no authorizer by default. That applies to a configuration with Kafka's kinds of credentials; one that was written for this broker keeps `auto`.
     pub(super) fn settle_authorizer(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let config = &merged.config;
-        let has_java_store = merged
+        let has_password = merged
             .origins
             .keys()
             .any(|name| name.ends_with("store_password") || name.ends_with("ssl_keystore_key"));
-        let is_kafkas = self.has_own_users || has_java_store && config.super_users.0.is_empty();
+        // Earlier releases ignored a password that was left over beside PEM files.
+        let listeners = config.client_listeners().unwrap_or_default();
+        let has_java_store = has_password
+            && listeners.iter().filter(|listener| listener.protocol.has_tls()).any(|listener| {
+                config.for_listener(&listener.name).is_ok_and(|own| !has_only_pem_files(&own))
+            });
+        let is_kafkas = self.has_own_users
+            || (has_java_store || self.has_login_module) && config.super_users.0.is_empty();
         let is_applicable =
             self.is_in_use && config.authenticates_clients() && config.bootstrap_users_file.is_none();
         if !(is_kafkas && is_applicable) || merged.origins.contains_key(AUTHORIZER) {
@@ -224,6 +242,13 @@ impl FromKafka {
         );
         merged.apply(KAFKAS_DEFAULT, AUTHORIZER, "")
     }
+}
+
+fn has_only_pem_files(own: &Config) -> bool {
+    let is_pem =
+        |path| std::fs::read(path).is_ok_and(|bytes| properties::decode(&bytes).contains("-----BEGIN "));
+    own.ssl_keystore_key.is_none()
+        && own.ssl_keystore_location.iter().chain(&own.ssl_truststore_location).all(is_pem)
 }
 
 /// Whether [`FromKafka::settle_logins`] reads it. The users of the ZooKeeper port are a setting of this broker.

@@ -6,11 +6,12 @@
 //! - [`names`]: what is not used, and why;
 //! - `variables`: those of container images, which begin with `KAFKA_`;
 //! - `images`: what their start scripts do; `placeholders`: config providers and templates;
-//! - `logins`: users and keytabs from JAAS configuration;
+//! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that listeners share here;
 //! - `zookeeper`: what `zookeeper.connect` says about the cluster;
 //! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
+mod broker_wide;
 mod images;
 mod logins;
 pub mod names;
@@ -101,6 +102,8 @@ pub struct FromKafka {
     unresolved: BTreeMap<String, String>,
     /// Whether users or a keytab come from JAAS configuration or an image's variables.
     has_own_users: bool,
+    /// Whether a SASL listener has JAAS configuration, even without users.
+    has_login_module: bool,
     refused_if: Vec<(Given, &'static Refusal)>,
     /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
     client_auth_origin: Option<String>,
@@ -128,7 +131,8 @@ const TRANSLATED: [&str; 8] = [
 ];
 
 /// Variables that the start scripts of images read.
-const OF_START_SCRIPTS: [&str; 18] = [
+const OF_START_SCRIPTS: [&str; 20] = [
+    "advertised_protocol_name",
     "certificate_password",
     "client_password",
     "client_passwords",
@@ -141,6 +145,7 @@ const OF_START_SCRIPTS: [&str; 18] = [
     "inter_broker_password",
     "inter_broker_user",
     "kraft_cluster_id",
+    "protocol_name",
     "ssl_key_credentials",
     "ssl_keystore_credentials",
     "ssl_keystore_filename",
@@ -211,12 +216,19 @@ impl FromKafka {
             .collect();
         let mut from_kafka = FromKafka { is_in_use: true, settings, environment, ..FromKafka::default() };
         from_kafka.resolve_values();
+        from_kafka.translate_protocol_names();
         if is_whole_broker && merged.config.listeners.0.is_empty() {
-            let host = if from_kafka.is_for_controllers_only() { "127.0.0.1" } else { "0.0.0.0" };
-            problems.extend(merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{PORT}")).err());
+            // A controller leaves the default port to a broker on the same machine.
+            let (host, port) =
+                if from_kafka.is_for_controllers_only() { ("127.0.0.1", "0") } else { ("0.0.0.0", PORT) };
+            problems.extend(merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{port}")).err());
         }
         problems.extend(merged.apply(KAFKAS_DEFAULT, "node_id", "-1").err());
-        problems.extend(from_kafka.translate(merged).err());
+        // A placeholder is reported below, with a better message.
+        let has_placeholder = TRANSLATED
+            .iter()
+            .any(|name| from_kafka.unresolved.contains_key(*name) && !from_kafka.is_overridden(name));
+        problems.extend(from_kafka.translate(merged).err().filter(|_| !has_placeholder));
         problems.extend(from_kafka.translate_initial_controllers(merged).err());
         from_kafka.translate_image_variables(is_whole_broker, merged);
         for given in from_kafka.settings.clone().values() {
@@ -228,13 +240,16 @@ impl FromKafka {
         from_kafka
     }
 
+    fn is_overridden(&self, name: &str) -> bool {
+        name.starts_with("advertised_") && self.value("advertised_listeners").is_some()
+    }
+
     fn apply_one(&mut self, given: &Given, merged: &mut Merged) -> Result<(), ConfigError> {
         let name = given.name.as_str();
         // Brokers of one machine find each other by it.
         let is_heeded = name == "zookeeper_connect" && port_of(&given.value).is_some();
         let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(given.value.trim());
-        let is_overridden = name.starts_with("advertised_") && self.value("advertised_listeners").is_some();
-        if TRANSLATED.contains(&name) && !is_overridden {
+        if is_heeded || TRANSLATED.contains(&name) && !self.is_overridden(name) {
             self.resolved(given)?;
         }
         if is_translated(name) || is_heeded || is_primary_dir {
@@ -248,7 +263,7 @@ impl FromKafka {
             self.unused.push(unused(given, group.reason));
         } else if given.is_of_listener(&controllers) {
             self.unused.push(unused(given, "controllers use the internal listener"));
-        } else if refusal.is_none() {
+        } else if refusal.is_none() && broker_wide::setting_of(name).is_none() {
             let key = if normalised(&given.written) == name { &given.written } else { name };
             match self
                 .value_here(given, &controllers)
@@ -380,6 +395,7 @@ impl FromKafka {
         self.resolved(given)?;
         match given.name.as_str() {
             "log_dir" | "log_dirs" | "data_dir" => Ok(self.directories(given)?[0].to_owned()),
+            "controller_quorum_voters" => Ok(given.value.replace("@:", "@localhost:")),
             "listeners" => Ok(quorum::without(&given.value, controllers)),
             "advertised_listeners" => {
                 Ok(quorum::without(&given.value, controllers)
@@ -412,6 +428,8 @@ impl FromKafka {
         let Ok(listeners) = merged.config.client_listeners() else { return };
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
+        problems.extend(self.settle_broker_wide(&listeners, merged));
+        problems.extend(self.check_hostname_command(&listeners, &merged.config).err());
         if self.is_in_use && has_tls {
             problems.extend(self.settle_stores(merged).err());
         }

@@ -65,7 +65,7 @@ pub(super) fn find<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
     if anywhere.is_some() || !is_location {
         return anywhere;
     }
-    let forms = [("_{", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("`", "`"), ("@@", "@@")];
+    let forms = [("_{", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("`", "`"), ("@@", "@@"), ("%", "%:")];
     let variable = || value[value.find('$')?..].split([':', ',', '/']).next();
     forms.into_iter().find_map(|(open, close)| between(open, close)).or_else(variable)
 }

@@ -422,3 +422,60 @@ fn a_member_of_a_zookeeper_cluster_starts_only_with_controllers_or_existing_data
     .unwrap();
     assert!(member("broker.id=2").is_ok());
 }
+
+#[test]
+fn sasl_settings_of_listeners_apply_if_all_agree() {
+    let file = |more: &str| {
+        from_file(&format!(
+            "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT\nsasl.enabled.mechanisms=SCRAM-SHA-256\n\
+             listener.name.a.scram-sha-256.connections.max.reauth.ms=5\n{more}"
+        ))
+    };
+    assert!(refusal(file("")).contains("replace it with connections.max.reauth.ms=5"));
+    assert_eq!(
+        file("listener.name.b.connections.max.reauth.ms=5").unwrap().merged.config.connections_max_reauth_ms,
+        5
+    );
+}
+
+#[test]
+fn protocol_names_make_listeners() {
+    let loaded = from_file(
+        "listener.security.protocol.map=IN:PLAINTEXT,OUT:SSL\nadvertised.protocol.name=OUT\nadvertised.host.name=a\nadvertised.port=1\n\
+         protocol.name=IN\nhost.name=b\nport=2",
+    );
+    assert_eq!(
+        listeners(&loaded.unwrap().merged.config),
+        ["OUT SSL 0.0.0.0:1 a:1", "IN PLAINTEXT 0.0.0.0:2 b:2"]
+    );
+}
+
+#[test]
+fn the_first_broker_of_a_zookeeper_cluster_is_recognized() {
+    let file = |more: &str| {
+        from_file(&format!("broker.id=1\nzookeeper.connect=zk:2181\nlisteners=PLAINTEXT://:1\n{more}"))
+    };
+    let numbered = "advertised.listeners=PLAINTEXT://kafka-1:1";
+    for member in [numbered, "create.topics=t:3:3", "transaction.state.log.replication.factor=3"] {
+        assert!(refusal(file(member)).contains("one of several brokers"), "{member}");
+    }
+    for single in [
+        &format!("{numbered}\noffsets.topic.replication.factor=1"),
+        "advertised.listeners=PLAINTEXT://10.0.0.1:1",
+    ] {
+        assert!(file(single).is_ok(), "{single}");
+    }
+}
+
+#[test]
+fn a_password_beside_pem_files_does_not_disable_acls() {
+    for (content, is_open) in [("-----BEGIN CERTIFICATE-----", false), ("binary", true)] {
+        let store = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&store, content).unwrap();
+        let text = format!(
+            "listeners=SSL://:1\nssl.client.auth=required\nssl.keystore.password=x\nssl.keystore.location={}",
+            store.path().display()
+        );
+        assert_eq!(from_file(&text).unwrap().merged.has_kafkas_default_authorizer(), is_open);
+    }
+}

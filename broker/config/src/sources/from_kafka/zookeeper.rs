@@ -29,12 +29,26 @@ pub fn chroot_of(zookeeper_connect: &str) -> &str {
     zookeeper_connect.find('/').map_or("", |start| zookeeper_connect[start..].trim_end_matches('/'))
 }
 
+/// Whether it is like `kafka1` or `broker-0.example.com`.
+fn is_numbered(host: &str) -> bool {
+    let label = host.split('.').next().unwrap_or_default();
+    let stem = label.trim_end_matches(|next: char| next.is_ascii_digit());
+    stem != label && ["kafka", "broker"].iter().any(|name| stem.trim_end_matches(['-', '_']).ends_with(name))
+}
+
 impl FromKafka {
     /// The setting that asks for more than one replica, as `name=value`.
     pub(super) fn replication_evidence(&self) -> Option<String> {
-        let names = ["default_replication_factor", "offsets_topic_replication_factor", "min_insync_replicas"];
+        self.above_one(&[
+            "default_replication_factor",
+            "offsets_topic_replication_factor",
+            "min_insync_replicas",
+        ])
+    }
+
+    fn above_one(&self, names: &[&str]) -> Option<String> {
         let given = names
-            .into_iter()
+            .iter()
             .filter_map(|name| self.value(name))
             .find(|given| given.value.parse().is_ok_and(|count: i32| count > 1))?;
         Some(format!("{}={}", given.written, given.value))
@@ -53,24 +67,41 @@ impl FromKafka {
             return Ok(());
         }
         let id = config.node_id;
-        let has_ensemble = given.value.contains(',') && config.offsets_topic_replication_factor != 1;
+        let host = self.inter_broker_host(config);
+        // With Kafka's default of 3, a single broker cannot serve consumer groups.
+        let replicates_offsets = config.offsets_topic_replication_factor != 1;
+        let has_ensemble = given.value.contains(',') && (replicates_offsets || id > 1);
+        let is_numbered = replicates_offsets
+            && self.value("advertised_listeners").is_some_and(|given| given.value.contains(&host))
+            && is_numbered(&host);
+        let replicated_topic = config.create_topics.0.iter().find(|topic| topic.replication_factor > 1);
         let evidence = self
             .replication_evidence()
+            .or_else(|| {
+                self.above_one(&["transaction_state_log_replication_factor", "transaction_state_log_min_isr"])
+            })
+            .or_else(|| {
+                replicated_topic
+                    .map(|topic| format!("topic {} has {} replicas", topic.name, topic.replication_factor))
+            })
             .or_else(|| (2..10).contains(&id).then(|| format!("broker.id={id}")))
-            .or_else(|| has_ensemble.then(|| "several ZooKeeper servers".to_owned()));
+            .or_else(|| has_ensemble.then(|| "several ZooKeeper servers".to_owned()))
+            .or_else(|| {
+                is_numbered
+                    .then(|| format!("the host name {host}, and offsets.topic.replication.factor is not 1"))
+            });
         let Some(evidence) = evidence else { return Ok(()) };
         let [voters, secret] = match given.origin.starts_with("environment variable") {
             true => ["KAFKA_CONTROLLER_QUORUM_VOTERS", "KAFKA_CLUSTER_SECRET_FILE"],
             false => ["controller.quorum.voters", "cluster.secret.file"],
         };
-        let host = self.inter_broker_host(config);
         Err(refused(
             given,
             &format!(
                 "this is one of several brokers ({evidence}), and without ZooKeeper it would start a separate cluster. Add these lines on every \
                  broker, listing each broker's id and host:\n    {voters}={id}@{host}:9193,ID@HOST:9193,ID@HOST:9193\n    {secret}=/etc/broker/secret\n  \
                  Create the secret once with `head -c 32 /dev/urandom | base64`. If this is the only broker, remove {} instead",
-                given.written
+                given.origin.strip_prefix("environment variable ").unwrap_or(&given.written)
             ),
         ))
     }

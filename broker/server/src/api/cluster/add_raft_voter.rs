@@ -61,10 +61,14 @@ pub(crate) fn told(outcome: Result<(), ControllerError>) -> Told {
 pub(crate) fn check_cluster(shard: &Shard, named: Option<&str>) -> Result<(), Told> {
     let own = protocol::uuid_text(shard.image().cluster_id());
     match named {
-        Some(named) if named != own => Err((
-            ErrorCode::INCONSISTENT_CLUSTER_ID,
-            Some(format!("The request's cluster id does not match this cluster's id {own}.")),
-        )),
+        Some(named)
+            if protocol::parse_uuid_text(named.trim_end_matches('=')) != Some(shard.image().cluster_id()) =>
+        {
+            Err((
+                ErrorCode::INCONSISTENT_CLUSTER_ID,
+                Some(format!("The request's cluster id does not match this cluster's id {own}.")),
+            ))
+        }
         _ => Ok(()),
     }
 }

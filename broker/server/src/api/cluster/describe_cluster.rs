@@ -32,7 +32,7 @@ pub async fn handle(call: Call) -> Answer {
     };
     call.respond(&DescribeClusterResponse {
         endpoint_type: own,
-        cluster_id: Cow::Owned(protocol::uuid_text(image.cluster_id())),
+        cluster_id: Cow::Owned(call.shard.broker.cluster_id_text(image.cluster_id())),
         controller_id,
         brokers,
         cluster_authorized_operations: cluster_operations(

@@ -177,7 +177,7 @@ impl<'a> Asked<'a> {
         MetadataResponse {
             controller_id,
             brokers: brokers.collect(),
-            cluster_id: Some(Cow::Owned(protocol::uuid_text(image.cluster_id()))),
+            cluster_id: Some(Cow::Owned(call.shard.broker.cluster_id_text(image.cluster_id()))),
             topics,
             cluster_authorized_operations: cluster_operations(
                 call,
