@@ -17,6 +17,7 @@ import time
 from batches import batches
 from certificates import Certificates
 from console import console
+from fallback import fallback
 from kafka import Kafka
 from machine import Discard, Machine, finished, settle
 from perf_test import perf_test
@@ -369,7 +370,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "zookeeper")]
 
