@@ -89,7 +89,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
         Some((port, chroot)) => neighbours::join(&mut config, port, chroot).map_err(Error::Unsuitable)?,
         None => None,
     };
-    if let Some(connect) = elsewhere.filter(|_| !config.is_clustered()) {
+    if let Some(connect) = elsewhere.filter(|_| !config.is_clustered() && !config.cluster_standalone) {
         broker_log::warn!(
             { zookeeper.connect = connect },
             "running standalone; to form a cluster across machines, give all nodes controller.quorum.voters=ID@HOST:PORT,… and the same \

@@ -179,6 +179,9 @@ settings! {
     /// "none" lets nodes without `cluster_secret_file` form a cluster: anyone who can reach the internal listener
     /// then has full access. It is rejected on a node with TLS, SASL or ACLs.
     cluster_authentication: ClusterAuthentication = ClusterAuthentication::Secret;
+    /// Run standalone, even if `zookeeper.connect` or the controller listener of a Kafka configuration suggests
+    /// that there are other nodes.
+    cluster_standalone: bool = false;
     /// Encryption of links between nodes. "auto" encrypts links to other hosts, unless the peer runs version
     /// 0.1.0 or has "off". "required" encrypts all links and rejects unencrypted ones. "off" disables encryption.
     cluster_tls: ClusterTls = ClusterTls::Auto;
@@ -376,6 +379,9 @@ settings! {
     /// The initial SCRAM users of a new cluster, in the syntax of `sasl_jaas_config`. `bootstrap_users_file` takes
     /// precedence, and keeps passwords out of the configuration.
     bootstrap_users: Users = Users::default();
+    /// File in which the container image's `kafka-configs` and `kafka-storage` leave SCRAM users for the next
+    /// start. The broker deletes it once it has created them. Empty: none.
+    pending_users_file: Option<PathBuf> = None;
 
     /// PEM, JKS or PKCS#12 file with the broker's certificate, any intermediate certificates, and the private key.
     /// All TLS settings except the mapping rules can be overridden per listener, as in

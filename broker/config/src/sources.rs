@@ -193,6 +193,7 @@ pub fn read_all(
             let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
             let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
             from_kafka = FromKafka::apply(given, &environment, is_whole_broker, &mut merged, &mut problems);
+            from_kafka.has_file = has_file;
             from_kafka.add_unknown(unknown);
             from_kafka.warn_of_skipped(&of_clients);
         }
@@ -246,11 +247,13 @@ fn is_mounted(folder: &Path) -> bool {
     parent.is_some() && device(folder).is_some_and(|own| Some(own) != parent)
 }
 
-/// -1 stands for the id that the data directory has, or the first one that Kafka would give.
+/// The first id that Kafka would generate.
+const FIRST_CHOSEN_ID: i32 = 1001;
+
+/// -1 stands for the id that the data directory has, or else [`FIRST_CHOSEN_ID`].
 fn choose_node_id(config: &mut Config) {
-    const FIRST_CHOSEN: i32 = 1001;
     if config.node_id == -1 {
-        config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN);
+        config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN_ID);
     }
 }
 

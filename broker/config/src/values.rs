@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 
 use coord::config::ConfigType;
@@ -168,6 +169,28 @@ pub struct HostPort {
     pub host: String,
     /// 0 lets the kernel choose when listening.
     pub port: u16,
+}
+
+impl HostPort {
+    /// Whether the host stands for all interfaces.
+    pub fn is_wildcard(&self) -> bool {
+        self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+    }
+
+    /// Whether the host is `localhost` or a loopback address. No name is resolved.
+    pub fn is_loopback(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+
+    /// The IP address that a listener on this host would get.
+    ///
+    /// # Errors
+    /// The name does not resolve, or this machine does not have the address.
+    pub fn local_ip(&self) -> std::io::Result<IpAddr> {
+        // Any free port tells.
+        Ok(UdpSocket::bind((self.host.as_str(), 0))?.local_addr()?.ip())
+    }
 }
 
 impl Value for HostPort {

@@ -178,9 +178,11 @@ pub fn preview(config: &mut Config, port: u16, chroot: &str) -> Result<(), Strin
 }
 
 fn can_join(config: &Config) -> bool {
-    let was_alone =
-        identity::read(&config.data_dir).ok().flatten().is_some() && !config.data_dir.join(COPY).exists();
-    !was_alone && !config.is_clustered() && config.process_roles == ProcessRoles::default()
+    let is_new = identity::read(&config.data_dir).ok().flatten().is_none();
+    let is_member = config.data_dir.join(COPY).exists();
+    (is_member || is_new && !config.cluster_standalone)
+        && !config.is_clustered()
+        && config.process_roles == ProcessRoles::default()
 }
 
 /// `zookeeper.connect` does not ask for an unauthenticated port, so a secured broker keeps it closed.

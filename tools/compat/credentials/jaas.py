@@ -56,6 +56,7 @@ def main() -> None:
         "the password of a later module": section | login("bob", "second-secret"),
         "a default user on a listener with a section": section | login("ann", "ann-secret"),
         "a default user on a listener with a setting": inline | login("ann", "ann-secret"),
+        "the SCRAM module's own user": file | login("scram", "scram-secret", "SCRAM-SHA-512"),
         "a SCRAM user with PLAIN": file | login("scram", "scram-secret"),
         "user_NAME of a SCRAM module": file | login("listed", "listed-secret", "SCRAM-SHA-512"),
     }.items():
@@ -70,7 +71,6 @@ def main() -> None:
         both_accepted(f"a client with {what}", plain | {"sasl.jaas.config": f"{PLAIN} {options};"})
     accepted("a client with a JAAS file", brokerctl(plain, KAFKA_OPTS=OPTIONS))
     if not IS_REFERENCE:
-        both_accepted("the SCRAM module's own user", file | login("scram", "scram-secret", "SCRAM-SHA-512"))
         output = server.process.log.read_text() + brokerctl(server.client(), "config get broker 1 --all").required()
         report.check("full access" in output, "the broker warns that it has no authorizer")
         report.check("-secret" not in output, "the log and DescribeConfigs reveal no password")

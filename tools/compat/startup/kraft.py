@@ -1,6 +1,6 @@
 """KRaft configurations without a cluster secret."""
 
-from nodes import AUTHORIZER, WAIT_SECONDS, Node, all_ready, await_brokers, configure, contains, equal, fails, launch, metadata, read_back, round_trip
+from nodes import AUTHORIZER, WAIT_SECONDS, Node, all_ready, await_brokers, configure, contains, equal, fails, launch, metadata, read_back, round_trip, sh
 
 from patience import wait_until
 
@@ -70,6 +70,35 @@ def test_broker_joins_a_single_combined_node() -> None:
         node.stop()
     all_ready([node.start() for node in nodes])
     read_back("kept")
+
+
+def test_broker_joins_a_combined_node_with_a_routable_address() -> None:
+    sh("ip address add 203.0.113.1/32 dev lo")
+    lines = ["controller.quorum.voters=0@203.0.113.1:9190", "offsets.topic.replication.factor=1"]
+    all_ready([start(node_id, roles, *lines) for node_id, roles in enumerate([COMBINED, "broker"])])
+    round_trip("replicated", replicas=2)
+
+
+def test_single_node_keeps_its_data_whether_or_not_it_accepts_others() -> None:
+    """The voter's name does not resolve."""
+    voter = "controller.quorum.voters=0@kafka.invalid:9190"
+    node = start(0, COMBINED, voter).ready()
+    round_trip("kept")
+    for line in ("", "controller.quorum.voters=0@renamed.invalid:9190", "cluster.standalone=true", ""):
+        node.kill()
+        node = start(0, COMBINED, voter, line).ready()
+        read_back("kept")
+
+
+def test_standalone_controller_and_its_broker_name_the_remedy() -> None:
+    remedy = "cluster.authentication=none"
+    controller, broker = start(0, COMBINED, ONE_VOTER).ready(), start(1, "broker", ONE_VOTER)
+    round_trip("kept")
+    contains(controller.log.read_text(), remedy)
+    wait_until("the broker names the remedy", lambda: remedy in broker.log.read_text(), WAIT_SECONDS)
+    controller.stop()
+    all_ready([start(0, COMBINED, ONE_VOTER, remedy), broker])
+    read_back("kept", "-b localhost:9093")
 
 
 def test_node_of_another_cluster_does_not_join() -> None:

@@ -201,6 +201,12 @@ impl Config {
                 }
             };
         }
+        if self.cluster_standalone {
+            return Err(
+                "cluster_standalone conflicts with the configured controller quorum; remove one of them"
+                    .into(),
+            );
+        }
         if self.cluster_secret_file.is_none()
             && (self.cluster_authentication == ClusterAuthentication::Secret || self.is_secured())
         {

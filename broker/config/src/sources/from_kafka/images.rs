@@ -4,17 +4,20 @@ use std::path::Path;
 
 use protocol::properties;
 
-use super::{FromKafka, Given, PORT, refused};
-use crate::identity;
+use super::{FromKafka, Given, PORT, has_data, refused};
 use crate::settings::Config;
 use crate::settings::listeners::Listener;
+use crate::settings::lists::{InitialTopic, List};
 use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
+use crate::values::Value;
 
 /// Where confluentinc/cp-kafka and apache/kafka look for `*_FILENAME` and `*_CREDENTIALS`.
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
 /// Where files are mounted for bitnami/kafka.
 const BITNAMI_DIRS: [&str; 2] = ["/opt/bitnami/kafka/config", "/bitnami/kafka/config"];
+
+pub(super) const BITNAMI_DEFAULT: &str = "the default of bitnami/kafka";
 
 /// A file that is mounted for bitnami/kafka.
 pub(super) fn bitnami_file(name: &str) -> Option<String> {
@@ -54,7 +57,6 @@ impl FromKafka {
     }
 
     fn settle_bitnami_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        const ORIGIN: &str = "the default of bitnami/kafka";
         let is_pem = self.value("tls_type").is_some_and(|given| given.value.eq_ignore_ascii_case("PEM"));
         let store =
             |name| bitnami_file(&format!("certs/kafka.{name}.{}", if is_pem { "pem" } else { "jks" }));
@@ -64,13 +66,13 @@ impl FromKafka {
         if merged.config.ssl_keystore_location.is_some() && is_pem {
             return Ok(());
         }
-        merged.apply_default(ORIGIN, "ssl_keystore_location", &keystore)?;
+        merged.apply_default(BITNAMI_DEFAULT, "ssl_keystore_location", &keystore)?;
         let key = bitnami_file("certs/kafka.keystore.key").filter(|_| is_pem);
         for (setting, path) in [("ssl_key_location", key), ("ssl_truststore_location", store("truststore"))] {
-            path.map_or(Ok(()), |path| merged.apply_default(ORIGIN, setting, &path))?;
+            path.map_or(Ok(()), |path| merged.apply_default(BITNAMI_DEFAULT, setting, &path))?;
         }
         if !merged.is_given("ssl_client_auth") {
-            merged.apply(ORIGIN, "ssl_client_auth", "required")?;
+            merged.apply(BITNAMI_DEFAULT, "ssl_client_auth", "required")?;
             self.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
         }
         Ok(())
@@ -86,8 +88,16 @@ impl FromKafka {
                 Some("" | "$'\\n'" | "$'\n'") => list.replace(',', "+").replace(char::is_whitespace, ","),
                 Some(separator) => list.replace(',', "+").replace(separator, ","),
             };
-            outcomes
-                .push(self.resolved(given).and_then(|_| merged.apply(&given.origin, "create_topics", &list)));
+            // The image creates each topic separately.
+            let (valid, invalid): (Vec<_>, Vec<_>) =
+                list.split(',').partition(|entry| List::<InitialTopic>::read(entry).is_ok());
+            let mut apply = |list: &str| merged.apply(&given.origin, "create_topics", list);
+            match self.resolved(given) {
+                Ok(_) => {
+                    outcomes.extend(invalid.into_iter().chain([valid.join(",").as_str()]).map(&mut apply))
+                }
+                Err(error) => outcomes.push(Err(error)),
+            }
         }
         let named = self
             .value("cluster_id")
@@ -142,7 +152,7 @@ impl FromKafka {
     ) -> Result<(), ConfigError> {
         let is_needed = self.environment.get("HOSTNAME_COMMAND").is_some_and(|command| !command.is_empty())
             && listeners.iter().all(|listener| listener.advertise.is_none());
-        if !is_needed || !matches!(identity::read(&config.data_dir), Ok(None)) {
+        if !is_needed || has_data(config) {
             return Ok(());
         }
         let given = Given::new("the environment", "HOSTNAME_COMMAND", "");

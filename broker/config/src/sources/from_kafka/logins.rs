@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use protocol::jaas::{self, LoginModule};
 use protocol::properties;
 use protocol::sasl::{bearer, plain};
+use uuid::Uuid;
 
-use super::images::bitnami_file;
-use super::security::AUTHORIZER;
-use super::{FromKafka, Given, KAFKAS_DEFAULT, placeholders, refused};
+use super::images::{BITNAMI_DEFAULT, bitnami_file};
+use super::{FromKafka, Given, KAFKAS_DEFAULT, has_data, placeholders, refused};
 use crate::settings::Config;
 use crate::settings::listeners::{Listener, ZOOKEEPER_LISTENER, listener_key};
 use crate::settings::names::canonical;
@@ -28,14 +28,62 @@ pub(super) const JAAS_CONFIG: &str = "sasl_jaas_config";
 const JVM_OPTIONS: [&str; 5] =
     ["KAFKA_OPTS", "EXTRA_ARGS", "KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "JAVA_TOOL_OPTIONS"];
 
+const MECHANISMS: &str = "sasl_enabled_mechanisms";
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+const OAUTH_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+const KERBEROS_MODULES: [&str; 2] =
+    ["com.sun.security.auth.module.Krb5LoginModule", "com.ibm.security.auth.module.Krb5LoginModule"];
+/// Kafka can load it, and it has no effect on a listener.
+const ZOOKEEPER_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+
 #[derive(Default)]
 struct JaasFile {
+    /// Empty if there is no file.
     path: String,
     sections: BTreeMap<String, Vec<LoginModule>>,
 }
 
 /// Login modules, and where they come from.
 type Found = Option<(String, Vec<LoginModule>)>;
+
+/// The login modules of one mechanism on one listener.
+struct Login<'l> {
+    listener: &'l Listener,
+    mechanism: String,
+    origin: String,
+    modules: Vec<LoginModule>,
+}
+
+impl Login<'_> {
+    /// Options without a class belong to every mechanism.
+    fn of_class(&self, classes: &[&str]) -> impl Iterator<Item = &LoginModule> {
+        self.modules
+            .iter()
+            .filter(|module| module.class.is_empty() || classes.contains(&module.class.as_str()))
+    }
+
+    fn keytab_module(&self) -> Option<&LoginModule> {
+        let module = self.of_class(&KERBEROS_MODULES).find(|module| module.option("keyTab").is_some());
+        module.filter(|_| self.mechanism == broker_kerberos::NAME)
+    }
+
+    /// Sets a setting of the listener. This broker's own settings take precedence.
+    fn set(&self, merged: &mut Merged, setting: &str, value: &str) -> Result<(), ConfigError> {
+        match merged.is_given(setting) {
+            true => Ok(()),
+            false => merged.apply_default(&self.origin, &own_setting(self.listener, setting), value),
+        }
+    }
+}
+
+fn own_setting(listener: &Listener, setting: &str) -> String {
+    format!("listener_name_{}", listener_key(&listener.name, setting))
+}
+
+fn settings_of(listener: &Listener, merged: &Merged) -> Result<Config, ConfigError> {
+    merged.config.for_listener(&listener.name).map_err(ConfigError::Contradiction)
+}
 
 impl FromKafka {
     /// For a broker with a SASL listener.
@@ -45,81 +93,157 @@ impl FromKafka {
         merged: &mut Merged,
     ) -> Result<(), ConfigError> {
         let file = self.jaas_file(merged)?;
-        let mut scram_users = String::new();
+        let mut logins = Vec::new();
         for listener in listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
-            let own = merged.config.for_listener(&listener.name).map_err(ConfigError::Contradiction)?;
-            for mechanism in &own.sasl_enabled_mechanisms.0 {
-                let Some((origin, modules)) = self.modules(&listener.name, mechanism, &file)? else {
-                    continue;
-                };
-                self.has_login_module = true;
-                // This broker's own settings take precedence.
-                let mut set = |setting: &str, value: &str| match merged.is_given(setting) {
-                    true => Ok(()),
-                    false => merged.apply_default(
-                        &origin,
-                        &format!("listener_name_{}", listener_key(&listener.name, setting)),
-                        value,
-                    ),
-                };
-                let of_class = |class: &'static str| {
-                    modules
-                        .iter()
-                        .filter(move |module| module.class.is_empty() || module.class.ends_with(class))
-                };
-                if mechanism == plain::NAME {
-                    let users = Users::text_of(of_class(".PlainLoginModule").flat_map(LoginModule::users));
-                    if !users.is_empty() {
-                        set(JAAS_CONFIG, &users)?;
-                        set("sasl_plain_without_tls", "true")?;
-                        self.has_own_users = true;
-                    }
-                } else if mechanism == broker_kerberos::NAME {
-                    let Some(module) =
-                        of_class(".Krb5LoginModule").find(|module| module.option("keyTab").is_some())
-                    else {
-                        continue;
-                    };
-                    for (option, setting) in
-                        [("keyTab", "keytab"), ("principal", "principal"), ("serviceName", "service_name")]
-                    {
-                        let value = module
-                            .option(option)
-                            .filter(|value| *value != "*")
-                            .map(jaas::without_file_scheme);
-                        value.map_or(Ok(()), |value| set(&format!("sasl_kerberos_{setting}"), value))?;
-                    }
-                    self.has_own_users = true;
-                } else if mechanism == bearer::NAME {
-                    // The setting would also allow PLAIN.
-                    let has_plain = own.sasl_enabled_mechanisms.0.iter().any(|name| name == plain::NAME);
-                    if !has_plain && of_class(".OAuthBearerLoginModule").next().is_some() {
-                        set("sasl_plain_without_tls", "true")?;
-                    }
-                } else if mechanism.starts_with("SCRAM-") {
-                    // A Kafka cluster works only once its brokers' own user exists. It ignores `user_NAME` in a ScramLoginModule.
-                    for module in of_class(".ScramLoginModule") {
-                        let listed = module.users().filter(|_| module.class.is_empty());
-                        scram_users += &Users::text_of(
-                            module
-                                .option("username")
-                                .zip(module.option("password"))
-                                .into_iter()
-                                .chain(listed),
-                        );
-                    }
-                }
+            logins.extend(self.logins_of(listener, &file, merged)?);
+        }
+        // Release 0.2.0 started with these, but none of the clients that can log in now could then.
+        let is_closed = |listener: &Listener| {
+            listener.protocol.has_sasl()
+                && settings_of(listener, merged)
+                    .is_ok_and(|own| own.offered_mechanisms(listener.protocol).is_empty())
+        };
+        self.has_new_credentials |= !logins.is_empty() && listeners.iter().all(is_closed);
+        let mut scram_users = String::new();
+        for login in &logins {
+            match login.mechanism.as_str() {
+                plain::NAME => self.settle_plain(login, merged)?,
+                bearer::NAME => settle_bearer(login, merged)?,
+                broker_kerberos::NAME => settle_kerberos(login, merged)?,
+                _ => scram_users += &self.scram_users(login),
             }
         }
         if !scram_users.is_empty() && merged.config.bootstrap_users_file.is_none() {
             merged.apply_default("JAAS configuration", "bootstrap_users", &scram_users)?;
-            self.has_own_users = true;
         }
+        self.warn_of_missing_scram_users(&logins, &merged.config);
         let mut options = JVM_OPTIONS.iter().filter_map(|name| self.environment.get(*name));
         let krb5_conf = options.find_map(|options| jaas::system_property(options, "java.security.krb5.conf"));
         krb5_conf.map_or(Ok(()), |path| {
             merged.apply_default("java.security.krb5.conf", "sasl_kerberos_config", path)
         })
+    }
+
+    /// Finds and checks the modules of a listener's mechanisms.
+    fn logins_of<'l>(
+        &mut self,
+        listener: &'l Listener,
+        file: &JaasFile,
+        merged: &mut Merged,
+    ) -> Result<Vec<Login<'l>>, ConfigError> {
+        let own = settings_of(listener, merged)?;
+        let mut logins = Vec::new();
+        for mechanism in own.sasl_enabled_mechanisms.0.iter().cloned() {
+            let found = self.modules(&listener.name, &mechanism, file)?;
+            logins.extend(found.map(|(origin, modules)| Login { listener, mechanism, origin, modules }));
+        }
+        self.check_modules(listener, &own, &logins, file)?;
+        if logins.iter().all(|login| login.keytab_module().is_none()) {
+            return Ok(logins);
+        }
+        let mechanisms = own_setting(listener, MECHANISMS);
+        if merged.is_given(MECHANISMS) || merged.is_given(&mechanisms) {
+            // Release 0.2.0 rejected the name GSSAPI.
+            self.has_new_credentials = true;
+        } else if own.bootstrap_users_file.is_none() {
+            merged.apply(KAFKAS_DEFAULT, &mechanisms, broker_kerberos::NAME)?;
+            logins.retain(|login| login.mechanism == broker_kerberos::NAME);
+        }
+        Ok(logins)
+    }
+
+    fn check_modules(
+        &mut self,
+        listener: &Listener,
+        own: &Config,
+        logins: &[Login<'_>],
+        file: &JaasFile,
+    ) -> Result<(), ConfigError> {
+        let may_be_in_use = has_data(own)
+            || own.bootstrap_users_file.is_some()
+            || own.sasl_oauthbearer_jwks_endpoint_url.is_some();
+        let name = &listener.name;
+        let has_own_credentials = own.sasl_kerberos_keytab.is_some() || !own.sasl_jaas_config.0.is_empty();
+        if logins.is_empty() && !file.path.is_empty() && !has_own_credentials {
+            let reason = format!(
+                "it has no section KafkaServer or {}.KafkaServer for listener {name}; add one, or do not pass the file to the broker",
+                name.to_ascii_lowercase()
+            );
+            self.reject_or_warn(&Given::new(&file.path, "the JAAS file", ""), &reason, may_be_in_use)?;
+        }
+        let known = ["", PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE, ZOOKEEPER_MODULE];
+        for login in logins {
+            for class in login.modules.iter().map(|module| module.class.as_str()) {
+                if known.contains(&class) || KERBEROS_MODULES.contains(&class) {
+                    continue;
+                }
+                let reason = format!(
+                    "Java plugins are not supported, so it cannot authenticate the clients of listener {name}; use {PLAIN_MODULE}, or Kafka's module for \
+                     SCRAM, OAUTHBEARER or Kerberos"
+                );
+                // In a malformed value, the first word may be a password.
+                let module = format!(
+                    "the login module {}",
+                    if class.contains('.') { class } else { "without a package" }
+                );
+                self.reject_or_warn(&Given::new(&login.origin, &module, ""), &reason, may_be_in_use)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn settle_plain(&mut self, login: &Login<'_>, merged: &mut Merged) -> Result<(), ConfigError> {
+        let users = Users::text_of(login.of_class(&[PLAIN_MODULE]).flat_map(LoginModule::users));
+        if !users.is_empty() {
+            login.set(merged, JAAS_CONFIG, &users)?;
+            return login.set(merged, "sasl_plain_without_tls", "true");
+        }
+        let (own, Listener { name, protocol, .. }) = (settings_of(login.listener, merged)?, login.listener);
+        if !own.sasl_jaas_config.0.is_empty() || !own.offered_mechanisms(*protocol).contains(&plain::NAME) {
+            return Ok(());
+        }
+        let cause =
+            format!("listener {name}: the JAAS configuration lists no PLAIN user (user_NAME=\"PASSWORD\")");
+        if !self.follows_kafka(&own) {
+            self.warnings.push(format!(
+                "{cause}, so PLAIN accepts the SCRAM users, as in release 0.2.0; to refuse them as Kafka does, remove PLAIN from sasl.enabled.mechanisms"
+            ));
+            return Ok(());
+        }
+        self.warnings.push(format!("{cause}, so as in Kafka nobody can log in with PLAIN"));
+        // An empty list would stand for the SCRAM users, so it gets one user that nobody knows.
+        let [user, password] = [Uuid::new_v4(), Uuid::new_v4()].map(|random| random.to_string());
+        login.set(merged, JAAS_CONFIG, &Users::text_of([(user.as_str(), password.as_str())]))
+    }
+
+    /// Kafka creates no user from a ScramLoginModule. But its brokers log in to each other with one, whose password must therefore be valid.
+    fn scram_users(&self, login: &Login<'_>) -> String {
+        let is_inter_broker = self.inter_broker_listener().eq_ignore_ascii_case(&login.listener.name)
+            && self
+                .value("sasl_mechanism_inter_broker_protocol")
+                .is_some_and(|given| given.value == login.mechanism);
+        let mut users = Vec::new();
+        for module in login.of_class(&[SCRAM_MODULE]) {
+            users
+                .extend(module.option("username").zip(module.option("password")).filter(|_| is_inter_broker));
+            users.extend(module.users().filter(|_| module.class.is_empty()));
+        }
+        Users::text_of(users)
+    }
+
+    fn warn_of_missing_scram_users(&mut self, logins: &[Login<'_>], config: &Config) {
+        if has_data(config) || config.bootstrap_users_file.is_some() || config.pending_users_file.is_some() {
+            return;
+        }
+        let logins = logins.iter().filter(|login| login.mechanism.starts_with("SCRAM-"));
+        let users = logins
+            .flat_map(|login| login.of_class(&[SCRAM_MODULE]))
+            .filter_map(|module| module.option("username"));
+        for user in users.filter(|user| !config.bootstrap_users.0.contains_key(*user)) {
+            self.warn_once(format!(
+                "as in Kafka, a ScramLoginModule does not create its user; to create it, run `brokerctl user set {user}` or kafka-configs"
+            ));
+        }
     }
 
     fn jaas_file(&mut self, merged: &Merged) -> Result<JaasFile, ConfigError> {
@@ -131,7 +255,7 @@ impl FromKafka {
             (Some((name, path)), _) if mounted.is_none() || std::path::Path::new(path).exists() => {
                 (format!("environment variable {name}"), path)
             }
-            (_, Some(path)) => ("the default of bitnami/kafka".to_owned(), path.as_str()),
+            (_, Some(path)) => (BITNAMI_DEFAULT.to_owned(), path.as_str()),
             _ => return Ok(JaasFile::default()),
         };
         // The users have moved to this broker's format, and the variable may be left over, or be meant for a tool.
@@ -214,41 +338,28 @@ impl FromKafka {
         }
         Ok(origin.map(|origin| (origin, vec![module])))
     }
-
-    /// Kafka has no authorizer by default. That applies to a configuration with Kafka's kinds of credentials; one that was written for this broker keeps `auto`.
-    pub(super) fn settle_authorizer(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let config = &merged.config;
-        let has_password = merged
-            .origins
-            .keys()
-            .any(|name| name.ends_with("store_password") || name.ends_with("ssl_keystore_key"));
-        // Earlier releases ignored a password that was left over beside PEM files.
-        let listeners = config.client_listeners().unwrap_or_default();
-        let has_java_store = has_password
-            && listeners.iter().filter(|listener| listener.protocol.has_tls()).any(|listener| {
-                config.for_listener(&listener.name).is_ok_and(|own| !has_only_pem_files(&own))
-            });
-        let is_kafkas = self.has_own_users
-            || (has_java_store || self.has_login_module) && config.super_users.0.is_empty();
-        let is_applicable =
-            self.is_in_use && config.authenticates_clients() && config.bootstrap_users_file.is_none();
-        if !(is_kafkas && is_applicable) || merged.origins.contains_key(AUTHORIZER) {
-            return Ok(());
-        }
-        self.warnings.push(
-            "authorizer.class.name is not set, so as in Kafka every client that can connect has full access; to enforce ACLs, set \
-             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer and super.users"
-                .to_owned(),
-        );
-        merged.apply(KAFKAS_DEFAULT, AUTHORIZER, "")
-    }
 }
 
-fn has_only_pem_files(own: &Config) -> bool {
-    let is_pem =
-        |path| std::fs::read(path).is_ok_and(|bytes| properties::decode(&bytes).contains("-----BEGIN "));
-    own.ssl_keystore_key.is_none()
-        && own.ssl_keystore_location.iter().chain(&own.ssl_truststore_location).all(is_pem)
+fn settle_bearer(login: &Login<'_>, merged: &mut Merged) -> Result<(), ConfigError> {
+    // The setting would also allow PLAIN.
+    let has_plain =
+        settings_of(login.listener, merged)?.sasl_enabled_mechanisms.0.iter().any(|name| name == plain::NAME);
+    if has_plain || login.of_class(&[OAUTH_MODULE]).next().is_none() {
+        return Ok(());
+    }
+    login.set(merged, "sasl_plain_without_tls", "true")
+}
+
+fn settle_kerberos(login: &Login<'_>, merged: &mut Merged) -> Result<(), ConfigError> {
+    let Some(module) = login.keytab_module() else { return Ok(()) };
+    for (option, setting) in
+        [("keyTab", "keytab"), ("principal", "principal"), ("serviceName", "service_name")]
+    {
+        if let Some(value) = module.option(option).filter(|value| *value != "*") {
+            login.set(merged, &format!("sasl_kerberos_{setting}"), jaas::without_file_scheme(value))?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether [`FromKafka::settle_logins`] reads it. The users of the ZooKeeper port are a setting of this broker.

@@ -7,11 +7,14 @@
 //! - `variables`: those of container images, which begin with `KAFKA_`;
 //! - `images`: what their start scripts do; `placeholders`: config providers and templates;
 //! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that listeners share here;
+//! - `authorizer`: what a missing `authorizer.class.name` means; `escapes`: backslashes in variables;
 //! - `zookeeper`: what `zookeeper.connect` says about the cluster;
 //! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
+mod authorizer;
 mod broker_wide;
+mod escapes;
 mod images;
 mod logins;
 pub mod names;
@@ -30,6 +33,8 @@ pub use self::zookeeper::{chroot_of, port_of};
 
 use super::ConfigError;
 use super::merged::{Merged, nearest, topic_default};
+use crate::identity;
+use crate::settings::Config;
 use crate::settings::listeners::{host_name, split_listener_key};
 use crate::settings::names::{canonical, find, normalised};
 
@@ -60,6 +65,10 @@ impl Given {
     /// Whether it is written as Kafka writes its settings, and is one.
     pub(super) fn is_kafkas(&self) -> bool {
         self.written.contains('.') && is_setting_of_kafka(&self.name)
+    }
+
+    fn is_variable(&self) -> bool {
+        self.origin.starts_with("environment variable")
     }
 
     /// Whether it is a variable without `CFG_`, as clients and tools have them too.
@@ -100,10 +109,10 @@ pub struct FromKafka {
     environment: BTreeMap<String, String>,
     /// Why the values of these settings cannot be used.
     unresolved: BTreeMap<String, String>,
-    /// Whether users or a keytab come from JAAS configuration or an image's variables.
-    has_own_users: bool,
-    /// Whether a SASL listener has JAAS configuration, even without users.
-    has_login_module: bool,
+    /// Whether there is a `server.properties`.
+    pub(super) has_file: bool,
+    /// Whether the credentials are in a form that release 0.2.0 could not use, so that Kafka's meaning changes no existing deployment.
+    has_new_credentials: bool,
     refused_if: Vec<(Given, &'static Refusal)>,
     /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
     client_auth_origin: Option<String>,
@@ -164,6 +173,7 @@ fn is_translated(name: &str) -> bool {
 /// Whether Kafka's images take a variable of this name.
 fn is_setting_of_kafka(name: &str) -> bool {
     is_translated(name)
+        || name == "cluster_standalone"
         || name.starts_with("listener_name_")
         || find(name).is_some_and(|setting| setting.kafka_name.is_some() || name.starts_with("log_dir"))
         || topic_default(name).is_some()
@@ -215,6 +225,8 @@ impl FromKafka {
             .map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned()))
             .collect();
         let mut from_kafka = FromKafka { is_in_use: true, settings, environment, ..FromKafka::default() };
+        from_kafka.has_new_credentials = from_kafka.has_new_sasl_settings();
+        from_kafka.unescape_credentials();
         from_kafka.resolve_values();
         from_kafka.translate_protocol_names();
         if is_whole_broker && merged.config.listeners.0.is_empty() {
@@ -285,6 +297,35 @@ impl FromKafka {
 
     fn value(&self, name: &str) -> Option<&Given> {
         self.settings.get(name).filter(|given| !given.value.is_empty())
+    }
+
+    /// How the operator would add a setting: as a line of the file, or as a variable.
+    fn line(&self, name: &str, value: &str) -> String {
+        match self.settings.get(&normalised(name)).filter(|given| given.is_variable()) {
+            Some(given) => format!("{}={value}", given.origin.trim_start_matches("environment variable ")),
+            None if self.has_file => format!("{name}={value}"),
+            None => format!("KAFKA_{}={value}", normalised(name).to_ascii_uppercase()),
+        }
+    }
+
+    /// For what release 0.2.0 ignored: a broker that `may_be_in_use` keeps starting, with a warning.
+    fn reject_or_warn(
+        &mut self,
+        given: &Given,
+        reason: &str,
+        may_be_in_use: bool,
+    ) -> Result<(), ConfigError> {
+        if !may_be_in_use {
+            return Err(refused(given, reason));
+        }
+        self.warn_once(format!("{}: {}: {reason}", given.origin, given.written));
+        Ok(())
+    }
+
+    fn warn_once(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
     }
 
     /// Where Kafka would look for its ZooKeeper.
@@ -430,8 +471,11 @@ impl FromKafka {
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
         problems.extend(self.settle_broker_wide(&listeners, merged));
         problems.extend(self.check_hostname_command(&listeners, &merged.config).err());
+        self.check_remaining_placeholders(&merged.config, problems);
+        self.has_new_credentials &= has_sasl;
         if self.is_in_use && has_tls {
             problems.extend(self.settle_stores(merged).err());
+            self.has_new_credentials |= self.has_new_stores(&listeners, merged);
         }
         if self.is_in_use && has_sasl {
             problems.extend(self.settle_logins(&listeners, merged).err());
@@ -442,9 +486,13 @@ impl FromKafka {
                 .filter(|given| logins::is_jaas_config(&given.name) || given.name == "client_users");
             self.unused.extend(logins.map(|given| unused(given, "no listener uses SASL")));
         }
-        for step in
-            [Self::settle_client_auth, Self::settle_cluster_tls, Self::settle_authorizer, Self::settle_quorum]
-        {
+        for step in [
+            Self::settle_escapes,
+            Self::settle_client_auth,
+            Self::settle_cluster_tls,
+            Self::settle_authorizer,
+            Self::settle_quorum,
+        ] {
             problems.extend(step(self, merged).err());
         }
         problems.extend(self.check_zookeeper_member(&merged.config).err());
@@ -483,6 +531,11 @@ impl FromKafka {
         });
         ignored.into_iter().chain(told).chain(self.warnings.iter().cloned()).collect()
     }
+}
+
+/// Whether the data directory has been used. What is wrong with it is reported when it is opened.
+fn has_data(config: &Config) -> bool {
+    !matches!(identity::read(&config.data_dir), Ok(None))
 }
 
 fn unused(given: &Given, reason: &str) -> Unused {

@@ -2,7 +2,8 @@
 
 use protocol::providers::Providers;
 
-use super::{FromKafka, Given, refused};
+use super::{FromKafka, Given, has_data, refused};
+use crate::settings::Config;
 use crate::settings::names::canonical;
 use crate::settings::secrets::is_secret;
 use crate::sources::ConfigError;
@@ -32,6 +33,27 @@ impl FromKafka {
     pub(super) fn resolved<'g>(&self, given: &'g Given) -> Result<&'g str, ConfigError> {
         self.unresolved.get(&given.name).map_or(Ok(&given.value), |reason| Err(refused(given, reason)))
     }
+
+    /// Reports the placeholders that may be part of a real value, or that stand in a setting which the broker can do without.
+    pub(super) fn check_remaining_placeholders(&mut self, config: &Config, problems: &mut Vec<ConfigError>) {
+        for given in self.settings.clone().values() {
+            let is_used = match given.name.as_str() {
+                "zookeeper_connect" => {
+                    self.value("process_roles").is_none() && super::port_of(&given.value).is_none()
+                }
+                name => {
+                    !self.unresolved.contains_key(name)
+                        && (name == "advertised_listeners" || !self.is_overridden(name))
+                        && self.unused.iter().all(|unused| unused.given.name != name)
+                }
+            };
+            if let Some(placeholder) = find_remaining(&given.value, &given.name).filter(|_| is_used) {
+                problems.extend(
+                    self.reject_or_warn(given, &advice(placeholder, &given.name), has_data(config)).err(),
+                );
+            }
+        }
+    }
 }
 
 pub(super) fn advice(placeholder: &str, setting: &str) -> String {
@@ -51,23 +73,44 @@ pub(super) fn advice(placeholder: &str, setting: &str) -> String {
 
 /// The first placeholder of a shell, of a template engine or of wurstmeister/kafka.
 pub(super) fn find<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
-    let between = |open: &str, close: &str| {
-        let start = value.find(open)?;
-        let inner = &value[start + open.len()..];
-        let end = inner.find(close).filter(|end| inner[..*end].contains(char::is_alphabetic))?;
-        Some(&value[start..start + open.len() + end + close.len()])
-    };
-    let anywhere = between("${", "}").or_else(|| between("{{", "}}"));
+    let anywhere = between(value, "${", "}").or_else(|| between(value, "{{", "}}"));
     // Other values, such as passwords and regular expressions, can contain the remaining forms.
-    let is_location = ["listeners", "host_name", "port", "voters", "servers", "_dir", "_dirs", "rack"]
-        .iter()
-        .any(|end| setting.ends_with(end));
-    if anywhere.is_some() || !is_location {
+    if anywhere.is_some() || !is_location(setting) {
         return anywhere;
     }
     let forms = [("_{", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("`", "`"), ("@@", "@@"), ("%", "%:")];
     let variable = || value[value.find('$')?..].split([':', ',', '/']).next();
-    forms.into_iter().find_map(|(open, close)| between(open, close)).or_else(variable)
+    forms.into_iter().find_map(|(open, close)| between(value, open, close)).or_else(variable)
+}
+
+/// What [`find`] leaves: `((HOST))`, `__HOST__` and `%HOST%`, and any placeholder among ZooKeeper servers and super users.
+fn find_remaining<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
+    let usual = match setting {
+        "zookeeper_connect" => find(value, "servers"),
+        // A name can contain a dollar sign, as Windows machine accounts do.
+        "super_users" => {
+            value.split([';', ':', '=', ',']).map(str::trim).find(|word| word.starts_with(['$', '<']))
+        }
+        _ if is_location(setting) => None,
+        _ => return None,
+    };
+    let is_upper_case =
+        |found: &&str| !found.contains(|next: char| next.is_lowercase() || ":,/".contains(next));
+    let marked = ["__", "%"].into_iter().find_map(|mark| between(value, mark, mark).filter(is_upper_case));
+    usual.or_else(|| between(value, "((", "))")).or(marked)
+}
+
+fn is_location(setting: &str) -> bool {
+    ["listeners", "host_name", "port", "voters", "servers", "_dir", "_dirs", "rack"]
+        .iter()
+        .any(|end| setting.ends_with(end))
+}
+
+fn between<'v>(value: &'v str, open: &str, close: &str) -> Option<&'v str> {
+    let start = value.find(open)?;
+    let inner = &value[start + open.len()..];
+    let end = inner.find(close).filter(|end| inner[..*end].contains(char::is_alphabetic))?;
+    Some(&value[start..start + open.len() + end + close.len()])
 }
 
 #[cfg(test)]
@@ -84,5 +127,7 @@ mod tests {
         assert_eq!(find("A://[::1]:1,B://my_host:2", "listeners"), None);
         assert_eq!(find("RULE:^CN=(?<n>a_{2})$/$1/", "ssl_principal_mapping_rules"), None);
         assert_eq!(find("pa$$<w>{o}rd", "ssl_key_password"), None);
+        assert_eq!(find_remaining("A__B://a:1,C__D://[fe80::1%eth0]:2", "listeners"), None);
+        assert_eq!(find_remaining("User:HOST$;User:CN=a,O=b", "super_users"), None);
     }
 }

@@ -1,9 +1,9 @@
 //! Which of Kafka's settings about controllers make a cluster here.
 //!
-//! Most files speak of one node that is its own controller: that is what a broker without any such setting is. The listeners for controllers are not opened then.
-//! Of a real cluster, the controllers' listener is the internal one.
+//! A node that is its own only controller runs standalone, without a listener for controllers, unless other nodes could join it as they would in Kafka.
+//! In a cluster, the controllers' listener is the internal one.
 
-use super::{FromKafka, unused};
+use super::{FromKafka, Given, has_data, refused, unused};
 use crate::identity;
 use crate::settings::Config;
 use crate::settings::listeners::{Listener, MAIN_LISTENER, NamedAddresses, SecurityProtocol, host_name};
@@ -11,9 +11,11 @@ use crate::settings::security::ClusterAuthentication;
 use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 use crate::values::{HostPort, ProcessRoles, Value};
-use crate::voters::QuorumVoters;
+use crate::voters::{QuorumVoter, QuorumVoters};
 
-const ONLY_ONE: &str = "this node is the only controller; to let other nodes join, set cluster.secret.file on all of them, or cluster.authentication=none on this one";
+const ORIGIN: &str = "Kafka's controller.listener.names";
+const OF_BROKERS: &str = "Kafka's inter-broker listener";
+const ONLY_ONE: &str = "this node is the only controller, and runs standalone";
 
 /// Named addresses without those of some listeners.
 pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
@@ -22,6 +24,12 @@ pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
         !listeners.iter().any(|listener| listener.eq_ignore_ascii_case(name))
     };
     addresses.split(',').filter(is_other).collect::<Vec<_>>().join(",")
+}
+
+/// The host that the clients of a listener are told.
+pub(super) fn advertised_host(listener: &Listener) -> String {
+    let address = listener.advertise.as_ref().unwrap_or(&listener.listen);
+    if address.is_wildcard() { host_name() } else { address.host.clone() }
 }
 
 impl FromKafka {
@@ -55,62 +63,103 @@ impl FromKafka {
         given.map_or(MAIN_LISTENER, |given| &given.value)
     }
 
-    fn inter_broker(&self, config: &Config) -> Option<Listener> {
-        let listeners = config.client_listeners().ok()?.into_iter();
-        listeners.min_by_key(|listener| !listener.name.eq_ignore_ascii_case(self.inter_broker_listener()))
+    /// The client listeners, the inter-broker listener first.
+    pub(super) fn listeners_by_preference(&self, config: &Config) -> Vec<Listener> {
+        let mut listeners = config.client_listeners().unwrap_or_default();
+        listeners.sort_by_key(|listener| !listener.name.eq_ignore_ascii_case(self.inter_broker_listener()));
+        listeners
     }
 
-    /// The host at which other brokers reach this one.
-    pub(super) fn inter_broker_host(&self, config: &Config) -> String {
-        let host =
-            self.inter_broker(config).map(|listener| listener.advertise.unwrap_or(listener.listen).host);
-        host.filter(|host| !matches!(host.as_str(), "0.0.0.0" | "::")).unwrap_or_else(host_name)
+    /// The protocol of each listener for controllers; none where the map does not name it.
+    fn controller_protocols(&self, config: &Config) -> Vec<Option<SecurityProtocol>> {
+        let names = self.controller_listeners();
+        names
+            .iter()
+            .map(|name| config.listener_security_protocol_map.of(&name.to_ascii_uppercase()))
+            .collect()
+    }
+
+    /// Whether neither clients nor controllers have TLS, SASL or ACLs.
+    fn secures_nothing(&self, config: &Config) -> bool {
+        let protocols = self.controller_protocols(config);
+        !config.is_secured()
+            && protocols.into_iter().flatten().all(|protocol| protocol == SecurityProtocol::Plaintext)
     }
 
     /// Whether the configuration itself says that controllers need no authentication, and secures nothing else.
     fn is_explicitly_open(&self, config: &Config) -> bool {
-        let is_plaintext = |name: &str| {
-            config.listener_security_protocol_map.of(&name.to_ascii_uppercase())
-                == Some(SecurityProtocol::Plaintext)
-        };
-        let names = self.controller_listeners();
-        !names.is_empty() && names.iter().all(|name| is_plaintext(name)) && !config.is_secured()
+        let protocols = self.controller_protocols(config);
+        !protocols.is_empty() && !protocols.contains(&None) && self.secures_nothing(config)
     }
 
-    /// Whether a node that is the only controller opens its internal listener. A directory that was standalone stays so, unless it gets a secret.
-    fn expects_other_nodes(&self, config: &Config) -> bool {
+    /// Whether a node that is the only controller, at `voter`, opens its internal listener. A directory that was standalone stays so, unless a setting of this
+    /// broker asks for a cluster.
+    fn expects_other_nodes(&self, config: &Config, voter: &HostPort) -> bool {
+        if config.cluster_standalone {
+            return false;
+        }
+        if config.cluster_secret_file.is_some()
+            || config.cluster_authentication == ClusterAuthentication::None
+        {
+            return true;
+        }
         let known =
             identity::read(&config.data_dir).ok().flatten().filter(|known| known.cluster_id.is_some());
-        let was_standalone = known.is_some_and(|known| known.registration == 0);
-        config.cluster_secret_file.is_some()
-            || config.cluster_authentication == ClusterAuthentication::None
-            || self.is_explicitly_open(config) && self.replication_evidence().is_some() && !was_standalone
+        let was_clustered = known.map(|known| known.registration != 0 || known.pending_registration != 0);
+        if was_clustered == Some(false) || !self.is_explicitly_open(config) {
+            return false;
+        }
+        // The internal listener gives full access, so it is opened only where clients on other hosts have that anyway.
+        let is_public =
+            config.client_listeners().unwrap_or_default().iter().any(|one| !one.listen.is_loopback());
+        let can_listen =
+            |own: HostPort| !own.is_loopback() && (was_clustered.is_some() || own.local_ip().is_ok());
+        self.replication_evidence().is_some()
+            || is_public
+                && !voter.is_loopback()
+                && !voter.is_wildcard()
+                && self.controller_address().is_some_and(can_listen)
     }
 
     pub(super) fn settle_quorum(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let has_both_roles = merged.config.process_roles.broker() && merged.config.process_roles.controller();
-        let may_be_alone = has_both_roles && !self.expects_other_nodes(&merged.config);
+        let mut source =
+            self.value("controller_quorum_voters").or(self.value("initial_controllers")).cloned();
         if let Some(given) = self.value("controller_quorum_bootstrap_servers").cloned() {
             if !merged.config.controller_quorum_voters.is_empty() {
                 self.unused.push(unused(&given, "controller.quorum.voters takes precedence"));
-            } else if may_be_alone && self.is_own_address(&given.value) {
-                self.unused.push(unused(&given, ONLY_ONE));
+            } else if let Some(address) = self.own_address(&given.value).filter(|_| has_both_roles) {
+                let voters = QuorumVoters(vec![QuorumVoter { id: merged.config.node_id, address }]);
+                merged.config.controller_quorum_voters = voters;
+                merged.origins.insert(
+                    "controller_quorum_voters".into(),
+                    format!("{}: {}", given.origin, given.written),
+                );
+                source = Some(given);
             } else {
                 merged.apply_default(&given.origin, &given.name, &given.value)?;
             }
         }
         let Merged { config, origins } = merged;
-        if let Some(given) =
-            self.value("controller_quorum_voters").or(self.value("initial_controllers")).cloned()
-            && matches!(config.controller_quorum_voters.0.as_slice(), [voter] if voter.id == config.node_id)
-            && may_be_alone
+        if let Some(given) = source.filter(|_| has_both_roles)
+            && let [voter] = config.controller_quorum_voters.0.as_slice()
+            && voter.id == config.node_id
+            && !self.expects_other_nodes(config, &voter.address)
         {
             config.controller_quorum_voters = QuorumVoters::default();
             origins.remove("controller_quorum_voters");
             self.unused.push(unused(&given, ONLY_ONE));
+            if !config.cluster_standalone {
+                let remedy = self.remedy_for_standalone(config);
+                self.warnings.push(format!(
+                    "{ONLY_ONE}, so other nodes would wait for it in vain; to let them join, add {remedy}"
+                ));
+            }
         }
         if config.is_clustered() {
-            return self.settle_internal_listener(merged);
+            self.warn_of_standalone_controller(config);
+            self.settle_internal_listener(merged)?;
+            return self.settle_cluster_authentication(merged);
         }
         if has_both_roles {
             // In whatever order they were given.
@@ -119,45 +168,98 @@ impl FromKafka {
         Ok(())
     }
 
-    fn settle_internal_listener(&self, merged: &mut Merged) -> Result<(), ConfigError> {
-        const ORIGIN: &str = "Kafka's controller.listener.names";
-        if merged.config.cluster_secret_file.is_none() && self.is_explicitly_open(&merged.config) {
-            merged.apply_default(ORIGIN, "cluster_authentication", "none")?;
+    fn remedy_for_standalone(&self, config: &Config) -> String {
+        match self.secures_nothing(config) {
+            true => format!("{} on the controller", self.line("cluster.authentication", "none")),
+            false => format!("{} on all nodes", self.line("cluster.secret.file", "/etc/broker/secret")),
         }
+    }
+
+    /// A new broker cannot tell a standalone controller from one that is down.
+    fn warn_of_standalone_controller(&mut self, config: &Config) {
+        let controllers = match config.controller_quorum_voters.0.len() {
+            0 => config.controller_quorum_bootstrap_servers.0.len(),
+            voters => voters,
+        };
+        let is_new_broker = self.is_in_use && !config.process_roles.controller() && !has_data(config);
+        if is_new_broker && controllers == 1 && config.cluster_secret_file.is_none() {
+            let remedy = self.remedy_for_standalone(config);
+            self.warnings.push(format!(
+                "if this node keeps waiting for its only controller, that one may be a broker that runs standalone; then add {remedy}"
+            ));
+        }
+    }
+
+    fn settle_cluster_authentication(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+        const SETTING: &str = "cluster_authentication";
+        let config = &merged.config;
+        let Some(given) = self.value("controller_listener_names") else { return Ok(()) };
+        if config.cluster_secret_file.is_some() || merged.is_given(SETTING) || !self.secures_nothing(config) {
+            return Ok(());
+        }
+        let outcome =
+            if self.is_explicitly_open(config) { Ok(()) } else { Err(self.missing_protocol(given, config)) };
+        // Also after an error, which replaces the general one about the secret.
+        merged.apply(ORIGIN, SETTING, "none")?;
+        outcome
+    }
+
+    fn missing_protocol(&self, given: &Given, config: &Config) -> ConfigError {
+        let clients = config.client_listeners().unwrap_or_default().into_iter().map(|listener| listener.name);
+        let map: Vec<_> = self
+            .controller_listeners()
+            .into_iter()
+            .chain(clients)
+            .map(|name| format!("{name}:PLAINTEXT"))
+            .collect();
+        let reason = format!(
+            "the listener has no security protocol, and a cluster forms without authentication only if that is explicitly PLAINTEXT. If no node has TLS, SASL or \
+             ACLs, and the network is trusted, add this line:\n    {}\n  Otherwise, set cluster.secret.file to a file with the same secret on all nodes",
+            self.line("listener.security.protocol.map", &map.join(","))
+        );
+        refused(given, &reason)
+    }
+
+    fn settle_internal_listener(&self, merged: &mut Merged) -> Result<(), ConfigError> {
         if !self.is_in_use || merged.config.cluster_listen.is_some() {
             return Ok(());
         }
         if merged.config.process_roles.controller() {
-            return self
-                .controller_address()
-                .map_or(Ok(()), |address| merged.apply(ORIGIN, "cluster_listen", &address.to_string()));
+            let own = self.controller_address().map(|address| (ORIGIN, address));
+            let own = own.or_else(|| Some((OF_BROKERS, self.address_behind_voter(&merged.config)?)));
+            return own.map_or(Ok(()), |(origin, address)| {
+                merged.apply(origin, "cluster_listen", &address.to_string())
+            });
         }
         // Kafka's brokers replicate through a client listener, so their configuration has no port to spare.
-        let Some(listener) = self.inter_broker(&merged.config) else { return Ok(()) };
-        let hosts = [
-            ("cluster_listen", listener.listen.host),
-            ("cluster_advertise", self.inter_broker_host(&merged.config)),
-        ];
+        let Some(listener) = self.listeners_by_preference(&merged.config).into_iter().next() else {
+            return Ok(());
+        };
+        let hosts =
+            [("cluster_advertise", advertised_host(&listener)), ("cluster_listen", listener.listen.host)];
         hosts.into_iter().try_for_each(|(setting, host)| {
-            merged.apply_default(
-                "Kafka's inter-broker listener",
-                setting,
-                &HostPort { host, port: 0 }.to_string(),
-            )
+            merged.apply_default(OF_BROKERS, setting, &HostPort { host, port: 0 }.to_string())
         })
     }
 
-    /// Whether the address is that of this node's own listener for controllers.
-    fn is_own_address(&self, text: &str) -> bool {
-        let (Ok(address), Some(own)) = (HostPort::read(text), self.controller_address()) else {
-            return false;
-        };
-        let hosts =
+    /// Where to listen if the node's voter address is an advertised host that it cannot use: a Docker host's, or a name that resolves to loopback only here.
+    fn address_behind_voter(&self, config: &Config) -> Option<HostPort> {
+        let voter = config.voter_address().filter(|voter| !voter.is_loopback())?;
+        let mut listeners = self.listeners_by_preference(config).into_iter();
+        let listener = listeners.find(|listener| advertised_host(listener) == voter.host)?;
+        let is_usable =
+            voter.local_ip().is_ok_and(|ip| !ip.is_loopback() || self.zookeeper_connect().is_none());
+        (!is_usable).then_some(HostPort { host: listener.listen.host, port: voter.port })
+    }
+
+    /// The address, if it is that of this node's own listener for controllers.
+    fn own_address(&self, text: &str) -> Option<HostPort> {
+        let (address, own) = (HostPort::read(text).ok()?, self.controller_address()?);
+        let mut hosts =
             ["listeners", "advertised_listeners"].into_iter().flat_map(|setting| self.addresses(setting));
-        let this_machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let host = address.host.as_str();
-        address.port == own.port
-            && (["localhost", "127.0.0.1", "::1", this_machine.trim()].contains(&host)
-                || hosts.into_iter().any(|(_, address)| address.host == host))
+        let is_own = address.port == own.port
+            && (["localhost", "127.0.0.1", "::1", &host_name()].contains(&address.host.as_str())
+                || hosts.any(|(_, other)| other.host == address.host));
+        is_own.then_some(address)
     }
 }

@@ -1,18 +1,41 @@
+mod clusters;
+mod credentials;
+
 use std::ffi::OsString;
 
 use super::*;
 use crate::{Config, HostPort, Loaded, read};
 
 fn from_file(text: &str) -> Result<Loaded, ConfigError> {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let path = dir.path().join("server.properties");
-    std::fs::write(&path, text).expect("written");
-    read(Some(&path), std::iter::empty(), &[])
+    from_both(text, "")
 }
 
 fn from_variables(text: &str) -> Result<Loaded, ConfigError> {
+    read(None, environment(text), &[])
+}
+
+fn from_both(file: &str, variables: &str) -> Result<Loaded, ConfigError> {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = dir.path().join("server.properties");
+    std::fs::write(&path, file).expect("written");
+    read(Some(&path), environment(variables), &[])
+}
+
+fn environment(text: &str) -> impl Iterator<Item = (OsString, OsString)> {
     let variables = text.lines().map(|line| line.trim().split_once('=').expect("NAME=VALUE"));
-    read(None, variables.map(|(name, value)| (OsString::from(name), OsString::from(value))), &[])
+    variables.map(|(name, value)| (name.into(), value.into()))
+}
+
+/// A data directory of node 1, with more lines in its `meta.properties`.
+fn used_directory(more: &str) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let identity = format!("version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=1\n{more}");
+    std::fs::write(dir.path().join("meta.properties"), identity).expect("written");
+    dir
+}
+
+fn notes(loaded: &Loaded) -> String {
+    loaded.from_kafka.notes().join("\n")
 }
 
 fn refusal(outcome: Result<Loaded, ConfigError>) -> String {
@@ -74,7 +97,7 @@ fn a_node_that_is_its_own_controller_needs_no_cluster() {
     let own = [
         "controller.quorum.voters=1@localhost:9093",
         "controller.quorum.bootstrap.servers=localhost:9093",
-        "controller.quorum.bootstrap.servers=kafka-1:9093",
+        "controller.quorum.bootstrap.servers=kafka-1:9093\ncluster.standalone=true",
     ];
     for quorum in own {
         let text = format!(
@@ -102,7 +125,7 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
     let config = node(2, "cluster.secret.file=/etc/broker/secret").unwrap().merged.config;
     assert_eq!(config.cluster_listen, Some(HostPort { host: "0.0.0.0".into(), port: 9093 }));
     assert_eq!(config.controller_quorum_voters.0.len(), 2);
-    assert!(refusal(node(1, "")).contains("requires cluster_secret_file"));
+    assert!(refusal(node(1, "")).contains("set cluster.secret.file"));
     // Nothing else than a cluster, either.
     for other in [
         "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@a:9093",
@@ -116,7 +139,7 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers={servers}\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://:9092,CONTROLLER://:9093"
         );
-        assert!(refusal(from_file(&text)).contains("requires cluster_secret_file"));
+        assert!(refusal(from_file(&text)).contains("set cluster.secret.file"));
         assert!(from_file(&format!("{text}\ncluster.secret.file=/s")).unwrap().merged.config.is_clustered());
     }
 }
@@ -399,31 +422,6 @@ fn only_an_explicitly_open_cluster_needs_no_secret() {
 }
 
 #[test]
-fn a_member_of_a_zookeeper_cluster_starts_only_with_controllers_or_existing_data() {
-    let dir = tempfile::tempdir().unwrap();
-    let member = |more: &str| {
-        from_file(&format!(
-            "log.dirs={}\nzookeeper.connect=zk:2181\nadvertised.host.name=k\n{more}",
-            dir.path().display()
-        ))
-    };
-    assert!(
-        refusal(member("broker.id=1\ndefault.replication.factor=3"))
-            .contains("controller.quorum.voters=1@k:9193,")
-    );
-    assert!(refusal(member("broker.id=2")).contains("one of several brokers (broker.id=2)"));
-    assert!(
-        member("broker.id=2\ncontroller.quorum.voters=1@j:9193,2@k:9193\ncluster.secret.file=/s").is_ok()
-    );
-    std::fs::write(
-        dir.path().join("meta.properties"),
-        "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=2\n",
-    )
-    .unwrap();
-    assert!(member("broker.id=2").is_ok());
-}
-
-#[test]
 fn sasl_settings_of_listeners_apply_if_all_agree() {
     let file = |more: &str| {
         from_file(&format!(
@@ -451,31 +449,31 @@ fn protocol_names_make_listeners() {
 }
 
 #[test]
-fn the_first_broker_of_a_zookeeper_cluster_is_recognized() {
-    let file = |more: &str| {
-        from_file(&format!("broker.id=1\nzookeeper.connect=zk:2181\nlisteners=PLAINTEXT://:1\n{more}"))
-    };
-    let numbered = "advertised.listeners=PLAINTEXT://kafka-1:1";
-    for member in [numbered, "create.topics=t:3:3", "transaction.state.log.replication.factor=3"] {
-        assert!(refusal(file(member)).contains("one of several brokers"), "{member}");
-    }
-    for single in [
-        &format!("{numbered}\noffsets.topic.replication.factor=1"),
-        "advertised.listeners=PLAINTEXT://10.0.0.1:1",
-    ] {
-        assert!(file(single).is_ok(), "{single}");
-    }
+fn an_invalid_initial_topic_does_not_drop_the_others() {
+    let loaded = from_variables("KAFKA_BROKER_ID=1\nKAFKA_CREATE_TOPICS=a:1:1,b:x:1,c:2:1").unwrap();
+    let names: Vec<_> =
+        loaded.merged.config.create_topics.0.iter().map(|topic| topic.name.as_str()).collect();
+    assert_eq!(names, ["a", "c"]);
+    assert!(notes(&loaded).contains("\"b:x:1\" is invalid"));
 }
 
 #[test]
-fn a_password_beside_pem_files_does_not_disable_acls() {
-    for (content, is_open) in [("-----BEGIN CERTIFICATE-----", false), ("binary", true)] {
-        let store = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&store, content).unwrap();
-        let text = format!(
-            "listeners=SSL://:1\nssl.client.auth=required\nssl.keystore.password=x\nssl.keystore.location={}",
-            store.path().display()
+fn placeholders_that_earlier_releases_accepted_stop_only_a_first_start() {
+    let used = used_directory("");
+    for (line, placeholder) in [
+        ("zookeeper.connect={{ zk }}", "{{ zk }}"),
+        ("zookeeper.connect=$ZK:2181", "$ZK"),
+        ("super.users=User:a;User:$ADMIN", "$ADMIN"),
+        ("advertised.listeners=PLAINTEXT://((HOST)):1", "((HOST))"),
+        ("advertised.host.name=__HOST__", "__HOST__"),
+        ("broker.rack=%RACK%", "%RACK%"),
+    ] {
+        let told = format!("unexpanded placeholder {placeholder};");
+        assert!(refusal(from_file(line)).contains(&told), "{line}");
+        assert!(
+            notes(&from_file(&format!("{line}\nlog.dirs={}", used.path().display())).unwrap())
+                .contains(&told)
         );
-        assert_eq!(from_file(&text).unwrap().merged.has_kafkas_default_authorizer(), is_open);
     }
+    assert!(from_file("advertised.host.name=__HOST__\nadvertised.listeners=PLAINTEXT://a:1").is_ok());
 }

@@ -107,6 +107,16 @@ impl Scope {
     }
 }
 
+/// Whether this variable made release 0.2.0 read all `KAFKA_` variables, and is no mere option of a tool.
+pub(super) fn is_specific_to_brokers(given: &Given) -> bool {
+    let is_of_clients_too =
+        given.is_plain_variable() && OF_CLIENTS_TOO.iter().any(|start| given.name.starts_with(start));
+    given.is_variable()
+        && is_setting_of_kafka(&given.name)
+        && !is_of_clients_too
+        && Scope::of_known(given) >= Scope::Settings
+}
+
 /// The settings in variables, and the names of those that are none.
 #[derive(Debug, Default)]
 pub struct Variables {

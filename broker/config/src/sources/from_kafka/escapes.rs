@@ -1,0 +1,80 @@
+//! Backslashes in variables. Kafka's images copy each value into a properties file, so Kafka reads `\\` as one backslash. Release 0.2.0 took values literally.
+
+use coord::security::mapping::SubjectMapping;
+use protocol::properties;
+
+use super::{FromKafka, OF_START_SCRIPTS};
+use crate::sources::ConfigError;
+use crate::sources::merged::Merged;
+
+/// Suffixes of settings that release 0.2.0 did not use. The image's `kafka-server-start` has the same list.
+const CREDENTIALS: [&str; 6] =
+    ["_password", "_jaas_config", "_keystore_key", "_certificate_chain", "_certificates", "_local_rules"];
+
+const MAPPING_RULES: &str = "ssl_principal_mapping_rules";
+
+/// The value as Java reads it from a properties file, except that a line break does not end it.
+fn unescaped(value: &str) -> Option<String> {
+    let mut text = String::from("value=");
+    for line in value.lines() {
+        let is_continued = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+        text.extend([line, if is_continued { "\n" } else { "\\n" }]);
+    }
+    let (_, read) = properties::parse(text.as_bytes()).ok()?.pop()?;
+    Some(read.trim().to_owned())
+}
+
+impl FromKafka {
+    pub(super) fn unescape_credentials(&mut self) {
+        for given in
+            self.settings.values_mut().filter(|given| given.is_variable() && given.value.contains('\\'))
+        {
+            let name = given.name.as_str();
+            if CREDENTIALS.iter().any(|end| name.ends_with(end))
+                && !OF_START_SCRIPTS.contains(&name)
+                && let Some(value) = unescaped(&given.value)
+            {
+                given.value = value;
+            }
+        }
+    }
+
+    /// These settings name principals, which must not change in an upgrade.
+    pub(super) fn settle_escapes(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+        for name in [MAPPING_RULES, "super_users"] {
+            let Some(given) =
+                self.value(name).filter(|given| given.is_variable() && given.value.contains('\\'))
+            else {
+                continue;
+            };
+            let is_in_force =
+                merged.origins.get(name).is_some_and(|origin| origin.starts_with(&given.origin));
+            let Some(value) = unescaped(&given.value).filter(|_| is_in_force) else { continue };
+            let was_invalid = name == MAPPING_RULES && SubjectMapping::parse(&given.value).is_err();
+            if was_invalid || self.follows_kafka(&merged.config) {
+                merged.apply(&given.origin, name, &value)?;
+            } else if given.value.contains("\\\\") {
+                self.warnings.push(format!(
+                    "{} keeps its double backslashes, as in release 0.2.0; for the meaning that it has in Kafka's images, set it to {value}",
+                    given.origin
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_and_continuation_lines_are_read_as_in_a_properties_file() {
+        for (value, read) in
+            [(r"a\\.b\,c", r"a\.b,c"), ("a \\\n  b", "a b"), ("a\\\\\nb=c\\n#d", "a\\\nb=c\n#d")]
+        {
+            assert_eq!(unescaped(value).as_deref(), Some(read));
+        }
+        assert_eq!(unescaped(r"C:\users"), None);
+    }
+}
