@@ -2,11 +2,11 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use broker_config::{Config, Listener, ZOOKEEPER_LISTENER, identity};
+use broker_config::{Config, HostPort, Listener, ZOOKEEPER_LISTENER, identity};
 use broker_engine::node::Error;
 use broker_server::access::login;
 use broker_server::net::per_ip::PerIpLimits;
@@ -18,6 +18,7 @@ use coord::security::UserLine;
 use storage::disk::check_writable;
 
 use super::io_backend::IoPlan;
+use super::pending_users;
 use super::plan::Plan;
 
 /// What the configuration refers to, loaded.
@@ -78,7 +79,11 @@ impl Prepared {
         if config.is_clustered() {
             secret("cluster_secret_file", &config.cluster_secret_file);
         }
-        let first_users = problems.note(login::first_users(config)).unwrap_or_default();
+        let mut first_users = problems.note(login::first_users(config)).unwrap_or_default();
+        let pending =
+            config.pending_users_file.as_deref().and_then(|file| problems.note(pending_users::read(file)));
+        pending_users::add_to(&mut first_users, pending.unwrap_or_default());
+        problems.0.extend(port_conflicts(config));
         let token_keys = Arc::new(problems.note(KeysInUse::begin(config)).unwrap_or_default());
         let per_ip = problems.note(PerIpLimits::new(config)).flatten().map(Arc::new);
         let mut secured = Vec::new();
@@ -114,27 +119,10 @@ impl Prepared {
 
     /// For `--check`: also what a start finds out when it binds its ports and opens its directories.
     pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
-        let listeners = config.client_listeners().unwrap_or_default();
-        let addresses = listeners
-            .iter()
-            .map(|listener| &listener.listen)
-            .chain([&config.admin])
-            .chain(cluster::listen_address(config));
-        // Not a problem, because files are often checked on another machine.
-        let mut foreign = Vec::new();
-        for address in addresses {
-            // Any free port tells whether this machine has the address.
-            let resolved = (address.host.as_str(), 0).to_socket_addrs();
-            if let Ok(found) = &resolved
-                && UdpSocket::bind(found.as_slice())
-                    .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-            {
-                foreign.push(format!(
-                    "this machine does not have the address {address}, so the broker cannot start here"
-                ));
-            }
-            problems.note(resolved.map_err(|error| format!("cannot listen on {address}: {error}")));
+        for (_, address) in required_ports(config) {
+            problems.note(check_address(&address));
         }
+        problems.note(check_address(&config.admin));
         let known = identity::read(&config.data_dir).ok().flatten();
         if let Some(known) = known.as_ref().filter(|known| known.node_id != config.node_id) {
             let (path, stored, configured) = (config.data_dir.display(), known.node_id, config.node_id);
@@ -154,8 +142,60 @@ impl Prepared {
         }
         let Prepared { io, warnings, .. } = Prepared::new(config, problems)?;
         let fallback = io.obstacles.iter().map(|reason| format!("the broker will use epoll: {reason}"));
-        Ok(warnings.into_iter().chain(foreign).chain(offline).chain(fallback).collect())
+        Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
     }
+}
+
+/// The addresses without which the broker does not start, and their names.
+fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
+    let listeners = config.client_listeners().unwrap_or_default().into_iter();
+    let others = [
+        ("the internal listener", cluster::listen_address(config).cloned()),
+        (
+            "zookeeper_listen",
+            config.zookeeper_address().and_then(|(address, is_required)| is_required.then_some(address)),
+        ),
+        // The default port gives way to the next free one.
+        ("admin", Some(config.admin.clone()).filter(|admin| admin.port != Config::default().admin.port)),
+    ];
+    let others = others.into_iter().filter_map(|(name, address)| Some((name.to_owned(), address?)));
+    listeners.map(|listener| (format!("listener {}", listener.name), listener.listen)).chain(others).collect()
+}
+
+fn check_address(address: &HostPort) -> Result<(), String> {
+    match address.local_ip() {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Err(format!(
+            "cannot listen on {address}: this machine does not have the address; use one of its own, or 0.0.0.0"
+        )),
+        Err(error) => Err(format!("cannot listen on {address}: {error}")),
+    }
+}
+
+fn port_conflicts(config: &Config) -> Vec<String> {
+    let ip = |address: &HostPort| Some((address.host.as_str(), 0).to_socket_addrs().ok()?.next()?.ip());
+    let overlap = |one: &HostPort, other: &HostPort| {
+        ip(one).zip(ip(other)).is_some_and(|(one, other)| {
+            one == other
+                || one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified())
+        })
+    };
+    let ports = required_ports(config);
+    // The configuration's own check reports client listeners with equal addresses.
+    let clients = config.client_listeners().map_or(0, |listeners| listeners.len());
+    let mut conflicts = Vec::new();
+    for (index, (name, address)) in ports.iter().enumerate().filter(|(_, (_, address))| address.port != 0) {
+        for (other_name, other) in
+            ports[..index].iter().filter(|(_, other)| index >= clients || other != address)
+        {
+            if other.port == address.port && overlap(other, address) {
+                conflicts.push(format!(
+                    "{other_name} ({other}) and {name} ({address}) use the same port; change one of them"
+                ));
+            }
+        }
+    }
+    conflicts
 }
 
 /// Returns a warning, if there is one.
@@ -177,6 +217,7 @@ fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, Strin
     let uses_stored_users =
         |name: &&str| name.starts_with("SCRAM-") || *name == "PLAIN" && own.sasl_jaas_config.0.is_empty();
     let has_no_users = own.bootstrap_users_file.is_none()
+        && own.pending_users_file.is_none()
         && own.bootstrap_users.0.is_empty()
         && matches!(identity::read(&own.data_dir), Ok(None));
     Ok((has_no_users && !mechanisms.is_empty() && mechanisms.iter().all(uses_stored_users)).then(|| {
@@ -198,4 +239,26 @@ fn cluster_id_warning(config: &Config) -> Option<String> {
             "the cluster id {configured} is ignored, because the data directory belongs to cluster {stored}"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_listeners_cannot_share_a_port_of_one_address() {
+        for (listeners, setting, value, conflicts) in [
+            ("PLAINTEXT://:9193", "controller_quorum_voters", "1@127.0.0.1:9193", 1),
+            ("PLAINTEXT://127.0.0.2:9193", "controller_quorum_voters", "1@127.0.0.1:9193", 0),
+            ("PLAINTEXT://:9193,SSL://127.0.0.1:9193", "admin", "127.0.0.1:0", 1),
+            ("PLAINTEXT://:9193", "admin", "127.0.0.1:9193", 1),
+            ("PLAINTEXT://:2181", "zookeeper_listen", "127.0.0.1:2181", 1),
+            ("PLAINTEXT://:2181,SSL://:9644", "zookeeper_listen", "auto", 0),
+        ] {
+            let settings = [("listeners", listeners), ("cluster_secret_file", "secret"), (setting, value)];
+            let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let config = broker_config::load(None, std::iter::empty(), &settings).unwrap();
+            assert_eq!(port_conflicts(&config).len(), conflicts, "{listeners} {value}");
+        }
+    }
 }

@@ -59,7 +59,9 @@ use crate::process::plan::Plan;
 use crate::process::preflight::Prepared;
 use crate::process::summary::summary;
 use crate::process::systemd::Notifier;
-use crate::process::{bootstrap_servers, data_dirs, disk_watch, initial_topics, ready_file, signals, volume};
+use crate::process::{
+    bootstrap_servers, data_dirs, disk_watch, initial_topics, pending_users, ready_file, signals, volume,
+};
 
 const LOGGER: &str = "broker::process::server";
 
@@ -575,6 +577,7 @@ impl ShardTask {
         if id == CONTROLLER_SHARD {
             runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.secured));
             discovery::wait_for_first_users(&shard).await;
+            pending_users::apply(&shard).await;
             initial_topics::create(&shard).await;
         }
         reached(Phase::Serving);
