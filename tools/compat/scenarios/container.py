@@ -35,6 +35,7 @@ TOOLS = [
     ("cub kafka-ready -b localhost:9092 1 60", ""),
     ("nc -z localhost 9092", ""),
     ("echo ruok | nc localhost 9092", ""),
+    (f"kafka-configs {SERVER} --alter --user ann --add-config 'SCRAM-SHA-512=[password=secret]'", r"Completed updating config for user ann\."),
     ("kafka-storage random-uuid", r"[\w-]{22}"),
     (r"cd /usr/share/doc/broker; grep -aohE 'docs/[a-z-]+\.md' /usr/bin/broker /usr/bin/brokerctl | xargs ls", "docs/.*"),
     ("ls /usr/lib/*/libgssapi_krb5.so.2 /etc/ssl/certs/ca-certificates.crt", ".*"),
@@ -46,7 +47,7 @@ TOOL_ERRORS = [
     ("kafka-topics --list --zookeeper localhost:2181", "use --bootstrap-server"),
     ("kafka-broker-api-versions --bootstrap-server localhost:9", "cannot connect"),
     ("cub kafka-ready -b localhost:9092 2 2", "expected 2 brokers, found 1"),
-    ("kafka-storage format --add-scram x", "BROKER_BOOTSTRAP_USERS_FILE"),
+    ("kafka-storage format --add-scram x", "expected SCRAM-SHA-256"),
     ("kafka-acls.sh --list", "use brokerctl acl"),
 ]
 
