@@ -63,6 +63,8 @@ pub async fn list_offsets(
         };
         by_leader.add(leader, &topic.name, index);
     }
-    let offsets = client.list_offsets(&by_leader, spec).await.complete()?;
+    let offsets = client
+        .on_leaders(by_leader, async |leaders| client.list_offsets(leaders, spec).await.complete())
+        .await?;
     Ok(offsets.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect())
 }

@@ -31,8 +31,10 @@ impl PartitionsByBroker {
         leaders
     }
 
-    pub(crate) fn partition_count(&self) -> usize {
-        self.0.values().flat_map(BTreeMap::values).map(Vec::len).sum()
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        let topics = self.0.values().flatten();
+        topics
+            .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)))
     }
 
     /// Adds a partition to those that `broker` is queried for.

@@ -1,8 +1,11 @@
-//! Cached partition leaders, for operations that send many requests to the same topics.
+//! Routing to partition leaders: a cache for operations that send many requests to the same topics, and retries for single queries.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Client, ClientError, Topic, TopicPartition, Transport};
+use protocol::error::ErrorCode;
+
+use crate::{Client, ClientError, PartitionsByBroker, Topic, TopicPartition, Transport};
 
 /// The metadata of some topics. Operations that are routed with it mark it stale when a leader is missing or returns an error.
 #[derive(Debug, Default)]
@@ -70,4 +73,58 @@ impl<T: Transport> Client<T> {
         }
         Ok(())
     }
+
+    /// Runs `query`, and repeats it while a leader has moved, is not ready, or has not learned of a new partition yet.
+    pub async fn on_leaders<R>(
+        &self,
+        mut leaders: PartitionsByBroker,
+        mut query: impl AsyncFnMut(&PartitionsByBroker) -> Result<R, ClientError>,
+    ) -> Result<R, ClientError> {
+        let is_transient = Cell::new(false);
+        let attempt = async || {
+            let result = query(&leaders).await;
+            is_transient.set(match result.as_ref().err().and_then(ClientError::code) {
+                // A new leader needs a moment to learn its high watermark.
+                Some(ErrorCode::OFFSET_NOT_AVAILABLE) => true,
+                Some(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {
+                    self.follow_leaders(&mut leaders).await?;
+                    true
+                }
+                Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => self.all_exist(&leaders).await,
+                _ => false,
+            });
+            result
+        };
+        self.retry(attempt, |_| is_transient.get()).await
+    }
+
+    async fn follow_leaders(&self, leaders: &mut PartitionsByBroker) -> Result<(), ClientError> {
+        let partitions: Vec<TopicPartition> = leaders.partitions().collect();
+        let topics = self.topics_named(&topic_names(&partitions)).await?;
+        let current = PartitionsByBroker::leaders(topics.values(), &partitions);
+        // A partition that is between two leaders must not be omitted.
+        if current.partitions().count() == partitions.len() {
+            *leaders = current;
+        }
+        Ok(())
+    }
+
+    /// Whether some broker knows all the partitions. One that does not may just be behind the others.
+    async fn all_exist(&self, leaders: &PartitionsByBroker) -> bool {
+        let partitions: Vec<TopicPartition> = leaders.partitions().collect();
+        let names = topic_names(&partitions);
+        for broker in self.cached_brokers().into_keys() {
+            let Ok(topics) = self.topics_known_to(broker, &names).await else { continue };
+            let exists = |wanted: &TopicPartition| matches!(topics.get(&wanted.topic), Some(Ok(topic)) if topic.partition(wanted.partition).is_some());
+            if partitions.iter().all(exists) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn topic_names(partitions: &[TopicPartition]) -> Vec<&str> {
+    let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
+    names.into_iter().collect()
 }

@@ -122,9 +122,7 @@ impl<T: Transport> Client<T> {
             return Ok(BTreeMap::new());
         }
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let mut connection = self.broker(broker).await?;
-        let response = connection.call(&metadata_request(Some(&names), false)).await?;
-        let current: BTreeMap<_, _> = response.topics.iter().map(topic_result).collect();
+        let current = self.topics_known_to(broker, &names).await?;
         let stale = topics.into_iter().filter_map(|topic| {
             let code = match current.get(&topic.name) {
                 Some(Ok(current)) if !is_recreated(topic.id, current) => return None,
@@ -134,6 +132,17 @@ impl<T: Transport> Client<T> {
             Some((topic.name.clone(), code))
         });
         Ok(stale.collect())
+    }
+
+    /// The named topics according to the metadata of one broker.
+    pub(crate) async fn topics_known_to(
+        &self,
+        broker: i32,
+        names: &[&str],
+    ) -> Result<BTreeMap<String, Result<Topic, ErrorCode>>, ClientError> {
+        let mut connection = self.broker(broker).await?;
+        let response = connection.call(&metadata_request(Some(names), false)).await?;
+        Ok(response.topics.iter().map(topic_result).collect())
     }
 
     async fn no_leader(&self, topic: &Topic, partition: i32, also_offline: &[String]) -> ClientError {

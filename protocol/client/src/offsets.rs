@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 use protocol::client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, list_offsets};
-use protocol::error::ErrorCode;
 use protocol::messages::ListOffsetsRequest;
 
 use crate::error::missing_result;
@@ -71,23 +70,8 @@ impl<T: Transport> Client<T> {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let mut leaders = PartitionsByBroker::leaders(topics, partitions);
-        let attempt = async || {
-            let offsets = self.list_offsets(&leaders, spec).await.complete();
-            if offsets.as_ref().is_err_and(has_moved) {
-                let names: BTreeSet<&str> = partitions.iter().map(|wanted| wanted.topic.as_str()).collect();
-                let topics = self.topics_named(&Vec::from_iter(names)).await?;
-                let current = PartitionsByBroker::leaders(topics.values(), partitions);
-                // A partition that is between two leaders must not be omitted.
-                if current.partition_count() >= leaders.partition_count() {
-                    leaders = current;
-                }
-            }
-            offsets
-        };
-        // A new leader needs a moment to learn its high watermark.
-        self.retry(attempt, |error| has_moved(error) || error.code() == Some(ErrorCode::OFFSET_NOT_AVAILABLE))
-            .await
+        let leaders = PartitionsByBroker::leaders(topics, partitions);
+        self.on_leaders(leaders, async |leaders| self.list_offsets(leaders, spec).await.complete()).await
     }
 
     /// The log start offset and high watermark of each partition.
@@ -154,10 +138,6 @@ impl<T: Transport> Client<T> {
         });
         Ok(results.collect())
     }
-}
-
-fn has_moved(error: &ClientError) -> bool {
-    error.code() == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
 #[cfg(test)]

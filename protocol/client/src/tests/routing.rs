@@ -113,6 +113,36 @@ fn failed_brokers_and_partitions_make_offsets_partial() {
 }
 
 #[test]
+fn an_unknown_partition_is_retried_while_another_broker_knows_it() {
+    for is_deleted in [false, true] {
+        let cluster = Cluster::new(&[2]);
+        let is_behind = |cluster: &Cluster| cluster.calls(ApiKey::ListOffsets).len() < 3;
+        cluster.on(ApiKey::ListOffsets, move |cluster, call| {
+            let error_code = if is_behind(cluster) { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 } else { 0 };
+            let partitions =
+                vec![ListOffsetsPartitionResponse { error_code, offset: 42, ..Default::default() }];
+            let topics =
+                vec![ListOffsetsTopicResponse { name: "t".into(), partitions, ..Default::default() }];
+            call.reply(&ListOffsetsResponse { topics, ..Default::default() })
+        });
+        let client = cluster.client();
+        let topic = run(client.topic("t", false)).expect("exists");
+        cluster.on(ApiKey::Metadata, move |cluster, call| {
+            let mut response = cluster.metadata(&call.request());
+            if is_deleted || call.broker != 3 {
+                response.topics.clear();
+            }
+            call.reply(&response)
+        });
+
+        let partition = TopicPartition::new("t", 0);
+        let offsets = run(client.offsets([&topic], std::slice::from_ref(&partition), OffsetSpec::Latest));
+        let expected = if is_deleted { (None, 1) } else { (Some([(partition, 42)].into()), 3) };
+        assert_eq!((offsets.ok(), cluster.calls(ApiKey::ListOffsets).len()), expected);
+    }
+}
+
+#[test]
 fn a_transport_that_routes_needs_no_connections_or_negotiation() {
     let cluster = Cluster::new(&[1]);
     cluster.routes_by_id.set(true);

@@ -81,6 +81,15 @@ impl Client {
         self.0.reset();
     }
 
+    /// See [`kafka_client::Client::on_leaders`].
+    pub(crate) fn on_leaders<R>(
+        &mut self,
+        leaders: PartitionsByBroker,
+        query: impl AsyncFn(&kafka_client::Client<BlockingTransport>, &PartitionsByBroker) -> ClientResult<R>,
+    ) -> ClientResult<R> {
+        block_on(self.0.on_leaders(leaders, async |leaders| query(&self.0, leaders).await))
+    }
+
     /// See [`Consumer::poll`].
     pub fn poll<E>(
         &mut self,
@@ -144,7 +153,6 @@ blocking! {
     fn offsets<'a>(
         topics: impl IntoIterator<Item = &'a Topic>, partitions: &[TopicPartition], spec: OffsetSpec
     ) -> ClientResult<Offsets>;
-    fn log_ranges(leaders: &PartitionsByBroker) -> Partial<BTreeMap<TopicPartition, LogRange>>;
     fn follower_lags(
         topics: &[Topic], partitions: &BTreeSet<TopicPartition>, down: &BTreeSet<i32>
     ) -> ClientResult<FollowerLags>;
@@ -178,17 +186,10 @@ blocking! {
     fn commit(group: &str, member: Option<(&str, i32)>, offsets: &Offsets) -> ClientResult<()>;
     fn commit_with_metadata(group: &str, member: Option<(&str, i32)>, offsets: &CommittedOffsets) -> ClientResult<()>;
     fn delete_offsets(group: &str, partitions: &[TopicPartition]) -> ClientResult<()>;
-    fn plan_reset(
-        leaders: &PartitionsByBroker, partitions: &[TopicPartition], committed: &CommittedOffsets,
-        target: &ResetTarget
-    ) -> Partial<ResetPlan>;
     fn reset_offsets(group: &str, offsets: &Offsets) -> ClientResult<()>;
 
     fn list_transactions(states: &[String], producer_ids: &[i64]) -> ClientResult<Vec<TransactionListing>>;
     fn describe_transaction(id: &str) -> ClientResult<TransactionDescription>;
-    fn hanging_transactions(
-        leaders: &PartitionsByBroker, idle_since_ms: i64
-    ) -> ClientResult<Partial<Vec<OpenTransaction>>>;
     fn plan_abort(
         leader: i32, partition: &TopicPartition, start_offset: i64, force: bool
     ) -> Result<AbortPlan, AbortError>;

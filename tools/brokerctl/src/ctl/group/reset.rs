@@ -148,7 +148,9 @@ fn plan(client: &mut Client, args: &ResetArgs) -> Result<ResetPlan, CtlError> {
     };
     client.require_leaders(&topics, &partitions)?;
     let leaders = PartitionsByBroker::leaders(&topics, &partitions);
-    Ok(client.plan_reset(&leaders, &partitions, &committed, &target).complete()?)
+    Ok(client.on_leaders(leaders, async |client, leaders| {
+        client.plan_reset(leaders, &partitions, &committed, &target).await.complete()
+    })?)
 }
 
 fn read_offsets(path: &std::path::Path, group: &str) -> Result<BTreeMap<TopicPartition, i64>, CtlError> {

@@ -108,8 +108,9 @@ impl Report {
         let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
         let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;
-        let ranges =
-            client.log_ranges(&PartitionsByBroker::leaders(topics.values(), &partitions)).complete()?;
+        let leaders = PartitionsByBroker::leaders(topics.values(), &partitions);
+        let ranges = client
+            .on_leaders(leaders, async |client, leaders| client.log_ranges(leaders).await.complete())?;
         let is_leaderless = |partition: &&TopicPartition| {
             let found = topics.get(&partition.topic).and_then(|topic| topic.partition(partition.partition));
             found.is_some_and(|found| found.leader < 0)

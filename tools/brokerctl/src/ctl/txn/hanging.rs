@@ -61,7 +61,9 @@ pub fn find(
 ) -> Result<(), CtlError> {
     let before_ms = now_ms() - i64::try_from(args.idle.saturating_mul(1000)).unwrap_or(i64::MAX);
     let leaders = selected_leaders(client, &args.topic)?;
-    let hanging = client.hanging_transactions(&leaders, before_ms)?.complete()?;
+    let hanging = client.on_leaders(leaders, async |client, leaders| {
+        client.hanging_transactions(leaders, before_ms).await?.complete()
+    })?;
     if json {
         let rows = hanging.iter().map(|found| {
             json!({
