@@ -66,7 +66,7 @@ pub enum DataDirError {
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
     OfKafka(PathBuf),
     /// The system refuses.
-    #[error("cannot open the data directory {}: {source}", path.display())]
+    #[error("cannot open the data directory {}: {source}{}", path.display(), permission_hint(source))]
     Io {
         /// The directory.
         path: PathBuf,
@@ -156,6 +156,15 @@ pub fn raise_format(path: &Path, version: FormatVersion) -> io::Result<()> {
         tracing::info!(%version, "raised the format version of the data directory");
     }
     Ok(())
+}
+
+fn permission_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "; give the broker's user write access to it, or choose another directory"
+        }
+        _ => "",
+    }
 }
 
 fn parse_format(text: &str) -> Option<FormatVersion> {

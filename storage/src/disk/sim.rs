@@ -355,7 +355,8 @@ impl SimDisk {
         self.state.borrow_mut().lying_sync = true;
     }
 
-    /// From now on no file can grow by [`DiskFile::preallocate`](super::DiskFile::preallocate) or [`DiskFile::truncate`](super::DiskFile::truncate) (ENOSPC).
+    /// From now on no file can grow by [`DiskFile::preallocate`](super::DiskFile::preallocate) or [`DiskFile::truncate`](super::DiskFile::truncate), and no
+    /// directory can get a longer name (ENOSPC).
     pub fn fill_up(&self) {
         self.state.borrow_mut().is_full = true;
     }

@@ -353,6 +353,7 @@ impl<D: Disk> LogInner<D> {
         }
         add(&shared.counters.appended_batches, 1);
         add(&shared.counters.appended_bytes, bytes.len() as u64);
+        shared.space.note_used(bytes.len() as u64);
         shared.throttle.note_appended(bytes.len(), shared.room_used());
         Ok(added.commit)
     }

@@ -200,6 +200,11 @@ pub(crate) async fn remove_directory<D: Disk>(
     match moved {
         Ok(()) => {}
         Err(error) if error.is_not_found() => return Ok(()),
+        // The longer name can need a new block.
+        Err(error) if error.is_out_of_space() => {
+            remove_now(disk, directory).await?;
+            return Ok(disk.sync_dir(&parent).await?);
+        }
         Err(error) => return Err(error.into()),
     }
     disk.sync_dir(&parent).await?;
@@ -213,7 +218,10 @@ async fn remove_now<D: Disk>(disk: &D, doomed: &Path) -> Result<(), StorageError
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     };
-    for entry in disk.list(doomed).await? {
+    let mut entries = disk.list(doomed).await?;
+    // Oldest segments first: what an interruption leaves is a log without holes that still names its topic.
+    entries.sort_by_cached_key(|entry| (entry.name == METADATA_FILE, entry.name.clone()));
+    for entry in entries {
         found(disk.remove(&doomed.join(&entry.name)).await)?;
     }
     found(disk.remove_dir(doomed).await)?;

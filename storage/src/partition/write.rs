@@ -330,8 +330,10 @@ impl<D: Disk> LogInner<D> {
         }
         let target = needed.next_multiple_of(step).min(segment_bytes.max(needed));
         let target = target.next_multiple_of(BLOCK as u64);
-        file.preallocate(target).await?;
-        self.state.borrow_mut().file_extended(target);
+        if self.shared.space.try_claim(target - preallocated) {
+            file.preallocate(target).await?;
+            self.state.borrow_mut().file_extended(target);
+        }
         Ok(())
     }
 

@@ -292,7 +292,11 @@ impl<D: Disk> LogInner<D> {
             if state.preallocated >= limit || state.preallocated >= planned + step / 2 {
                 return Ok(());
             }
-            (active, (planned + step).next_multiple_of(step).min(limit))
+            let target = (planned + step).next_multiple_of(step).min(limit);
+            if !self.shared.space.try_claim(target.saturating_sub(state.preallocated)) {
+                return Ok(());
+            }
+            (active, target)
         };
         let file = self.segment_for_writing(active.base_offset).await?;
         match file.preallocate(target).await {

@@ -3,7 +3,7 @@
 //! Nothing here is needed for correctness. A shard proceeds without its permit when it runs out of journal space or
 //! closes, so a stalled shard cannot stop the others.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use tokio::sync::Semaphore;
 
 /// Background reads, and background writes, that one shard may have in flight while commits are frequent. Bytes.
@@ -14,6 +14,8 @@ pub(super) const BYTES_BESIDE_COMMITS: usize = 256 << 10;
 pub struct Device {
     /// The shards whose commits are frequent at present.
     committing_shards: AtomicUsize,
+    /// What all shards have yet to write to segments, as of their last measurement of the free space.
+    unflushed_bytes: AtomicU64,
     /// One permit per byte.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
@@ -30,10 +32,17 @@ impl Device {
             .clamp(BYTES_BESIDE_COMMITS, Semaphore::MAX_PERMITS);
         Device {
             committing_shards: AtomicUsize::new(0),
+            unflushed_bytes: AtomicU64::new(0),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),
         }
+    }
+
+    /// Replaces one shard's part of the unflushed bytes, and returns the new sum.
+    pub(super) fn replace_unflushed(&self, before: u64, after: u64) -> u64 {
+        let change = after.wrapping_sub(before);
+        self.unflushed_bytes.fetch_add(change, Relaxed).wrapping_add(change)
     }
 
     /// Whether any shard commits frequently.

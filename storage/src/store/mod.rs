@@ -18,6 +18,7 @@
 //! | `unstable` | logs with transactions that have not ended |
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
 //! | `producers` | expiry of producer state, and the limit on it |
+//! | `space` | free disk space, and the reserve |
 //! | `pacing` | how fast appends go on when there is little room |
 //! | `format` | the format version; keeping older releases out |
 //! | `layout` | generations of shards |
@@ -50,6 +51,7 @@ mod retention;
 pub(crate) mod segment_files;
 mod shard_store;
 pub(crate) mod shared;
+mod space;
 mod spares;
 mod strays;
 mod together;

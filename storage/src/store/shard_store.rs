@@ -189,11 +189,11 @@ impl<D: Disk> ShardStore<D> {
             "store opened"
         );
         let store = Self { shared, checkpoints: Rc::new(checkpoint_log), layout };
-        store.check_space().await?;
+        store.shared.check_space().await?;
         Ok((store, report))
     }
 
-    /// The loops of the store: journal writer, flusher, and reading ahead. The shell spawns them, once, and stops the broker when one ends with an error: then
+    /// The loops of the store: journal writer, flusher, reading ahead, and measuring free space. The shell spawns them, once, and stops the broker when one ends with an error: then
     /// pending data can not be made durable.
     pub fn run(&self) -> Vec<LocalBoxFuture<'static, Result<(), StorageError>>> {
         let (shared, checkpoints) = (self.shared.clone(), self.checkpoints.clone());
@@ -201,11 +201,12 @@ impl<D: Disk> ShardStore<D> {
         let segments =
             try_join(flusher::run(shared.clone(), checkpoints), large_batches::run(shared.clone()));
         let cold = read_cold::run(shared.clone()).boxed_local();
+        let space = super::space::run(shared.clone()).boxed_local();
         let segments = async move {
             // Commits may wait for a large batch that nobody writes any more.
             segments.await.map(|_| ()).inspect_err(|error| shared.journal.abandon(error))
         };
-        vec![async move { journal.run().await }.boxed_local(), segments.boxed_local(), cold]
+        vec![async move { journal.run().await }.boxed_local(), segments.boxed_local(), cold, space]
     }
 
     /// Adds an empty partition. Cheap: directory and files come with its first flush. One that exists already is left as it is.
@@ -367,7 +368,7 @@ impl<D: Disk> ShardStore<D> {
         self.shared.gates.tick(self.shared.is_pressed());
         self.shared.bypass.borrow_mut().tick(self.shared.write_counters());
         self.shared.read_ahead.borrow_mut().expire(now_ms);
-        self.check_space().await?;
+        self.shared.check_space().await?;
         self.shared.journal.retry_upkeep();
         if self.shared.sync_due_ms.get().is_some_and(|due_ms| now_ms >= due_ms) {
             self.shared.sync_due_ms.set(None);
@@ -380,43 +381,6 @@ impl<D: Disk> ShardStore<D> {
             self.shared.flush_wanted.notify_all();
         }
         Ok(self.shared.expire_spares().await?)
-    }
-
-    async fn check_space(&self) -> Result<(), StorageError> {
-        let shared = &self.shared;
-        let free = shared.disk.free_space(&shared.config.data_dir).await?;
-        let was_low = shared.switches.low_space.get().is_some();
-        // Some distance between the two marks, so that the state does not flap.
-        let limit = shared.config.low_space_bytes;
-        let awaits_space = shared.switches.is_out_of_space.get()
-            && shared.durable.get() > shared.released.get()
-            || shared.large_batches.awaits_space();
-        let is_low = awaits_space || if was_low { free < limit + limit / 16 } else { free < limit };
-        if is_low != was_low {
-            tracing::warn!(
-                free_bytes = free,
-                low_space_bytes = limit,
-                "free disk space: produce requests are {}",
-                match is_low {
-                    true => "rejected until space is freed",
-                    false => "accepted again",
-                }
-            );
-        }
-        let is_reserve_needed = is_low && (awaits_space || free < shared.needed_reserve_bytes());
-        if is_reserve_needed && !shared.switches.is_reserve_needed.get() {
-            tracing::warn!(
-                free_bytes = free,
-                "free disk space: the reserve is exhausted; writes for groups, transactions and znodes also fail until space is freed"
-            );
-        }
-        shared.switches.low_space.set(is_low.then_some(free));
-        shared.switches.is_reserve_needed.set(is_reserve_needed);
-        shared.free_bytes.set(free);
-        if is_low {
-            shared.room.notify_all();
-        }
-        Ok(())
     }
 
     /// Brings everything that is durable now into synced segments. For tests and tools; the flusher does it by itself when it is needed.
@@ -440,6 +404,7 @@ impl<D: Disk> ShardStore<D> {
         self.durable(shared.journal.last_appended()).await?;
         shared.flush_wanted.notify_all();
         shared.piece_wanted.notify_all();
+        shared.space.wanted.notify_all();
         shared.room.notify_all();
         shared.large_batches.wake();
         self.flush().await?;

@@ -134,6 +134,7 @@ pub(crate) struct Shared<D: Disk> {
     pub cleaner_looked_ms: Cell<MonotonicMs>,
     /// Free space when it was last looked at. Bytes.
     pub free_bytes: Cell<u64>,
+    pub space: super::space::SpaceUse,
     /// When data began to wait for a flush.
     pub dirty_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the flusher.
@@ -196,6 +197,7 @@ impl<D: Disk> Shared<D> {
             sync_due_ms: Cell::default(),
             cleaner_looked_ms: Cell::new(now_ms),
             free_bytes: Cell::default(),
+            space: Default::default(),
             dirty_since_ms: Cell::new(None),
             flush_wanted: Notify::default(),
             room: Notify::default(),
@@ -288,6 +290,7 @@ impl<D: Disk> Shared<D> {
         self.gates.close();
         self.flush_wanted.notify_all();
         self.piece_wanted.notify_all();
+        self.space.wanted.notify_all();
         self.room.notify_all();
         self.frozen.notify_all();
         self.large_batches.wake();
@@ -316,6 +319,7 @@ impl<D: Disk> Shared<D> {
         let waiting = pressure.waiting_bytes as usize;
         let used = self.room_used_at(&pressure);
         used < 1.0
+            && !self.space.is_overdue()
             && waiting <= self.config.cache_bytes / 4
             && (self.throttle.admits(used) || !self.needs_flush())
     }

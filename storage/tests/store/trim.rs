@@ -344,3 +344,39 @@ fn what_a_flush_has_written_before_the_disk_was_full_is_synced_whatever_the_next
     let log = run.log(&specs[0]);
     assert!(run.read_all(&log, Offset(0), 1 << 20) == expected, "acknowledged data is gone");
 }
+
+#[test]
+fn free_space_is_measured_between_ticks_under_load() {
+    let disk = SimDisk::new(7);
+    let (mut run, spec, _) = filled(&disk, small_log_config());
+    let log = run.log(&spec);
+    disk.set_free_space(2 << 20);
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    disk.set_free_space(1000);
+    let (bytes, mut appended) = (batch(BatchOptions::default(), 1, 1, 4000, NOW), 0);
+    while run.store.writable().is_ok() {
+        run.append_durably(&log, &bytes);
+        appended += bytes.len();
+        assert!(appended <= 512 << 10, "half of the reserve");
+    }
+}
+
+#[test]
+fn unflushed_records_count_as_used_space() {
+    let disk = SimDisk::new(7);
+    let (mut run, spec, _) = filled(&disk, small_log_config());
+    let log = run.log(&spec);
+    run.append_durably(&log, &batch(BatchOptions::default(), 1, 1, 4000, NOW));
+    disk.set_free_space((1 << 20) + 1000);
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    assert!(run.store.writable().is_err());
+}
+
+#[test]
+fn a_partition_can_be_deleted_on_a_full_disk() {
+    let disk = SimDisk::new(7);
+    let (mut run, spec, _) = filled(&disk, small_log_config());
+    disk.fill_up();
+    run.pool.run_until(run.store.delete_partition(&spec.id())).unwrap();
+    assert!(!disk.files().iter().any(|file| file.starts_with("/data/topics")));
+}

@@ -53,6 +53,22 @@ def test_full_volume_on_the_fallback() -> None:
     fill_and_free("--set io_backend=epoll --set file_io=buffered")
 
 
+def test_fast_producer_leaves_the_reserve() -> None:
+    """The volume holds less than a second of writes."""
+    mount_volume("256M")
+    node = Node("node", f"{BROKER} --set shards=2").ready()
+    round_trip("idle")
+    load = "--partitions 28 --size 10000 --batch-bytes 900000 --linger-ms 50 --duration 6s --warmup 0s --drain 1s"
+    sh(f"bench produce --topic large --rate max {load} || true")
+    fails(produce_megabytes("large", 300) + " --timeout 3", "KAFKA_STORAGE_ERROR")
+    node.kill().start().ready()
+    free_mib = int(sh("df --output=avail -m volume | tail -n 1"))
+    assert free_mib >= 8, f"{free_mib} MiB are free"
+    read_back("idle")
+    sh("brokerctl topic delete large")
+    eventually(produce_megabytes("after", 1))
+
+
 def test_follower_on_a_smaller_volume() -> None:
     """Nodes with the same settings accept the same batches."""
     mount_volume("256M")

@@ -249,6 +249,9 @@ impl Disk for SimDisk {
 
 /// Renames a directory with all that is in it; durable at once, as all of the simulation's directories are.
 fn rename_dir(state: &mut State, from: &Path, to: &Path) -> io::Result<()> {
+    if state.is_full && to.as_os_str().len() > from.as_os_str().len() {
+        return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+    }
     let moved = |path: &Path| match path.strip_prefix(from) {
         Ok(rest) if rest.as_os_str().is_empty() => to.to_owned(),
         Ok(rest) => to.join(rest),

@@ -1,0 +1,133 @@
+//! Free disk space: when it is measured, and when the store stops accepting records.
+//!
+//! Data that is not yet in segments counts as used. A small volume can fill up between two ticks, so space is also measured after a number of bytes.
+
+use super::shared::Shared;
+use crate::{disk::Disk, error::StorageError, wake::Notify};
+use std::{cell::Cell, rc::Rc};
+
+/// The shards of a disk together use at most twice this fraction of `low_space_bytes` between two measurements …
+const RESERVE_FRACTION: u64 = 8;
+/// … or of the space above it, if that is more.
+const HEADROOM_FRACTION: u64 = 64;
+const INTERVAL_BYTES_MIN: u64 = 256 << 10;
+
+/// What a shard has used since it last measured the free space.
+#[derive(Default)]
+pub(crate) struct SpaceUse {
+    /// Appended or preallocated since the store was opened.
+    used_bytes: Cell<u64>,
+    /// `used_bytes` when the last measurement began.
+    measured_at_bytes: Cell<u64>,
+    /// The next measurement is due after this many bytes.
+    interval_bytes: Cell<u64>,
+    /// This shard's share of the space above `low_space_bytes`. Zero during recovery.
+    headroom_bytes: Cell<u64>,
+    /// This shard's part of the device's unflushed bytes.
+    published_bytes: Cell<u64>,
+    pub wanted: Notify,
+}
+
+impl SpaceUse {
+    fn unmeasured_bytes(&self) -> u64 {
+        self.used_bytes.get() - self.measured_at_bytes.get()
+    }
+
+    fn is_due(&self) -> bool {
+        self.unmeasured_bytes() > self.interval_bytes.get()
+    }
+
+    /// Whether appends must wait for the next measurement.
+    pub fn is_overdue(&self) -> bool {
+        self.unmeasured_bytes() > 2 * self.interval_bytes.get()
+    }
+
+    pub fn note_used(&self, bytes: u64) {
+        self.used_bytes.update(|used| used + bytes);
+        if self.is_due() {
+            self.wanted.notify_all();
+        }
+    }
+
+    /// Claims space for a preallocation, unless it would come out of the reserve.
+    pub fn try_claim(&self, bytes: u64) -> bool {
+        let fits = self.unmeasured_bytes() + bytes <= self.headroom_bytes.get();
+        if fits {
+            self.note_used(bytes);
+        }
+        fits
+    }
+}
+
+/// Measures the free space whenever that is due, until the store is closed.
+pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
+    let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
+    loop {
+        shared.space.wanted.wait_until(|| is_over() || shared.space.is_due()).await;
+        if is_over() {
+            return shared.check_healthy();
+        }
+        // The next tick reports a lasting error.
+        let _ = shared.check_space().await;
+    }
+}
+
+impl<D: Disk> Shared<D> {
+    /// Measures the free space, and starts or stops rejecting appends.
+    pub(super) async fn check_space(&self) -> Result<(), StorageError> {
+        let (space, used_bytes) = (&self.space, self.space.used_bytes.get());
+        let unflushed_bytes = self.publish_unflushed();
+        let free = self.disk.free_space(&self.config.data_dir).await;
+        if space.is_overdue() {
+            self.room.notify_all();
+        }
+        space.measured_at_bytes.update(|bytes| bytes.max(used_bytes));
+        let free = free?;
+        let (available, limit) = (free.saturating_sub(unflushed_bytes), self.config.low_space_bytes);
+        let (headroom, shards) = (available.saturating_sub(limit), u64::from(self.config.shards));
+        space.headroom_bytes.set(headroom / shards);
+        let interval = (limit / RESERVE_FRACTION).max(headroom / HEADROOM_FRACTION) / shards;
+        space.interval_bytes.set(interval.max(INTERVAL_BYTES_MIN));
+
+        let was_low = self.switches.low_space.get().is_some();
+        let awaits_space = self.switches.is_out_of_space.get() && self.durable.get() > self.released.get()
+            || self.large_batches.awaits_space();
+        // Some distance between the two marks, so that the state does not flap.
+        let is_low = awaits_space || available < if was_low { limit + limit / 16 } else { limit };
+        if is_low != was_low {
+            tracing::warn!(
+                target: "storage::store::shard_store",
+                free_bytes = free,
+                unflushed_bytes,
+                low_space_bytes = limit,
+                "free disk space: produce requests are {}",
+                match is_low {
+                    true => "rejected until space is freed",
+                    false => "accepted again",
+                }
+            );
+        }
+        let is_reserve_needed = is_low && (awaits_space || free < self.needed_reserve_bytes());
+        if is_reserve_needed && !self.switches.is_reserve_needed.get() {
+            tracing::warn!(
+                target: "storage::store::shard_store",
+                free_bytes = free,
+                "free disk space: the reserve is exhausted; writes for groups, transactions and znodes also fail until space is freed"
+            );
+        }
+        self.switches.low_space.set(is_low.then_some(available));
+        self.switches.is_reserve_needed.set(is_reserve_needed);
+        self.free_bytes.set(free);
+        if is_low {
+            self.room.notify_all();
+        }
+        Ok(())
+    }
+
+    /// Tells the other shards of the disk how much this one has yet to write to segments, and returns the sum.
+    fn publish_unflushed(&self) -> u64 {
+        let bytes = self.cache.borrow().pinned_bytes() as u64 + self.journal.pressure().waiting_bytes;
+        let before = self.space.published_bytes.replace(bytes);
+        self.config.device.as_ref().map_or(bytes, |device| device.replace_unflushed(before, bytes))
+    }
+}
