@@ -176,8 +176,10 @@ pub fn read_all(
         problems.extend(entries.iter().filter_map(|(key, value)| merged.apply(origin, key, value).err()));
         beside_own_file = settings.into_iter().chain(default_listeners).collect();
     } else {
-        if scope >= Scope::Tools
-            && let Some(folder) = variables::volume(is_mounted, stored_node_id(&merged.config).is_some())
+        let (has_variables, is_in_image) = (scope >= Scope::Tools, merged.origins.contains_key("data_dir"));
+        if (has_variables || is_in_image)
+            && let Some(folder) =
+                variables::volume(is_mounted, stored_node_id(&merged.config).is_some(), has_variables)
         {
             merged.apply("Kafka image volume", "data_dir", &folder.to_string_lossy())?;
         }

@@ -112,6 +112,21 @@ def tools() -> None:
     check(broker.shell(f"kafka-topics {SERVER} --list") == "", "kafka-topics --delete")
 
 
+def kafkas_volume() -> None:
+    """No variable says that this container replaces one of Kafka."""
+    volume = FOLDER / "kafka"
+    volume.mkdir(0o750)
+    os.chown(volume, 999, 999)
+    mount = f"--volume={volume}:/var/lib/kafka/data"
+    broker = start(mount)
+    broker.shell("echo kept | brokerctl produce old")
+    broker.stop()
+    broker = start(mount, command=["--admin", "0.0.0.0:8080"])
+    check(broker.shell("brokerctl consume old") == "kept", "a volume at Kafka's path keeps the data")
+    broker.wait_until_healthy()
+    broker.stop()
+
+
 def earlier_volume() -> None:
     """Release 0.2.0 ran the broker directly, as 999:999."""
     volume = FOLDER / "earlier"
@@ -218,7 +233,7 @@ def testcontainers() -> None:
 def main() -> None:
     assert os.getppid() == 1, "start this module with the script `container`"
     os.umask(0o022)
-    cases = {case.__name__: case for case in [small_container, tools, earlier_volume, entry_points, secured, documented_compose_file, cluster, testcontainers]}
+    cases = {case.__name__: case for case in [small_container, tools, kafkas_volume, earlier_volume, entry_points, secured, documented_compose_file, cluster, testcontainers]}
     with api_socket():
         for name in sys.argv[2:] or cases:
             try:

@@ -332,13 +332,15 @@ fn refusal_of(outcome: Result<i32, ConfigError>) -> String {
 
 #[test]
 fn the_volume_of_the_image_whose_place_is_taken_is_used() {
-    let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted), false);
+    let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted), false, false);
+    assert_eq!(volume("/tmp/kafka-logs"), Some("/tmp/kafka-logs".into()));
+    assert_eq!(variables::volume(|path| path == Path::new("/kafka"), true, false), None);
     assert_eq!(volume("/bitnami/kafka"), Some("/bitnami/kafka/data".into()));
     assert_eq!(volume("/var/lib/kafka/data"), Some("/var/lib/kafka/data".into()));
     assert_eq!(volume("/var/lib/broker"), None);
     assert_eq!(volume("/bitnami"), Some("/bitnami/kafka/data".into()));
     assert_eq!(
-        variables::volume(|path| path == Path::new("/bitnami"), true),
+        variables::volume(|path| path == Path::new("/bitnami"), true, true),
         None,
         "existing data stays in use"
     );

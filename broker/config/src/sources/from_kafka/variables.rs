@@ -15,9 +15,14 @@ use crate::sources::environment::is_of_others;
 const VOLUMES: [(&str, &str); 3] =
     [("/bitnami/kafka", "data"), ("/var/lib/kafka/data", ""), ("/kafka", "kafka-logs")];
 
-/// Volumes one level above or below. Releases up to 0.2.0 ignored them, so they apply only if the default directory has no data.
-const OUTER_VOLUMES: [(&str, &str); 3] =
-    [("/bitnami/kafka/data", ""), ("/bitnami", "kafka/data"), ("/var/lib/kafka", "data")];
+/// Volumes one level above or below, and Kafka's default directories. Releases up to 0.2.0 ignored them, so they apply only if the default directory has no data.
+const OUTER_VOLUMES: [(&str, &str); 5] = [
+    ("/bitnami/kafka/data", ""),
+    ("/bitnami", "kafka/data"),
+    ("/var/lib/kafka", "data"),
+    ("/tmp/kafka-logs", ""),
+    ("/tmp/kraft-combined-logs", ""),
+];
 
 /// How names begin that clients have, too, or that say nothing of a broker.
 const OF_CLIENTS_TOO: [&str; 18] = [
@@ -192,10 +197,11 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
     found
 }
 
-/// The volume of the image whose place this broker has taken.
-pub fn volume(is_mounted: impl Fn(&Path) -> bool, has_data: bool) -> Option<PathBuf> {
+/// The volume of the image whose place this broker has taken. Without `has_variables`, releases up to 0.2.0 ignored all of them.
+pub fn volume(is_mounted: impl Fn(&Path) -> bool, has_data: bool, has_variables: bool) -> Option<PathBuf> {
     let (volume, folder) = VOLUMES
         .iter()
+        .filter(|_| has_variables || !has_data)
         .chain(OUTER_VOLUMES.iter().filter(|_| !has_data))
         .find(|(volume, _)| is_mounted(Path::new(volume)))?;
     Some(if folder.is_empty() { PathBuf::from(volume) } else { Path::new(volume).join(folder) })

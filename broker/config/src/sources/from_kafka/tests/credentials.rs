@@ -68,7 +68,12 @@ fn only_logins_that_the_last_release_could_not_use_get_kafkas_authorizer() {
     }
     let jaas = format!("KafkaServer {{ {users} }};");
     // The release ignored KAFKA_OPTS beside a file, and rejected it among a broker's variables.
-    assert!(enforces_acls(with_jaas(mixed, &jaas, "KAFKA_HEAP_OPTS=-Xmx1g")));
+    assert!(enforces_acls(with_jaas(
+        &format!("{mixed}\nsuper.users=User:ann"),
+        &jaas,
+        "KAFKA_HEAP_OPTS=-Xmx1g"
+    )));
+    assert!(!enforces_acls(with_jaas(mixed, &jaas, "KAFKA_HEAP_OPTS=-Xmx1g")));
     assert!(!enforces_acls(with_jaas(mixed, &jaas, "KAFKA_BROKER_ID=1\nKAFKA_SUPER_USERS=User:ann")));
     assert!(!enforces_acls(with_jaas(
         "listeners=SASL_PLAINTEXT://:1\nsasl.enabled.mechanisms=PLAIN",
