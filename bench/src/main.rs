@@ -68,6 +68,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // Before any thread starts. A failure is reported when Kerberos is used.
+    let _ = client_security::JvmOptions::from_environment().apply_krb5_conf();
     let result = match Cli::parse().command {
         Command::Commits(args) => commits::run(&args),
         Command::Compare(args) => compare::run(&args),

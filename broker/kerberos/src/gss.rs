@@ -1,4 +1,4 @@
-//! Bindings to `libgssapi_krb5.so.2` (RFC 2744). All `unsafe` code of the crate is here.
+//! Bindings to `libgssapi_krb5.so.2` (RFC 2744).
 //!
 //! Every call passes pointers to locals that outlive it, and handles that their owners release exactly once.
 
@@ -158,7 +158,11 @@ pub(crate) enum Usage {
     Accept = 2,
 }
 
+#[derive(Debug)]
 pub(crate) struct Credential(Handle);
+
+// SAFETY: as for `Context`.
+unsafe impl Send for Credential {}
 
 impl Credential {
     /// For Kerberos only, so that no other installed mechanism can authenticate. `store` has the keys of MIT's credential store extension.

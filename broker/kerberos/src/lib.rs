@@ -2,16 +2,19 @@
 //!
 //! - `gss`: MIT's library, which is loaded on first use, so that only Kerberos users need it;
 //! - `server`, `client`: the two sides of an exchange;
-//! - `rules`: maps principals to user names.
+//! - `rules`: maps principals to user names;
+//! - `system`: reverse DNS and the path of `krb5.conf`, for clients.
 
 mod client;
 mod gss;
 mod rules;
 mod server;
+mod system;
 
 pub use client::{ClientExchange, Identity};
 pub use rules::LocalRules;
 pub use server::{ServerExchange, Service, Step};
+pub use system::set_config_file;
 
 /// The mechanism's name.
 pub const NAME: &str = "GSSAPI";

@@ -19,7 +19,7 @@ const PROFILE_VARIABLE: &str = "BROKERCTL_PROFILE";
 pub struct ConnectArgs {
     /// Bootstrap servers as comma-separated host:port pairs; the port defaults to 9092 [env: BOOTSTRAP_SERVERS]
     /// [default: from the profile or --command-config, otherwise 127.0.0.1:9092]
-    #[arg(long, short, global = true, value_delimiter = ',', value_parser = parse_address)]
+    #[arg(long, short, global = true, value_delimiter = ',', value_parser = parse_bootstrap)]
     pub bootstrap: Option<Vec<String>>,
     /// Client properties file in Kafka's format, with security.protocol, sasl.jaas.config and so on
     /// [env: BROKERCTL_COMMAND_CONFIG]
@@ -95,8 +95,23 @@ fn profile_in_use(variable: Variables<'_>) -> Result<(Option<String>, Profile), 
     }
 }
 
+/// Reads one bootstrap address. As in Kafka's tools, `:9092` is a port of this machine.
+///
+/// # Errors
+/// It is not an address.
+pub fn parse_bootstrap(text: &str) -> Result<String, String> {
+    match text.trim().rsplit_once(':') {
+        Some((start, port))
+            if (start.is_empty() || start.ends_with("://")) && port.parse::<u16>().is_ok() =>
+        {
+            parse_address(&format!("{start}localhost:{port}"))
+        }
+        _ => parse_address(text),
+    }
+}
+
 fn addresses(list: &str) -> Result<Vec<String>, SettingsError> {
-    list.split(',').map(parse_address).collect::<Result<_, _>>().map_err(SettingsError)
+    list.split(',').map(parse_bootstrap).collect::<Result<_, _>>().map_err(SettingsError)
 }
 
 #[cfg(test)]
@@ -119,6 +134,13 @@ mod tests {
         let user = connector.security.credentials.map_or(String::new(), |login| format!("{}@", login.user));
         let profile = profile_in_use.map_or(String::new(), |name| format!(" ({name})"));
         format!("{user}{}{profile}", bootstrap.join(","))
+    }
+
+    #[test]
+    fn a_port_without_a_host_is_on_this_machine() {
+        let list = addresses(":9092, PLAINTEXT://:9093,::1").expect("valid");
+        assert_eq!(list, ["localhost:9092", "localhost:9093", "[::1]:9092"]);
+        assert!([":", ":x", ":99999", "SSL://:9093"].iter().all(|text| parse_bootstrap(text).is_err()));
     }
 
     #[test]

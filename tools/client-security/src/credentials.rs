@@ -1,5 +1,7 @@
 //! SASL credentials from `sasl.jaas.config`, a JAAS file, or librdkafka's settings.
 
+use std::path::Path;
+
 use broker_kerberos::Identity;
 use kafka_client::Credentials;
 use protocol::jaas::{self, LoginModule};
@@ -8,7 +10,10 @@ use protocol::sasl::scram::Mechanism as Scram;
 use protocol::sasl::{bearer, digest_md5, plain};
 
 use crate::oauth;
-use crate::settings::{Properties, SettingsError};
+use crate::settings::{Properties, SettingsError, find_beside};
+
+/// The options of login modules whose values are paths.
+const PATH_OPTIONS: [&str; 4] = ["keyTab", "ticketCache", "ssl.truststore.location", "ssl.keystore.location"];
 
 pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     let known = [
@@ -34,15 +39,15 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     match mechanism {
         bearer::NAME => credentials.bearer = Some(oauth::source(all.clone(), module.clone())?),
         broker_kerberos::NAME => {
-            let keytab = module
-                .option("keyTab")
-                .filter(|_| module.is_enabled("useKeyTab"))
-                .map(jaas::without_file_scheme);
+            all.jvm.apply_krb5_conf()?;
+            let keytab =
+                module.option("keyTab").filter(|_| module.is_enabled("useKeyTab")).map(str::to_owned);
             credentials.kerberos = Some(Identity {
                 service: required("serviceName", "sasl.kerberos.service.name")?,
                 principal: optional("principal", "sasl.kerberos.principal"),
-                keytab: keytab.or(all.get(&["sasl.kerberos.keytab"])).map(str::to_owned),
+                keytab: keytab.or_else(|| Some(find_beside(&all.file, all.get(&["sasl.kerberos.keytab"])?))),
                 ticket_cache: module.option("ticketCache").map(str::to_owned),
+                prefers_cache: module.is_enabled("useTicketCache"),
             });
         }
         _ => {
@@ -56,8 +61,10 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
 
 /// That of `sasl.jaas.config`, or else of the section `KafkaClient` in the file that `KAFKA_OPTS` names.
 fn login_module(all: &Properties) -> Result<LoginModule, SettingsError> {
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    let file = jaas::file_in_jvm_options(&options).filter(|_| all.get(&["sasl.username"]).is_none());
+    let file = all
+        .jvm
+        .jaas_file()
+        .filter(|_| all.get(&["sasl.jaas.config"]).or(all.get(&["sasl.username"])).is_none());
     let modules = match (all.get(&["sasl.jaas.config"]), file) {
         (Some(text), _) => {
             jaas::parse_modules(text).map_err(|error| SettingsError(format!("sasl.jaas.config: {error}")))?
@@ -70,5 +77,9 @@ fn login_module(all: &Properties) -> Result<LoginModule, SettingsError> {
         }
         (None, None) => Vec::new(),
     };
-    Ok(modules.into_iter().next().unwrap_or_default())
+    let mut module = modules.into_iter().next().unwrap_or_default();
+    for (_, path) in module.options.iter_mut().filter(|(name, _)| PATH_OPTIONS.contains(&name.as_str())) {
+        *path = find_beside(file.map_or(&all.file, Path::new), jaas::without_file_scheme(path));
+    }
+    Ok(module)
 }

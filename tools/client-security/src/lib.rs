@@ -2,7 +2,8 @@
 //!
 //! - [`args`]: command-line options;
 //! - [`profiles`]: saved connection profiles;
-//! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`: its SASL settings;
+//! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`, `unsecured`: its SASL settings;
+//! - `jvm`: the settings in `KAFKA_OPTS`;
 //! - [`connector`]: the settings that all connections of a program share;
 //! - [`tls`]: the TLS client configuration.
 
@@ -10,12 +11,15 @@ pub mod args;
 pub mod connector;
 mod credentials;
 mod https;
+mod jvm;
 mod oauth;
 pub mod profiles;
 pub mod settings;
 pub mod tls;
+mod unsecured;
 
-pub use args::{Cluster, ConnectArgs};
+pub use args::{Cluster, ConnectArgs, parse_bootstrap};
 pub use connector::Connector;
+pub use jvm::JvmOptions;
 pub use profiles::{Profile, Profiles};
 pub use settings::{ClientSecurity, Settings, SettingsError};

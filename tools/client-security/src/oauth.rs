@@ -1,7 +1,7 @@
 //! The token for OAUTHBEARER: from a file, or from an identity provider by the client credentials grant (KIP-768).
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use kafka_client::BearerSource;
 use protocol::jaas::LoginModule;
@@ -9,10 +9,11 @@ use protocol::sasl::bearer;
 use protocol::sasl::scram::to_base64;
 use ureq::Agent;
 
-use crate::settings::{Properties, Secret, SettingsError, Tls};
+use crate::settings::{Properties, Secret, SettingsError, Tls, find_beside};
+use crate::unsecured::UnsecuredLogin;
 use crate::{https, tls};
 
-/// A new connection gets a new token if the last attempt is this old. Tokens are valid for minutes at least.
+/// A login gets a new token if the last attempt is this old. Tokens are valid for minutes at least.
 const RENEW_AFTER: Duration = Duration::from_secs(30);
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,6 +22,11 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Fails if there is no first token.
 #[expect(clippy::disallowed_methods, reason = "tools are not simulated")]
 pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
+    if all.get(&[TOKEN_URL]).is_none()
+        && let Some(login) = UnsecuredLogin::of(&module)?
+    {
+        return Ok(Arc::new(move || login.message(SystemTime::now())));
+    }
     let latest = Mutex::new((token(&all, &module)?, Instant::now()));
     Ok(Arc::new(move || {
         let (current, attempted) = &mut *latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +52,7 @@ fn token(all: &Properties, module: &LoginModule) -> Result<String, SettingsError
         ))
     })?;
     let token = match url.strip_prefix("file:") {
-        Some(path) => read_file(path.strip_prefix("//").unwrap_or(path)),
+        Some(path) => read_file(&find_beside(&all.file, path.strip_prefix("//").unwrap_or(path))),
         None => request(url, all, module),
     };
     token.map_err(|reason| SettingsError(format!("{TOKEN_URL} = {url}: {reason}")))
@@ -81,7 +87,7 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
     let basic = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
     let scope = all.get(&["sasl.oauthbearer.scope"]).or(module.option("scope"));
     let form = [("grant_type", "client_credentials")].into_iter().chain(scope.map(|scope| ("scope", scope)));
-    let request = agent(url, module)?
+    let request = agent(url, all, module)?
         .post(url)
         .header("Authorization", format!("Basic {}", to_base64(basic.as_bytes())));
     let mut response =
@@ -106,9 +112,9 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
 }
 
 /// As in the Java client, the TLS settings for the identity provider are options of the login module.
-fn agent(url: &str, module: &LoginModule) -> Result<Agent, String> {
+fn agent(url: &str, all: &Properties, module: &LoginModule) -> Result<Agent, String> {
     let secret = |name| module.option(name).map(|value| Secret(value.to_owned()));
-    let settings = Tls {
+    let mut settings = Tls {
         authorities: module.option("ssl.truststore.location").map(Into::into),
         inline_authorities: module.option("ssl.truststore.certificates").map(Into::into),
         truststore_password: secret("ssl.truststore.password"),
@@ -118,7 +124,7 @@ fn agent(url: &str, module: &LoginModule) -> Result<Agent, String> {
         ..Tls::default()
     };
     let tls = (!url.starts_with("http:"))
-        .then(|| tls::client_config(&settings))
+        .then(|| all.jvm.apply_truststore(&mut settings).and_then(|()| tls::client_config(&settings)))
         .transpose()
         .map_err(|error| error.0)?;
     let config = Agent::config_builder()

@@ -8,13 +8,20 @@ use protocol::properties;
 use protocol::providers::Providers;
 
 use crate::credentials;
+use crate::jvm::JvmOptions;
 
 /// The connection settings of a file, with the references to config providers resolved.
 #[derive(Clone)]
-pub(crate) struct Properties(BTreeMap<String, String>);
+pub(crate) struct Properties {
+    values: BTreeMap<String, String>,
+    /// The path of the file; empty if there is none.
+    pub file: PathBuf,
+    /// Defaults for some of the settings.
+    pub jvm: JvmOptions,
+}
 
 impl Properties {
-    fn parse(bytes: &[u8]) -> Result<Properties, SettingsError> {
+    fn parse(bytes: &[u8], file: &Path, jvm: JvmOptions) -> Result<Properties, SettingsError> {
         const PREFIXES: [&str; 5] = ["bootstrap.", "metadata.broker.", "security.", "ssl.", "sasl."];
         let all = properties::parse(bytes).map_err(|error| SettingsError(error.to_string()))?;
         let mut all: BTreeMap<String, String> = all.into_iter().collect();
@@ -24,14 +31,14 @@ impl Properties {
             let expanded = providers.expand(value, &|variable| std::env::var(variable).ok());
             *value = expanded.map_err(|reason| SettingsError(format!("{name}: {reason}")))?;
         }
-        Ok(Properties(all))
+        Ok(Properties { values: all, file: file.to_owned(), jvm })
     }
 
     /// The value of the first of these settings that is present, unless it is empty.
     pub fn get(&self, names: &[&str]) -> Option<&str> {
         names
             .iter()
-            .find_map(|name| self.0.get(*name))
+            .find_map(|name| self.values.get(*name))
             .map(|value| value.trim())
             .filter(|value| !value.is_empty())
     }
@@ -136,14 +143,8 @@ impl Settings {
     pub fn read(file: &Path) -> Result<Settings, SettingsError> {
         let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
         let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-        let mut settings = Self::parse(&bytes).map_err(|error| wrong(error.0))?;
-        if let Some(Tls { authorities, certificate, key, crls, .. }) = &mut settings.security.tls {
-            [authorities, certificate, key, crls]
-                .into_iter()
-                .flatten()
-                .for_each(|path| find_beside(file, path));
-        }
-        Ok(settings)
+        let all = Properties::parse(&bytes, file, JvmOptions::from_environment());
+        all.and_then(|all| Self::of(&all)).map_err(|error| wrong(error.0))
     }
 
     /// Reads the text of a file. Settings that have nothing to do with connections are of no interest: people use one file for everything.
@@ -151,7 +152,10 @@ impl Settings {
     /// # Errors
     /// A setting cannot be used.
     pub fn parse(bytes: &[u8]) -> Result<Settings, SettingsError> {
-        let all = Properties::parse(bytes)?;
+        Self::of(&Properties::parse(bytes, Path::new(""), JvmOptions::from_environment())?)
+    }
+
+    fn of(all: &Properties) -> Result<Settings, SettingsError> {
         // The second name is librdkafka's.
         let get = |names: &[&str]| all.get(names);
         let protocol = get(&["security.protocol"]).unwrap_or("PLAINTEXT").to_ascii_uppercase();
@@ -167,10 +171,10 @@ impl Settings {
             }
         };
         let secret = |names: &[&str]| get(names).map(|value| Secret(value.to_owned()));
-        let path = |names: &[&str]| get(names).map(PathBuf::from);
+        let path = |names: &[&str]| get(names).map(|path| PathBuf::from(find_beside(&all.file, path)));
         let name_check =
-            all.0.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
-        let tls = has_tls.then(|| Tls {
+            all.values.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
+        let mut tls = has_tls.then(|| Tls {
             authorities: path(&["ssl.truststore.location", "ssl.ca.location"]),
             certificate: path(&["ssl.keystore.location", "ssl.certificate.location"]),
             key: path(&["ssl.key.location"]),
@@ -187,7 +191,8 @@ impl Settings {
             protocols: get(&["ssl.enabled.protocols"]).map(str::to_owned),
             cipher_suites: get(&["ssl.cipher.suites"]).map(str::to_owned),
         });
-        let credentials = if has_sasl { Some(credentials::read(&all)?) } else { None };
+        tls.iter_mut().try_for_each(|tls| all.jvm.apply_truststore(tls))?;
+        let credentials = if has_sasl { Some(credentials::read(all)?) } else { None };
         Ok(Settings {
             bootstrap: get(&["bootstrap.servers", "metadata.broker.list"])
                 .map(|list| without_schemes(list, has_tls, has_sasl)),
@@ -208,11 +213,10 @@ fn without_schemes(list: &str, has_tls: bool, has_sasl: bool) -> String {
 }
 
 /// Kafka's tools look for `ca.pem` in the folder where they are started; if it is not there, it may be beside the file that names it.
-fn find_beside(file: &Path, path: &mut PathBuf) {
-    let beside = file.parent().map(|folder| folder.join(&*path));
-    if let Some(beside) = beside.filter(|beside| !path.exists() && beside.exists()) {
-        *path = beside;
-    }
+pub(crate) fn find_beside(file: &Path, path: &str) -> String {
+    let beside = file.parent().map(|folder| folder.join(path));
+    let beside = beside.filter(|beside| !Path::new(path).exists() && beside.exists());
+    beside.as_deref().and_then(Path::to_str).unwrap_or(path).to_owned()
 }
 
 #[cfg(test)]
@@ -262,18 +266,63 @@ mod tests {
         }
     }
 
+    fn read_with(file: &Path, text: &str, options: &str) -> Result<ClientSecurity, SettingsError> {
+        let all = Properties::parse(text.as_bytes(), file, JvmOptions(options.to_owned()))?;
+        Settings::of(&all).map(|settings| settings.security)
+    }
+
+    #[test]
+    fn the_jvms_truststore_applies_unless_one_is_configured() {
+        let store = tempfile::NamedTempFile::new().unwrap();
+        let options = format!(
+            "-Djavax.net.ssl.trustStorePassword=p -Djavax.net.ssl.trustStore={}",
+            store.path().display()
+        );
+        let tls = |more: &str, options: &str| {
+            let security = read_with(Path::new(""), &format!("security.protocol=SSL\n{more}"), options)?;
+            let tls = security.tls.unwrap();
+            Ok::<_, SettingsError>((tls.authorities, tls.truststore_password))
+        };
+        assert_eq!(tls("", &options), Ok((Some(store.path().into()), Some(Secret("p".to_owned())))));
+        assert_eq!(tls("ssl.truststore.location=own", &options), Ok((Some("own".into()), None)));
+        assert_eq!(tls("ssl.truststore.certificates=pem", &options), Ok((None, None)));
+        let error = tls("", "-Djavax.net.ssl.trustStore=missing.jks").unwrap_err().0;
+        assert!(error.contains("KAFKA_OPTS") && error.contains("missing.jks"), "{error}");
+    }
+
+    #[test]
+    fn kerberos_files_are_found_beside_the_file_that_names_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let module = "a.B required useKeyTab=true keyTab=\"a.keytab\" ticketCache=tickets;";
+        for (name, text) in
+            [("a.keytab", ""), ("tickets", ""), ("jaas", &format!("KafkaClient {{ {module} }};"))]
+        {
+            std::fs::write(at(name), text).unwrap();
+        }
+        let jaas_file = format!("-Djava.security.auth.login.config={}", at("jaas").display());
+        for (file, setting, options, cache) in [
+            (at("client"), format!("sasl.jaas.config={module}"), "", Some(at("tickets"))),
+            (at("elsewhere/client"), String::new(), &jaas_file, Some(at("tickets"))),
+            (at("client"), "sasl.kerberos.keytab=a.keytab".to_owned(), "", None),
+        ] {
+            let text =
+                format!("security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=kafka\n{setting}");
+            let identity = read_with(&file, &text, options).unwrap().credentials.unwrap().kerberos.unwrap();
+            let found = [identity.keytab, identity.ticket_cache].map(|path| path.map(PathBuf::from));
+            assert_eq!(found, [Some(at("a.keytab")), cache], "{setting}");
+        }
+    }
+
     #[test]
     fn files_are_found_beside_the_settings_that_name_them() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         std::fs::write(at("token"), "\u{feff}abc.def.g\r\n").unwrap();
         std::fs::write(at("ca-of-this-test.pem"), "").unwrap();
-        let text = format!(
-            "security.protocol=SASL_SSL\nssl.truststore.location=ca-of-this-test.pem\nssl.key.location=missing.key\n\
+        let text = "security.protocol=SASL_SSL\nssl.truststore.location=ca-of-this-test.pem\nssl.key.location=missing.key\n\
              sasl.jaas.config=a.B required extension_cluster=\"a\";\n\
-             sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://{}\n",
-            at("token").display()
-        );
+             sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:token\n";
         std::fs::write(at("client.properties"), text).unwrap();
         let security = Settings::read(&at("client.properties")).unwrap().security;
         let tls = security.tls.unwrap();

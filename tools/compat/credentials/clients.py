@@ -36,9 +36,9 @@ def brokerctl(settings: Settings, command: str = "topic list", stdin: str = "", 
     return run(f"{BROKER.with_name('brokerctl')} --command-config {properties(settings)} {command}", stdin, **variables)
 
 
-def bench(settings: Settings) -> Outcome:
+def bench(settings: Settings, **variables: str) -> Outcome:
     load = "--rate 20 --duration 1s --warmup 0s --partitions 2 --connections 2 --quiet"
-    return run(f"{BROKER.with_name('bench')} produce --command-config {properties(settings)} {load}")
+    return run(f"{BROKER.with_name('bench')} produce --command-config {properties(settings)} {load}", "", **variables)
 
 
 def both_accepted(what: str, settings: Settings, text: str = "") -> None:

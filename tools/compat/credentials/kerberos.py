@@ -4,10 +4,10 @@ import shutil
 import struct
 from pathlib import Path
 
-from checks import DEADLINE_SECONDS, IS_REFERENCE, Outcome, accepted, rejected, report, run
+from checks import BROKER, DEADLINE_SECONDS, IS_REFERENCE, Outcome, accepted, properties, rejected, report, run
 from clients import bench, both_accepted, both_rejected, brokerctl
 from kdc import MODULE, kadmin, module
-from pki import keystore
+from pki import PASSWORD, TRUST, keystore, keytool
 from servers import AUTHORIZER, Server
 
 from patience import wait_until
@@ -25,6 +25,31 @@ def cache(file: str) -> dict[str, str]:
 
 def kcat(port: int) -> Outcome:
     return run(f"kcat -L -m 30 -b localhost:{port} -X security.protocol=SASL_PLAINTEXT -X sasl.kerberos.min.time.before.relogin=0")
+
+
+def client_settings(server: Server) -> None:
+    plain = server.client("plain")
+    for host in ("127.0.0.1", ""):
+        address = f"{host}:{server.ports['plain']}"
+        both_accepted(f"the bootstrap address {address}", plain | keytab("admin") | {"bootstrap.servers": address}, "orders")
+
+    def cache_or_keytab(tickets: str, file: str) -> dict[str, object]:
+        options = f'useTicketCache=true ticketCache="{tickets}" useKeyTab=true keyTab="{file}" principal="admin" doNotPrompt=true'
+        return plain | GSSAPI | {"sasl.jaas.config": f"{MODULE} {options};"}
+
+    run("kinit -c of-ann -kt ann.keytab ann").required()
+    for tickets, file in (("tickets", "missing.keytab"), ("missing", "admin.keytab"), ("of-ann", "admin.keytab")):
+        both_accepted(f"the cache {tickets} with {file}", cache_or_keytab(tickets, file), "orders")
+    rejected("a missing cache and keytab", brokerctl(cache_or_keytab("missing", "missing.keytab")), "keytab missing.keytab: No such file")
+    rejected("another principal's keytab", brokerctl(cache_or_keytab("missing", "ann.keytab")), "keytab ann.keytab: ")
+    elsewhere = f"env -C / {BROKER.with_name('brokerctl')} --command-config {properties(plain | keytab('admin'))} topic list"
+    accepted("a keytab beside the properties file", run(elsewhere), "orders")
+    client = {name: value for name, value in (server.client("tls") | keytab("admin")).items() if name not in TRUST}
+    keytool(f"-importcert -file ca.crt -keystore jvm.p12 -storepass {PASSWORD}")
+    options = f"-Djava.security.krb5.conf=krb5.conf -Djavax.net.ssl.trustStore=jvm.p12 -Djavax.net.ssl.trustStorePassword={PASSWORD}"
+    Path("realmless.conf").write_text("[libdefaults]\ndns_lookup_kdc = false\ndns_lookup_realm = false\n")
+    accepted("KAFKA_OPTS (brokerctl)", brokerctl(client, "topic list", "", KAFKA_OPTS=options, KRB5_CONFIG="realmless.conf"), "orders")
+    accepted("KAFKA_OPTS (bench)", bench(client, KAFKA_OPTS=options, KRB5_CONFIG="realmless.conf"))
 
 
 def rotation(client: dict[str, object]) -> None:
@@ -86,6 +111,7 @@ def main() -> None:
     accepted("kcat", kcat(server.ports["plain"]), "orders")
     accepted("bench", bench(tls | keytab("admin")))
     report.check("orders" not in brokerctl(plain | keytab("ann")).required(), "ACLs apply to the mapped user")
+    client_settings(server)
     if not IS_REFERENCE:
         both_rejected("a principal that no rule maps", plain | keytab("web/localhost"), "authentication failed")
         both_rejected("a ticket for another service", plain | keytab("admin") | {"sasl.kerberos.service.name": "web"}, "authentication failed")

@@ -1,4 +1,4 @@
-"""The client credentials grant, against a mock identity provider."""
+"""The client credentials grant, against a mock identity provider, and unsecured tokens."""
 
 import base64
 import hmac
@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import parse_qs
 
 from checks import accepted, rejected
-from clients import bench, brokerctl, java, probe
+from clients import bench, both_accepted, brokerctl, java, probe
 from pki import issue, keystore
 from servers import AUTHORIZER, Server, running
 
@@ -64,6 +64,16 @@ def grant(url: str, secret: str = "tool-secret", scope: str = "read write", trus
     return {URL: url, "sasl.jaas.config": f"{MODULE} {options};"}
 
 
+def unsecured() -> None:
+    """Only Kafka accepts them."""
+    validator = f'{MODULE} unsecuredLoginStringClaim_sub="kafka" unsecuredValidatorRequiredScope="write";'
+    settings = {"sasl.enabled.mechanisms": "OAUTHBEARER", "listener.name.plain.oauthbearer.sasl.jaas.config": validator}
+    kafka = Server({"plain": "SASL_PLAINTEXT"}, AUTHORIZER | settings, is_kafka=True).start()
+    brokerctl(kafka.client(), "topic create orders").required()
+    options = 'unsecuredLoginStringClaim_sub="admin" unsecuredLoginListClaim_scope="|read|write" unsecuredLoginNumberClaim_n="1"'
+    both_accepted("an unsecured token", kafka.client("plain") | {"sasl.mechanism": "OAUTHBEARER", "sasl.jaas.config": f"{MODULE} {options};"}, "orders")
+
+
 def main() -> None:
     Path("keys.json").write_text(json.dumps({"keys": [{"kty": "oct", "kid": "one", "k": encoded(KEY)}]}))
     Path("token").write_text(token(36_000))
@@ -99,3 +109,4 @@ def main() -> None:
         ("an expired token", grant(f"{base}/expired"), "authentication"),
     ]:
         rejected(what, brokerctl(client | settings), reason)
+    unsecured()

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use client_security::Settings;
-use protocol::client::parse_address;
+use client_security::{Settings, parse_bootstrap};
 
 use crate::client::{Client, Connector};
 use crate::ctl::{CtlError, GlobalArgs};
@@ -58,7 +57,7 @@ impl Side {
         let settings = config.map(Settings::read).transpose()?.unwrap_or_default();
         let named = brokers.or(settings.bootstrap.as_deref()).unwrap_or_default();
         let pieces = named.split(',').filter(|piece| !piece.trim().is_empty());
-        let bootstrap = pieces.map(parse_address).collect::<Result<Vec<String>, String>>();
+        let bootstrap = pieces.map(parse_bootstrap).collect::<Result<Vec<String>, String>>();
         let bootstrap = bootstrap.map_err(CtlError::Usage)?;
         if bootstrap.is_empty() {
             let missing = "no bootstrap servers: set bootstrap.servers in the properties file, or list brokers in --from or --to";
