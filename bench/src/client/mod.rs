@@ -1,6 +1,6 @@
 //! The Kafka client (`kafka_client`) on the broker's runtime.
 //!
-//! The client does everything except the produce and fetch loops, which take over a connection's [`Socket`] and pipeline requests on it.
+//! The client does everything except the produce and fetch loops, which borrow a connection's [`Socket`] and pipeline requests on it.
 //!
 //! | file | owns |
 //! |---|---|

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use broker_runtime::sleep;
 use futures::future::join_all;
@@ -21,8 +21,8 @@ use super::tally::{Checks, Fetched, PartitionTally, next_offset};
 use super::verification::Verification;
 use super::{FetchArgs, Start};
 use crate::client::{
-    Brokers, CLIENT_ID, Client, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker, leaders,
-    list_offsets,
+    Brokers, CLIENT_ID, Client, Connection, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker,
+    leaders, list_offsets,
 };
 use crate::clock::Clock;
 use crate::crew::Seconds;
@@ -312,43 +312,59 @@ impl Reader {
             // Fails, with the reason why the partition is offline.
             self.client.leader(topic, *partition).await?;
         }
-        let connection = connect_to_broker(&self.client, leader).await?;
-        let version = connection.require_version::<FetchRequest<'_>>(FetchRequest::VERSIONS)?;
-        let FramedSocket { socket, mut reader } = connection.into_stream();
+        let mut connection = connect_to_broker(&self.client, leader).await?;
         let mut session = Session::new(self.positions_of(group));
+        while self.pipeline(topic, &mut connection, &mut session).await? {
+            connection.renew_session().await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches until the round is over, or until the SASL session has to be renewed, in which case it returns true.
+    async fn pipeline(
+        &self,
+        topic: &Topic,
+        connection: &mut Connection,
+        session: &mut Session,
+    ) -> Result<bool, ClientError> {
+        let version = connection.require_version::<FetchRequest<'_>>(FetchRequest::VERSIONS)?;
+        let renewal_time = connection.renewal_time();
+        let FramedSocket { socket, reader } = connection.stream_mut();
+        let socket = &*socket;
         let mut correlation_id = 0i32;
         let mut next_request = |session: &mut Session| {
             correlation_id = correlation_id.wrapping_add(1);
             encode_request(correlation_id, Some(CLIENT_ID), &self.request(topic, session), version)
                 .map_err(|error| socket.protocol_error(error))
         };
-        socket.write_frame(next_request(&mut session)?).await?;
+        socket.write_frame(next_request(session)?).await?;
         loop {
             let limit = REQUEST_TIMEOUT + Duration::from_millis(self.setup.fetch.max_wait_ms.into());
-            let frame = socket.within(limit, reader.next(&socket)).await?;
+            let frame = socket.within(limit, reader.next(socket)).await?;
             let arrived_ns = self.clock.now_ns();
             self.heard_ns.set(arrived_ns);
             let (_, response) = decode_response::<FetchResponse<'_>>(frame, version)
                 .map_err(|error| socket.protocol_error(error))?;
             self.roll(arrived_ns);
             self.current.borrow_mut().requests += 1;
-            if !self.accept(&mut session, &response) {
-                return Ok(());
+            if !self.accept(session, &response) {
+                return Ok(false);
             }
             // The next request leaves before this answer is looked at, so that the broker works meanwhile.
-            let before: BTreeMap<i32, i64> = self.advance(&socket, &mut session, &response)?;
-            let over = self.is_over() || self.group_is_read(&session);
-            if !over {
-                socket.write_frame(next_request(&mut session)?).await?;
+            let before: BTreeMap<i32, i64> = self.advance(socket, session, &response)?;
+            let over = self.is_over() || self.group_is_read(session);
+            let is_last = over || renewal_time.is_some_and(|time| Instant::now() >= time);
+            if !is_last {
+                socket.write_frame(next_request(session)?).await?;
             }
             for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 if let Some(position) = before.get(&data.partition_index) {
-                    self.count(&socket, data, *position, arrived_ns)?;
+                    self.count(socket, data, *position, arrived_ns)?;
                 }
             }
             self.positions.borrow_mut().extend(session.positions());
-            if over {
-                return Ok(());
+            if is_last {
+                return Ok(!over);
             }
         }
     }

@@ -2,13 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use broker_runtime::sleep;
+use futures::future::{Either, select};
 use kafka_client::ClientError;
 use protocol::frame::decode_response;
 use protocol::messages::ProduceResponse;
@@ -97,28 +96,36 @@ impl Lane {
         }
     }
 
-    /// Sends and receives until one of both fails or the lane is told to end.
-    async fn serve(&self, worker: &Worker, connection: Connection) -> Result<(), BenchError> {
-        let FramedSocket { socket, mut reader } = connection.into_stream();
-        let mut sending = pin!(self.send(worker, &socket));
-        let mut receiving = pin!(self.receive(worker, &socket, &mut reader));
-        let mut doomed = pin!(self.doomed.wait(None));
-        poll_fn(|cx| {
-            if let Poll::Ready(outcome) = receiving.as_mut().poll(cx) {
-                return Poll::Ready(outcome);
+    /// Uses the connection until it fails or the lane is told to end.
+    async fn serve(&self, worker: &Worker, mut connection: Connection) -> Result<(), BenchError> {
+        let serving = pin!(async {
+            loop {
+                connection.renew_session().await?;
+                self.pipeline(worker, &mut connection).await?;
             }
-            if let Poll::Ready(outcome) = sending.as_mut().poll(cx) {
-                return Poll::Ready(outcome);
-            }
-            doomed.as_mut().poll(cx).map(|()| Ok(()))
-        })
-        .await
+        });
+        match select(serving, pin!(self.doomed.wait(None))).await {
+            Either::Left((failure, _)) => failure,
+            Either::Right(_) => Ok(()),
+        }
     }
 
-    async fn send(&self, worker: &Worker, socket: &Socket) -> Result<(), BenchError> {
+    /// Sends and receives until the SASL session has to be renewed, and no request is in flight.
+    async fn pipeline(&self, worker: &Worker, connection: &mut Connection) -> Result<(), BenchError> {
+        let renewal_time = connection.renewal_time();
+        let FramedSocket { socket, reader } = connection.stream_mut();
+        let receiving = pin!(self.receive(worker, socket, reader));
+        select(receiving, pin!(self.send(worker, socket, renewal_time))).await.factor_first().0
+    }
+
+    async fn send(&self, worker: &Worker, socket: &Socket, until: Option<Instant>) -> Result<(), BenchError> {
         let mut frame = Frame::default();
         loop {
-            if self.in_flight.borrow().len() >= worker.plan.max_in_flight {
+            let is_over = until.is_some_and(|until| Instant::now() >= until);
+            if is_over && self.in_flight.borrow().is_empty() {
+                return Ok(());
+            }
+            if is_over || self.in_flight.borrow().len() >= worker.plan.max_in_flight {
                 self.wake.wait(None).await;
                 continue;
             }

@@ -1,15 +1,16 @@
-//! One connection to a broker: version negotiation, then one request at a time.
+//! One connection to a broker: version negotiation, then one request at a time. It re-authenticates when its SASL session is about to expire.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use protocol::frame;
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest};
 use protocol::wire::{Decoder, Message, Request};
 
+use crate::sasl::Renewal;
 use crate::{ClientError, Config, Route, Stream, Transport, check};
 
 /// A broker that does not support this version of ApiVersions responds in version 0 (KIP-511).
@@ -50,6 +51,8 @@ pub struct Connection<S> {
     /// False during a request, so that it stays false if the request fails or is canceled.
     is_usable: bool,
     has_credentials: bool,
+    /// None unless the SASL session expires.
+    renewal: Option<Renewal>,
 }
 
 impl<S: Stream> Connection<S> {
@@ -64,7 +67,7 @@ impl<S: Stream> Connection<S> {
         let mut connection = Connection::over(route, config);
         connection.negotiate().await?;
         if let Some(credentials) = &config.credentials {
-            connection.authenticate(credentials).await?;
+            connection.renewal = connection.authenticate(credentials).await?;
         }
         Ok(connection)
     }
@@ -81,6 +84,7 @@ impl<S: Stream> Connection<S> {
             response: Bytes::new(),
             is_usable: true,
             has_credentials: config.credentials.is_some(),
+            renewal: None,
         }
     }
 
@@ -94,9 +98,25 @@ impl<S: Stream> Connection<S> {
         &self.stream
     }
 
-    /// Releases the stream, for callers that pipeline requests themselves.
-    pub fn into_stream(self) -> S {
-        self.stream
+    /// The stream, for callers that pipeline requests themselves. At [`Connection::renewal_time`] they must wait for their responses and call
+    /// [`Connection::renew_session`].
+    pub fn stream_mut(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
+    /// When to re-authenticate; none if the session does not expire.
+    pub fn renewal_time(&self) -> Option<Instant> {
+        self.renewal.as_ref().map(|renewal| renewal.time)
+    }
+
+    /// Re-authenticates if that is due (KIP-368). A broker closes the connection on any other request after the session has expired.
+    pub async fn renew_session(&mut self) -> Result<(), ClientError> {
+        let Some(renewal) = self.renewal.take_if(|renewal| renewal.is_due()) else { return Ok(()) };
+        // Boxed, so that the exchange does not enlarge the future of every request.
+        let renewed = Box::pin(self.authenticate(&renewal.credentials)).await;
+        self.is_usable = renewed.is_ok();
+        self.renewal = renewed?;
+        Ok(())
     }
 
     /// The request versions that the broker supports.
@@ -151,6 +171,24 @@ impl<S: Stream> Connection<S> {
         versions: RangeInclusive<i16>,
         timeout: Duration,
     ) -> Result<M::Response<'s>, ClientError> {
+        self.renew_session().await?;
+        self.exchange(request, versions, timeout).await
+    }
+
+    /// Like [`Connection::call`], for the requests that establish the session.
+    pub(crate) async fn call_sasl<'m, 's, M: Request<'m>>(
+        &'s mut self,
+        request: &M,
+    ) -> Result<M::Response<'s>, ClientError> {
+        self.exchange(request, M::VERSIONS, self.timeout).await
+    }
+
+    async fn exchange<'m, 's, M: Request<'m>>(
+        &'s mut self,
+        request: &M,
+        versions: RangeInclusive<i16>,
+        timeout: Duration,
+    ) -> Result<M::Response<'s>, ClientError> {
         let version = self.require_version::<M>(versions)?;
         self.write(request, version).await?;
         self.read(timeout).await?;
@@ -161,6 +199,7 @@ impl<S: Stream> Connection<S> {
 
     /// Sends a request that has no response: Produce with `acks=0`.
     pub async fn send<'m, M: Request<'m>>(&mut self, request: &M) -> Result<(), ClientError> {
+        self.renew_session().await?;
         self.write(request, self.require_version::<M>(M::VERSIONS)?).await?;
         self.is_usable = true;
         Ok(())

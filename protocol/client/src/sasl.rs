@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use broker_kerberos::{ClientExchange, Identity};
 use protocol::ErrorCode;
@@ -15,7 +16,10 @@ use crate::{ClientError, Connection, Stream, check};
 /// Acknowledges an OAUTHBEARER error challenge, after which the broker fails the authentication (RFC 7628).
 const BEARER_ERROR_ACK: &[u8] = &[1];
 
-/// Makes the first OAUTHBEARER message of each connection. It may block to renew the token.
+/// The part of a session's lifetime after which it is renewed. The rest is for requests that the broker has not read yet.
+const RENEW_AT: f64 = 0.75;
+
+/// Makes the first OAUTHBEARER message of each login. It may block to renew the token.
 pub type BearerSource = Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
 
 /// SASL credentials.
@@ -42,11 +46,47 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// When and how to renew a session that expires.
+pub(crate) struct Renewal {
+    pub time: Instant,
+    pub credentials: Credentials,
+}
+
+impl Renewal {
+    pub fn is_due(&self) -> bool {
+        now() >= self.time
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a connection outlives its transport, and sessions expire in real time"
+)]
+fn now() -> Instant {
+    Instant::now()
+}
+
+/// A broker's SASL message.
+struct Step {
+    message: Vec<u8>,
+    /// After the last message, when to renew the session if it expires.
+    renewal_time: Option<Instant>,
+}
+
 impl<S: Stream> Connection<S> {
-    pub(crate) async fn authenticate(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
+    pub(crate) async fn authenticate(
+        &mut self,
+        credentials: &Credentials,
+    ) -> Result<Option<Renewal>, ClientError> {
+        let last = self.log_in(credentials).await?;
+        Ok(last.renewal_time.map(|time| Renewal { time, credentials: credentials.clone() }))
+    }
+
+    /// Returns the last step.
+    async fn log_in(&mut self, credentials: &Credentials) -> Result<Step, ClientError> {
         let Credentials { mechanism, user, password, is_token, kerberos, bearer } = credentials;
         let what = format!("authenticating to {} with {mechanism}", self.address());
-        let handshake = self.call(&SaslHandshakeRequest { mechanism: (*mechanism).into() }).await?;
+        let handshake = self.call_sasl(&SaslHandshakeRequest { mechanism: (*mechanism).into() }).await?;
         let enabled = format!("the broker supports {}", handshake.mechanisms.join(", "));
         check(|| what.clone(), handshake.error_code, Some(&enabled))?;
         if let Some(identity) = kerberos {
@@ -63,52 +103,62 @@ impl<S: Stream> Connection<S> {
             }
             None if *mechanism == bearer::NAME => {
                 let message = bearer.as_ref().map_or_else(|| bearer::message(password), |source| source());
-                if !self.sasl_step(&what, &message).await?.is_empty() {
-                    self.sasl_step(&what, BEARER_ERROR_ACK).await?;
+                match self.sasl_step(&what, &message).await? {
+                    step if step.message.is_empty() => Ok(step),
+                    _ => self.sasl_step(&what, BEARER_ERROR_ACK).await,
                 }
-                Ok(())
             }
             None if *mechanism == plain::NAME => {
-                self.sasl_step(&what, &plain::Login::message(user, password)).await.map(drop)
+                self.sasl_step(&what, &plain::Login::message(user, password)).await
             }
-            None => check(
-                || what.clone(),
-                ErrorCode::UNSUPPORTED_SASL_MECHANISM.0,
-                Some("it is supported only for ZooKeeper"),
-            ),
+            None => Err(ClientError::Refused {
+                what,
+                code: ErrorCode::UNSUPPORTED_SASL_MECHANISM,
+                message: Some("it is supported only for ZooKeeper".to_owned()),
+            }),
         }
     }
 
-    async fn authenticate_scram(&mut self, what: &str, mut client: scram::Client) -> Result<(), ClientError> {
+    async fn authenticate_scram(
+        &mut self,
+        what: &str,
+        mut client: scram::Client,
+    ) -> Result<Step, ClientError> {
         let server_first = self.sasl_step(what, client.first().as_bytes()).await?;
-        let client_final = client.answer(&server_first).map_err(|error| self.protocol_error(error))?;
+        let client_final =
+            client.answer(&server_first.message).map_err(|error| self.protocol_error(error))?;
         let server_final = self.sasl_step(what, client_final.as_bytes()).await?;
-        match client.is_proof(&server_final) {
-            true => Ok(()),
+        match client.is_proof(&server_final.message) {
+            true => Ok(server_final),
             false => Err(self.protocol_error("invalid SCRAM server signature")),
         }
     }
 
-    async fn authenticate_kerberos(&mut self, what: &str, identity: &Identity) -> Result<(), ClientError> {
+    async fn authenticate_kerberos(&mut self, what: &str, identity: &Identity) -> Result<Step, ClientError> {
         let (mut exchange, mut challenge) = (ClientExchange::new(identity, self.address()), Vec::new());
         loop {
-            let (response, is_last) = match exchange.step(&challenge) {
-                Ok(step) => step,
-                Err(reason) => {
-                    return check(|| what.to_owned(), ErrorCode::SASL_AUTHENTICATION_FAILED.0, Some(&reason));
-                }
-            };
-            challenge = self.sasl_step(what, &response).await?;
+            let (response, is_last) = exchange.step(&challenge).map_err(|reason| ClientError::Refused {
+                what: what.to_owned(),
+                code: ErrorCode::SASL_AUTHENTICATION_FAILED,
+                message: Some(reason),
+            })?;
+            let step = self.sasl_step(what, &response).await?;
             if is_last {
-                return Ok(());
+                return Ok(step);
             }
+            challenge = step.message;
         }
     }
 
-    async fn sasl_step(&mut self, what: &str, message: &[u8]) -> Result<Vec<u8>, ClientError> {
+    async fn sasl_step(&mut self, what: &str, message: &[u8]) -> Result<Step, ClientError> {
         let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
-        let response = self.call(&request).await?;
+        // The session does not begin before the request is sent.
+        let sent = now();
+        let response = self.call_sasl(&request).await?;
         check(|| what.to_owned(), response.error_code, response.error_message.as_deref())?;
-        Ok(response.auth_bytes.to_vec())
+        let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+        let renewal_time =
+            lifetime_ms.and_then(|ms| sent.checked_add(Duration::from_millis(ms).mul_f64(RENEW_AT)));
+        Ok(Step { message: response.auth_bytes.to_vec(), renewal_time })
     }
 }

@@ -11,7 +11,7 @@ import pki
 from checks import IS_REFERENCE, report
 from servers import running
 
-COMPARABLE = ["certificates", "jaas", "kerberos", "zookeeper"]
+COMPARABLE = ["certificates", "jaas", "kerberos", "reauth", "zookeeper"]
 PARTS = ["stores", *COMPARABLE, "oauth", "zookeeper_cluster", "migrate"]
 
 
