@@ -1,8 +1,8 @@
 """`brokerctl user set` against Apache Kafka, and the migration of its ACLs, quotas and users."""
 
-from checks import DEADLINE_SECONDS, Outcome, Settings, accepted, properties, report
-from clients import SCRAM, both_accepted, both_rejected, brokerctl, login
-from servers import AUTHORIZER, Server
+from checks import BROKER, DEADLINE_SECONDS, Outcome, Settings, accepted, properties, rejected, report
+from clients import PLAIN, SCRAM, both_accepted, both_rejected, brokerctl, login, probe
+from servers import AUTHORIZER, Process, Server
 
 from patience import wait_until
 
@@ -35,6 +35,50 @@ def users(kafka: Server) -> None:
     wait_until("Kafka has removed the user", lambda: "former" not in listed(admin, "user"), DEADLINE_SECONDS)
 
 
+def rejected_entries() -> None:
+    """Kafka accepts ACLs and quotas that this broker does not."""
+    kafka = Server({}, AUTHORIZER, is_kafka=True).start()
+    settings = {"super.users": "User:admin", "allow.everyone.if.no.acl.found": "true", "sasl.enabled.mechanisms": "PLAIN",
+                "listener.name.users.plain.sasl.jaas.config": f'{PLAIN} user_admin="secret" user_ann="secret" user_c="secret";'}
+    broker = Server({"users": "SASL_PLAINTEXT"}, AUTHORIZER | settings).start()
+    source = kafka.client()
+    admin, ann, c = (broker.client("users") | login(user, "secret") for user in ("admin", "ann", "c"))
+
+    def migrate(arguments: str) -> Outcome:
+        return brokerctl({}, f"migrate {arguments} --from {properties(source)} --to {properties(admin)}")
+
+    def create(topic: str) -> None:
+        brokerctl(source, f"topic create {topic}").required()
+        brokerctl(source, f"produce {topic}", "confidential\n").required()
+
+    for topic in ("payroll", "logs"):
+        create(topic)
+    for acl in ("ALLOW payroll User:ann *", "ALLOW payroll User: *", "DENY logs User:c 10.0.0.0/8", "ALLOW logs User:* *"):
+        probe("acl", properties(source), *acl.split()).required()
+    for quota in ("--ip localhost connection_creation_rate=7", *(f"--user {user} producer_byte_rate=1000000" for user in ("a", "m", "z"))):
+        brokerctl(source, f"quota set {quota}").required()
+    wait_until("Kafka has the last quota", lambda: "user z" in listed(source, "quota"), DEADLINE_SECONDS)
+    for arguments in ("--dry-run", "--dry-run --json", "--once"):
+        outcome = migrate(arguments)
+        for entry in ("for User: from host *", "for User:c from host 10.0.0.0/8: Invalid host", "for User:* from host *: it is restricted", "of ip localhost"):
+            accepted(f"{arguments} lists {entry}", outcome, entry)
+    report.check(listed(admin, "quota").count("producer_byte_rate") == 3, "the other quotas are copied")
+    accepted("the other ACL is copied", brokerctl(ann, "consume payroll"), "confidential")
+    for what, client, topic in (("anonymous", broker.client(), "payroll"), ("anonymous", broker.client(), "logs"), ("c", c, "logs")):
+        rejected(f"{what} at {topic}", brokerctl(client, f"consume {topic}"), "AUTHORIZATION_FAILED")
+    rejected("finish", migrate("finish --quiet 0"), "use --no-access; no topics were switched")
+
+    sides = ["--from", properties(source), "--to", properties(admin)]
+    follower = Process([str(BROKER.with_name("brokerctl")), "migrate", "--topic", "pay*", *sides])
+    follower.wait_for("following")
+    probe("acl", properties(source), "ALLOW", "payments", "User:ann", "*").required()
+    create("payments")
+    follower.wait_for("payments: added")
+    rejected("anonymous at a topic that was added later", brokerctl(broker.client(), "consume payments"), "AUTHORIZATION_FAILED")
+    follower.kill()
+    accepted("finish --no-access", migrate("finish --quiet 0 --no-access"), "switched 3 topics")
+
+
 def main() -> None:
     settings = AUTHORIZER | {"sasl.enabled.mechanisms": ",".join(MECHANISMS)}
     settings |= {f"listener.name.users.{mechanism.lower()}.sasl.jaas.config": f"{SCRAM};" for mechanism in MECHANISMS}
@@ -53,7 +97,8 @@ def main() -> None:
     report.check("ann" not in listed(target, "acl") + listed(target, "quota"), "neither copies an ACL or a quota")
     accepted("the users that need a password are listed", migrate("--once --topic orders"), "in the target cluster for: ann\n")
     acls = listed(target, "acl")
-    report.check("ann" in acls and "eve" in acls and "bob" not in acls and "shop" not in acls, "--topic copies the topic's ACLs and wildcard denials")
+    report.check("ann" in acls and "eve" in acls and "bob" not in acls and "shop" not in acls, "--topic copies the ACLs that apply to the topic")
+    accepted("a wildcard became a literal ACL", brokerctl(target, "acl remove User:eve --topic orders --operation all --deny"))
     accepted("a full run", migrate("--once"), "copied 4 quotas")
     for subject in ("acl", "quota"):
         old, new = listed(source, subject), listed(target, subject)
@@ -66,7 +111,8 @@ def main() -> None:
     accepted("finish copies a new ACL", migrate("finish"), "copied 1 ACL")
     report.check(listed(target, "quota") == quotas, "the target's own quota is kept")
     accepted("the user reads the migrated topic", brokerctl(broker.client("users") | login("ann", "new-secret", MECHANISMS[0]), "consume orders"), "first")
-    accepted("a target without an authorizer causes a warning", migrate("--once", Server({}, {}).start().client()), "ACLs were not copied")
+    rejected("a target without an authorizer", migrate("--once", Server({}, {}).start().client()), "would be less protected")
     permissive = Server({}, AUTHORIZER | {"super.users": "User:admin", "allow.everyone.if.no.acl.found": "true"}).start()
     outcome = migrate("--once --timeout 5", permissive.client())
     report.check(outcome.is_ok or "AUTHORIZATION_FAILED" in outcome.text, "with ACLs that lock the tool out, it completes or gives the reason")
+    rejected_entries()

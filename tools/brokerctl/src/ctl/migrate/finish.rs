@@ -14,7 +14,7 @@ use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
 use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
-use super::{PrepareArgs, failed, names_text, skipped, source_changes};
+use super::{PrepareArgs, access, failed, names_text, skipped, source_changes};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
@@ -68,13 +68,16 @@ pub fn run(
         ));
     }
     let mut remarks = migration.prepare(&copies, &PrepareArgs::default())?;
-    remarks.extend(super::access::copy(migration, &copies, false));
+    let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
+    let mut access = access::copy(migration, &names, false);
+    remarks.append(&mut access.remarks);
     migration.board.check_new_only();
     migration.board.begin_checks();
     let mut telling = Telling::new(out, is_json);
     for remark in remarks {
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
+    access.require_complete()?;
     migration.copy_while(|migration| {
         let quiet_since = wait_until_still(migration, args, cutover, &mut telling)?;
         switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)

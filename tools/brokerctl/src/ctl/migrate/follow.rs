@@ -14,7 +14,7 @@ use super::groups::GroupState;
 use super::migration::Migration;
 use super::pace::{Pace, time_text};
 use super::plan::{self, Planned, TopicState};
-use super::{PrepareArgs, RunArgs, failed, skipped};
+use super::{PrepareArgs, RunArgs, access, failed, skipped};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
@@ -122,7 +122,18 @@ pub fn dry_run(
         };
         rows.push((topic, bytes, replicas, configs));
     }
+    let mut access = access::copy(migration, &copied_names(&planned, &args.prepare), true);
+    let verdict = match access.require_protected() {
+        Err(error) => Some(format!("warning: 'migrate' would fail: {error}")),
+        Ok(()) => {
+            access.require_complete().err().map(|error| format!("warning: 'finish' would fail: {error}"))
+        }
+    };
+    access.remarks.extend(verdict);
     if is_json {
+        for warning in access.remarks.iter().filter(|remark| remark.starts_with("warning: ")) {
+            eprintln!("brokerctl: {}", printable(warning));
+        }
         let config_json = |config: &CarriedConfig| {
             json!({
                 "name": config.name, "value": config.value, "source": config.source,
@@ -161,7 +172,7 @@ pub fn dry_run(
         let header = ["TOPIC", "CONFIG", "SOURCE VALUE", "TARGET VALUE", "ACTION"];
         writeln!(out).and_then(|()| write_table(out, &header, &configs)).map_err(CtlError::stdout)?;
     }
-    for remark in super::access::copy(migration, &planned, true) {
+    for remark in access.remarks {
         writeln!(out, "{}", printable(&remark)).map_err(CtlError::stdout)?;
     }
     writeln!(out, "No changes were made.").map_err(CtlError::stdout)
@@ -173,6 +184,10 @@ fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
         TopicState::Empty => args.into_empty,
         TopicState::Own | TopicState::Other(_) => false,
     }
+}
+
+fn copied_names<'p>(planned: &'p [Planned], args: &PrepareArgs) -> Vec<&'p str> {
+    planned.iter().filter(|topic| is_copied(topic, args)).map(|topic| topic.old.name.as_str()).collect()
 }
 
 /// What the migration does with a topic: the stable value of the JSON field `todo`, and the table cell.
@@ -203,11 +218,13 @@ pub fn run(
 ) -> Result<(), CtlError> {
     let planned = migration.plan()?;
     let mut remarks = migration.prepare(&planned, &args.prepare)?;
-    remarks.extend(super::access::copy(migration, &planned, false));
+    let mut access = access::copy(migration, &copied_names(&planned, &args.prepare), false);
+    remarks.append(&mut access.remarks);
     let mut telling = Telling::new(out, is_json);
     for remark in remarks {
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
+    access.require_protected()?;
     let partitions = migration.board.partitions().len();
     if partitions == 0 {
         return Err(CtlError::NotFound(
@@ -257,6 +274,8 @@ struct Watch<'w> {
     groups_seen: Option<Instant>,
     topics_seen: Instant,
     told: BTreeSet<String>,
+    /// The remarks on the ACLs and quotas of the last topics that were found.
+    access_remarks: Vec<String>,
 }
 
 impl<'w> Watch<'w> {
@@ -274,6 +293,7 @@ impl<'w> Watch<'w> {
             groups_seen: None,
             topics_seen: now,
             told: BTreeSet::new(),
+            access_remarks: Vec::new(),
         }
     }
 
@@ -416,6 +436,21 @@ impl<'w> Watch<'w> {
         Ok(())
     }
 
+    /// Copies the ACLs of new topics, which the workers start on as soon as they are prepared. Removes those that would be exposed, and returns remarks.
+    fn protect(&mut self, migration: &mut Migration<'_>, new: &mut Vec<Planned>) -> Vec<String> {
+        let names = copied_names(new, &self.args.prepare);
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let mut access = access::copy(migration, &names, false);
+        new.retain(|topic| !access.exposed.contains(&topic.old.name));
+        let refusal = access.require_protected().err();
+        access.remarks.extend(refusal.map(|error| format!("warning: cannot add new topics: {error}")));
+        let known = std::mem::replace(&mut self.access_remarks, access.remarks.clone());
+        access.remarks.retain(|remark| !known.contains(remark));
+        access.remarks
+    }
+
     fn look_for_topics(&mut self, migration: &mut Migration<'_>) -> Result<(), CtlError> {
         self.topics_seen = Instant::now();
         let known: BTreeMap<String, usize> = {
@@ -430,7 +465,10 @@ impl<'w> Watch<'w> {
                 && !matches!(topic.state, TopicState::Own | TopicState::Empty)
         };
         let found = migration.plan().and_then(|planned| {
-            let new: Vec<Planned> = planned.into_iter().filter(is_new).collect();
+            let mut new: Vec<Planned> = planned.into_iter().filter(is_new).collect();
+            for remark in self.protect(migration, &mut new) {
+                self.telling.event(&remark, "remark", json!({ "text": remark }))?;
+            }
             let names = new.iter().map(|topic| topic.old.name.clone()).collect::<Vec<_>>();
             migration.prepare(&new, &self.args.prepare).map(|remarks| (names, remarks))
         });

@@ -24,10 +24,10 @@ pub struct SelectionArgs {
     /// Groups to exclude (repeatable)
     #[arg(long = "exclude-group", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
     excluded_groups: Vec<Pattern>,
-    /// Do not copy ACLs and quotas
+    /// Do not copy ACLs and quotas, or require them in the target cluster
     #[arg(long, global = true, help_heading = "Selection")]
     pub no_access: bool,
-    /// Copy all ACLs and quotas even with --topic [default with --topic: only the ACLs of those topics]
+    /// Copy all ACLs and quotas even with --topic [default with --topic: only the ACLs of those topics, as literal ACLs]
     #[arg(long, global = true, conflicts_with = "no_access", help_heading = "Selection")]
     all_access: bool,
 }

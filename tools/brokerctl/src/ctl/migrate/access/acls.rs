@@ -1,0 +1,265 @@
+//! Creates the source cluster's ACLs in the target cluster, so that one that is rejected never widens access.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use coord::security::acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use kafka_client::code_text;
+use protocol::ErrorCode;
+
+use crate::client::ClientError;
+
+/// `allow.everyone.if.no.acl.found` opens a resource without ACLs. A DENY for this unused principal closes it, as its rejected ACLs would have.
+pub const PLACEHOLDER: &str = "User:brokerctl-migrate-placeholder";
+const EVERYONE: &str = "User:*";
+const ACLS_PER_REQUEST: usize = 1_000;
+
+pub type Acls = BTreeSet<AclBinding>;
+/// Creates ACLs in the target cluster. After an error, any of them may exist.
+pub type Create<'c> = dyn FnMut(&[AclBinding]) -> Result<(), ClientError> + 'c;
+
+/// The ACLs that apply to `topics`, as literal ACLs: a prefix or a wildcard would also apply to the target's other topics.
+pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
+    let of_topic = |topic: &str| {
+        let literal = |acl: &AclBinding| AclBinding {
+            resource_name: topic.to_owned(),
+            pattern_type: PatternType::Literal,
+            ..acl.clone()
+        };
+        source.iter().filter(|acl| covers_topic(acl, topic)).map(literal).collect::<Vec<_>>()
+    };
+    topics.iter().copied().flat_map(of_topic).collect()
+}
+
+/// The state of one copy.
+#[derive(Default)]
+pub struct Transfer {
+    /// The ACLs that the target cluster should have.
+    pub wanted: Acls,
+    /// Those that it is known to have.
+    pub target: Acls,
+    /// The wanted ACLs that were rejected or withheld, with the reason.
+    pub omitted: BTreeMap<AclBinding, String>,
+}
+
+impl Transfer {
+    /// Fails on an error that is not about one ACL.
+    pub fn run(&mut self, create: &mut Create<'_>) -> Result<(), ClientError> {
+        let (denials, grants): (Vec<_>, Vec<_>) =
+            self.wanted.difference(&self.target).cloned().partition(|acl| acl.permission == Permission::Deny);
+        // First, so that an interrupted copy does not allow what the source denies.
+        self.add(&denials, create)?;
+        self.omitted.retain(|denial, _| !is_denied_from_all_hosts(denial, &self.target));
+        let (rejected, mut safe) = (self.omitted.keys().cloned().collect::<Vec<_>>(), Vec::new());
+        for grant in grants {
+            match rejected.iter().find(|denial| restricts(denial, &grant)) {
+                Some(denial) => {
+                    self.omitted.insert(grant, format!("it is restricted by {}", text(denial)));
+                }
+                None => safe.push(grant),
+            }
+        }
+        self.add(&safe, create)?;
+        self.add(&self.placeholders(), create)
+    }
+
+    /// Whether the target cluster may allow something on this topic that the source's ACLs forbid.
+    pub fn exposes(&self, topic: &str) -> bool {
+        let on_topic = |acl: &&AclBinding| covers_topic(acl, topic);
+        let mut missing = self.wanted.iter().filter(on_topic).filter(|acl| !self.target.contains(acl));
+        missing.any(|acl| {
+            let mut present = self.target.iter().filter(on_topic).peekable();
+            present.peek().is_none()
+                || present.any(|grant| restricts(acl, grant)) && !is_denied_from_all_hosts(acl, &self.target)
+        })
+    }
+
+    fn add(&mut self, acls: &[AclBinding], create: &mut Create<'_>) -> Result<(), ClientError> {
+        for batch in acls.chunks(ACLS_PER_REQUEST) {
+            match (create(batch), batch) {
+                (Ok(()), _) => self.target.extend(batch.iter().cloned()),
+                (Err(error), [acl]) => {
+                    self.omitted.insert(acl.clone(), rejection(error)?);
+                }
+                // The error does not say which ACL it is about. Creating one twice is harmless.
+                (Err(error), _) => {
+                    rejection(error)?;
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    self.add(first, create)?;
+                    self.add(second, create)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// One for each resource pattern whose ACLs were all omitted.
+    fn placeholders(&self) -> Vec<AclBinding> {
+        let placeholder = |acl: &AclBinding| AclBinding {
+            principal: PLACEHOLDER.to_owned(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+            ..acl.clone()
+        };
+        let [needed, closed]: [Acls; 2] =
+            [self.omitted.keys().map(placeholder).collect(), self.target.iter().map(placeholder).collect()];
+        needed.difference(&closed).cloned().collect()
+    }
+}
+
+/// The reason why an ACL or a quota was rejected; or the error, if it would be the same for any other.
+pub fn rejection(error: ClientError) -> Result<String, ClientError> {
+    const GENERAL: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::SECURITY_DISABLED];
+    match error {
+        ClientError::Refused { code, message, .. } if !code.is_retriable() && !GENERAL.contains(&code) => {
+            Ok(code_text(code, message.as_deref()))
+        }
+        error => Err(error),
+    }
+}
+
+/// `DENY READ on TOPIC 'logs*' for User:c from host *`
+pub fn text(acl: &AclBinding) -> String {
+    let AclBinding { permission, operation, resource_type, resource_name, principal, host, .. } = acl;
+    let suffix = if acl.pattern_type == PatternType::Prefixed { "*" } else { "" };
+    format!(
+        "{permission} {operation} on {resource_type} '{resource_name}{suffix}' for {principal} from host {host}"
+    )
+}
+
+pub fn covers_topic(acl: &AclBinding, topic: &str) -> bool {
+    acl.resource_type == ResourceType::Topic && covers(acl, topic)
+}
+
+fn covers(acl: &AclBinding, name: &str) -> bool {
+    match acl.pattern_type {
+        PatternType::Prefixed => name.starts_with(&acl.resource_name),
+        PatternType::Literal => acl.resource_name == name || acl.resource_name == WILDCARD,
+    }
+}
+
+fn is_denied_from_all_hosts(denial: &AclBinding, acls: &Acls) -> bool {
+    acls.contains(&AclBinding { host: WILDCARD.to_owned(), ..denial.clone() })
+}
+
+/// Whether `denial` may forbid a request that `grant` allows.
+fn restricts(denial: &AclBinding, grant: &AclBinding) -> bool {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let shares_operation = match (denial.operation, grant.operation) {
+        (All, _) | (_, All) => true,
+        (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
+        (denied, granted) => denied == granted,
+    };
+    let address = |acl: &AclBinding| acl.host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
+    (denial.permission, grant.permission) == (Permission::Deny, Permission::Allow)
+        && denial.resource_type == grant.resource_type
+        && (covers(denial, &grant.resource_name) || covers(grant, &denial.resource_name))
+        && (denial.principal == grant.principal
+            || denial.principal == EVERYONE
+            || grant.principal == EVERYONE)
+        && address(denial).zip(address(grant)).is_none_or(|(denied, granted)| denied == granted)
+        && shares_operation
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_client::check;
+
+    /// `PERMISSION OPERATION TOPIC USER HOST`. A topic that ends with `-` is a prefix.
+    fn acl(line: &str) -> AclBinding {
+        let words: Vec<&str> = line.split(' ').collect();
+        AclBinding {
+            permission: Permission::from_name(words[0]).unwrap(),
+            operation: Operation::from_name(words[1]).unwrap(),
+            resource_type: ResourceType::Topic,
+            resource_name: words[2].to_owned(),
+            pattern_type: if words[2].ends_with('-') { PatternType::Prefixed } else { PatternType::Literal },
+            principal: format!("User:{}", words[3]),
+            host: words[4].to_owned(),
+        }
+    }
+
+    fn acls(lines: &[&str]) -> Acls {
+        lines.iter().copied().map(acl).collect()
+    }
+
+    /// A copy to a cluster that rejects subnets.
+    fn transfer(wanted: &[&str], target: &[&str]) -> Transfer {
+        let mut transfer = Transfer { wanted: acls(wanted), target: acls(target), ..Transfer::default() };
+        let mut create = |batch: &[AclBinding]| match batch.iter().any(|acl| acl.host.contains('/')) {
+            true => check(String::new, ErrorCode::INVALID_REQUEST.0, Some("Invalid host")),
+            false => Ok(()),
+        };
+        transfer.run(&mut create).unwrap();
+        transfer
+    }
+
+    #[test]
+    fn a_rejected_acl_does_not_stop_the_others() {
+        let valid = ["DENY READ a eve *", "DENY READ z eve *", "ALLOW READ a ann *", "ALLOW READ z ann *"];
+        let invalid = ["DENY READ a bob 10.0.0.0/8", "ALLOW READ z bob 10.0.0.0/8"];
+        let done = transfer(&[&valid[..], &invalid].concat(), &[]);
+        assert_eq!(done.target, acls(&valid));
+        assert_eq!(done.omitted.keys().cloned().collect::<Acls>(), acls(&invalid));
+        assert!(!done.exposes("a") && !done.exposes("z"));
+    }
+
+    #[test]
+    fn a_grant_is_withheld_if_a_rejected_denial_restricts_it() {
+        for (denial, grant, is_withheld) in [
+            ("READ logs c", "READ logs c", true),
+            ("READ logs c", "ALL * *", true),
+            ("ALL * *", "WRITE logs c", true),
+            ("READ a-b c", "READ a- c", true),
+            ("READ a- c", "READ a-b- c", true),
+            ("DESCRIBE logs c", "WRITE logs c", true),
+            ("DESCRIBE_CONFIGS logs c", "ALTER_CONFIGS logs c", true),
+            ("READ logs c", "DESCRIBE logs c", false),
+            ("READ logs c", "READ logs ann", false),
+            ("READ logs c", "READ logs- c", false),
+        ] {
+            let (denial, grant) = (format!("DENY {denial} 10.0.0.0/8"), format!("ALLOW {grant} *"));
+            let done = transfer(&[&denial, &grant], &[]);
+            assert_eq!(done.omitted.contains_key(&acl(&grant)), is_withheld, "{denial}, {grant}");
+            assert_eq!(done.target.contains(&acl(&grant)), !is_withheld, "{denial}, {grant}");
+        }
+    }
+
+    #[test]
+    fn a_resource_without_any_of_its_acls_gets_a_placeholder() {
+        let done = transfer(&["ALLOW READ logs ann 10.0.0.0/8", "DENY WRITE logs c 10.0.0.0/8"], &[]);
+        assert_eq!(done.target, acls(&["DENY ALL logs brokerctl-migrate-placeholder *"]));
+        assert!(!done.exposes("logs"));
+    }
+
+    #[test]
+    fn an_existing_grant_exposes_a_topic_until_its_denial_exists_for_all_hosts() {
+        let source = ["DENY READ logs c 10.0.0.0/8", "ALLOW READ * * *"];
+        let done = transfer(&source, &["ALLOW READ * * *"]);
+        assert!(done.exposes("logs") && !done.exposes("orders"));
+        let done = transfer(&source, &["DENY READ logs c *"]);
+        assert!(!done.exposes("logs") && done.omitted.is_empty() && done.target.contains(&acl(source[1])));
+    }
+
+    #[test]
+    fn a_general_error_ends_the_copy_and_leaves_topics_with_acls_exposed() {
+        let wanted = acls(&["DENY READ a eve *", "DENY READ b eve *", "ALLOW READ a * *"]);
+        let (mut transfer, mut requests) = (Transfer { wanted, ..Transfer::default() }, 0);
+        let outcome = transfer.run(&mut |_| {
+            requests += 1;
+            check(String::new, ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, None)
+        });
+        assert!(outcome.is_err() && requests == 1);
+        assert!(transfer.exposes("a") && !transfer.exposes("c"));
+    }
+
+    #[test]
+    fn prefixes_and_wildcards_are_narrowed_to_the_topics() {
+        let mut source = acls(&["ALLOW READ o- ann *", "DENY ALL * eve *", "ALLOW READ o-2 bob *"]);
+        source.insert(AclBinding { resource_type: ResourceType::Group, ..acl("ALLOW READ o-1 bob *") });
+        let expected = acls(&["ALLOW READ o-1 ann *", "DENY ALL o-1 eve *", "DENY ALL p eve *"]);
+        assert_eq!(narrowed(&source, &["o-1", "p"]), expected);
+    }
+}
