@@ -1,5 +1,6 @@
 //! ZooKeeper's clients as they see the broker: sessions, nodes and watches over restarts and the loss of leaders, and this cluster's topics among the nodes.
 
+mod chroots;
 mod import;
 
 use std::io::{Read, Write};

@@ -3,9 +3,11 @@
 //! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a shared directory: a file whose name is the
 //! port, whose content is the chroot, and which is locked while the broker runs. The holder forwards requests under another cluster's chroot through a
 //! session of their own, one at a time. That session ends with the connection, so clients cannot resume their sessions while there is another cluster.
+//! A `multi` that spans clusters is rejected, because no tree could apply it atomically.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -21,10 +23,14 @@ use broker_transport::net::socket;
 use bytes::Bytes;
 use coord::znode::{Delivery, path};
 use protocol::zookeeper::{
-    ErrorCode, LENGTH_BYTES, OpCode, Reader, ReplyHeader, Request, RequestHeader, Writer, xid,
+    ErrorCode, LENGTH_BYTES, Op, OpCode, OpResult, Reader, Reply, ReplyHeader, Request, RequestHeader,
+    Writer, xid,
 };
 
+use super::mounts::Mounts;
 use super::wire::receive;
+
+const LOGGER: &str = "broker::znodes::chroots";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RECEIVE_BYTES: usize = 4 << 10;
@@ -48,11 +54,31 @@ pub(super) struct Router {
     sessions: BTreeMap<u16, Rc<RefCell<TcpStream>>>,
     /// The connect request and the credentials so far, with which each session begins.
     preamble: Vec<u8>,
+    client: Rc<Client>,
+}
+
+/// Takes the responses and events of all clusters.
+struct Client {
+    front: Rc<Front>,
+    /// For the outstanding request.
+    mounts: RefCell<Option<Mounts>>,
+}
+
+impl Client {
+    fn take(&self, mut delivery: Delivery) {
+        self.mounts.borrow_mut().take_if(|mounts| mounts.complete(&mut delivery));
+        self.front.take(delivery);
+    }
 }
 
 impl Router {
     /// None if no other cluster is running.
-    pub fn new(directory: &Path, own_chroot: &str, connect_request: &[u8]) -> Option<Router> {
+    pub fn new(
+        directory: &Path,
+        own_chroot: &str,
+        connect_request: &[u8],
+        front: &Rc<Front>,
+    ) -> Option<Router> {
         let running = fs::read_dir(directory).ok()?.filter_map(|entry| {
             let path = entry.ok()?.path();
             let (port, file) = (path.file_name()?.to_str()?.parse().ok()?, File::open(&path).ok()?);
@@ -66,18 +92,28 @@ impl Router {
             ports,
             sessions: BTreeMap::new(),
             preamble: connect_request.to_vec(),
+            client: Rc::new(Client { front: Rc::clone(front), mounts: RefCell::default() }),
         })
     }
 
-    /// Forwards a request if it is for another cluster, whose response then goes to `front`. False: it is for this cluster.
-    pub async fn forward(&mut self, frame: &Bytes, front: &Rc<Front>) -> io::Result<bool> {
+    /// Where the responses of this cluster's own tree must go.
+    pub fn sink(&self) -> Rc<dyn Fn(Delivery)> {
+        let client = Rc::clone(&self.client);
+        Rc::new(move |delivery| client.take(delivery))
+    }
+
+    /// Forwards a request if it is for another cluster, or rejects it if it is for several. False: it is for this cluster.
+    pub async fn forward(&mut self, frame: &Bytes) -> io::Result<bool> {
         let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
-        let Ok(RequestHeader { kind, .. }) = RequestHeader::read(&mut reader) else { return Ok(false) };
+        let Ok(RequestHeader { xid, kind }) = RequestHeader::read(&mut reader) else { return Ok(false) };
         let request = Request::read(kind, &mut reader).unwrap_or(Request::Ping);
-        let owner = |path| {
-            self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
+        let rejection = self.rejection(xid, &request);
+        let target = match request {
+            _ if rejection.is_some() => None,
+            Request::GetEphemerals { prefix } => self.owner(prefix),
+            _ => request.path().and_then(|path| self.owner(path)),
         };
-        let target = request.path().and_then(owner);
+        self.client.mounts.replace(Mounts::of(xid, &request, |path| self.mounts_below(path)));
         // Clients send no pings while they are busy, but all their sessions must stay alive.
         let for_others = match kind {
             OpCode::AUTH => unanswered(&request),
@@ -92,14 +128,51 @@ impl Router {
             socket::set_up(&stream)?;
             let stream = Rc::new(RefCell::new(stream));
             send(&stream, self.preamble.clone().into()).await?;
-            runtime::spawn(pass_responses(Rc::clone(&stream), Rc::clone(front)));
+            runtime::spawn(pass_responses(Rc::clone(&stream), Rc::clone(&self.client)));
             self.sessions.insert(port, stream);
         }
-        front.unanswered.update(|count| count + usize::from(target.is_some()));
+        self.client.front.unanswered.update(|count| count + usize::from(target.is_some()));
         for (port, stream) in &self.sessions {
             send(stream, if target == Some(*port) { frame } else { &for_others }.clone()).await?;
         }
-        Ok(target.is_some())
+        let Some(bytes) = rejection else { return Ok(target.is_some()) };
+        self.client.take(Delivery { bytes, ..Delivery::default() });
+        Ok(true)
+    }
+
+    /// The private port of the cluster that has this path; none for this cluster.
+    fn owner(&self, path: &str) -> Option<u16> {
+        self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
+    }
+
+    /// The children of `parent` that lead to the chroots of other clusters than its own.
+    fn mounts_below(&self, parent: &str) -> Vec<String> {
+        let others = self.ports.iter().filter(|(_, port)| **port != self.owner(parent));
+        let steps = others.flat_map(|(chroot, _)| path::upwards(chroot).filter_map(path::split));
+        let names: BTreeSet<_> =
+            steps.filter_map(|(above, name)| (above == parent).then_some(name)).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The response to a `multi` that spans clusters.
+    fn rejection(&self, xid: i32, request: &Request<'_>) -> Option<Vec<u8>> {
+        let (Request::Multi(ops) | Request::MultiRead(ops)) = request else { return None };
+        let first = ops.first()?.path();
+        let at = ops.iter().map(Op::path).position(|path| self.owner(path) != self.owner(first))?;
+        broker_log::warn!(
+            first,
+            other = ops[at].path(),
+            "rejected a multi whose paths belong to different clusters; send one for each chroot"
+        );
+        let error = |index: usize| match (request, index.cmp(&at)) {
+            (Request::Multi(_), Ordering::Less) => ErrorCode::OK,
+            (Request::Multi(_), Ordering::Greater) => ErrorCode::RUNTIME_INCONSISTENCY,
+            _ => ErrorCode::BAD_ARGUMENTS,
+        };
+        let mut writer = Writer::frame();
+        ReplyHeader { xid, zxid: -1, error: ErrorCode::OK }.write(&mut writer);
+        Reply::Multi((0..ops.len()).map(error).map(OpResult::Error).collect()).write(&mut writer);
+        Some(writer.into_frame())
     }
 }
 
@@ -130,7 +203,7 @@ async fn send(stream: &RefCell<TcpStream>, bytes: Bytes) -> io::Result<()> {
 }
 
 /// Passes on responses and events. Ends the client's connection if the session is lost.
-async fn pass_responses(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>) {
+async fn pass_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
     let mut buffer = Vec::new();
     let _connect_response = next_frame(&stream, &mut buffer).await;
     while let Some(frame) = next_frame(&stream, &mut buffer).await {
@@ -144,7 +217,7 @@ async fn pass_responses(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>) {
                 let mut writer = Writer::frame();
                 ReplyHeader { zxid: -1, ..header }.write(&mut writer);
                 writer.bytes.extend_from_slice(&frame[frame.len() - reader.remaining()..]);
-                front.take(Delivery {
+                client.take(Delivery {
                     bytes: writer.into_frame(),
                     answers: usize::from(header.xid != xid::EVENT),
                     is_end: false,
@@ -152,7 +225,7 @@ async fn pass_responses(stream: Rc<RefCell<TcpStream>>, front: Rc<Front>) {
             }
         }
     }
-    front.end();
+    client.front.end();
 }
 
 async fn next_frame(stream: &RefCell<TcpStream>, buffer: &mut Vec<u8>) -> Option<Vec<u8>> {

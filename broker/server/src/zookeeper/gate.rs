@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use broker_engine::znodes::front::Front;
+use broker_engine::znodes::front::{Front, Sink};
 use broker_engine::znodes::home::Incoming;
 use bytes::Bytes;
 use coord::znode::{ConnectionId, Delivery, Identity};
@@ -52,8 +52,11 @@ impl Gate {
         }
         let registry = self.shard.broker.chroot_registry.as_ref().filter(|_| !is_private);
         self.router = registry.and_then(|directory| {
-            Router::new(directory, &self.shard.config().zookeeper_kafka_chroot, &frame)
+            Router::new(directory, &self.shard.config().zookeeper_kafka_chroot, &frame, &self.front)
         });
+        if let Some(router) = &self.router {
+            self.shard.znodes.fronts.open(self.id, Sink::Relay(router.sink()));
+        }
         match ConnectRequest::read(&mut Reader::new(&frame[LENGTH_BYTES..])) {
             Ok(request)
                 if self.router.is_some() && (request.session_id != 0 || request.last_zxid_seen > 0) =>
@@ -112,7 +115,7 @@ impl Gate {
             identity.into_iter().for_each(|identity| self.identify(identity));
             self.respond(xid, Ok(token.as_deref()));
         } else if let Some(router) = &mut self.router {
-            match router.forward(&frame, &self.front).await {
+            match router.forward(&frame).await {
                 Ok(false) => self.send_to_tree(frame, 1),
                 Ok(true) => self.keep_alive(),
                 Err(_) => self.front.end(),

@@ -1,7 +1,7 @@
 //! Serves the clients that connect to `zookeeper_listen`. The tree itself is in `broker_engine::znodes`.
 //!
 //! - `listener`: accepts connections; `connection`: one client's frames; `words`: four-letter commands;
-//! - `wire`: its socket and TLS; `gate`: what its requests pass; `login`: SASL and certificates; `chroots`: other local clusters;
+//! - `wire`: its socket and TLS; `gate`: what its requests pass; `login`: SASL and certificates; `chroots`, `mounts`: other local clusters;
 //! - `locate`: finds the node and the shard that host the tree; `relay`: forwards sessions to another node;
 //! - `commands`: changes that Kafka's tools request through znodes;
 //! - `inner`: the console's sessions.
@@ -14,6 +14,7 @@ pub mod inner;
 pub mod listener;
 mod locate;
 mod login;
+mod mounts;
 pub mod relay;
 mod wire;
 pub(crate) mod words;
