@@ -1,9 +1,10 @@
 """TLS, DIGEST-MD5 and Kerberos on the ZooKeeper port, and an import from a secured ZooKeeper."""
 
+from http.client import HTTPConnection
 from pathlib import Path
 
 import kdc
-from checks import IS_REFERENCE, JAVA, accepted, properties, rejected, serials
+from checks import IS_REFERENCE, JAVA, accepted, properties, rejected, report, serials
 from clients import probe
 from pki import TRUST, keystore
 from servers import AUTHORIZER, Process, Server
@@ -71,6 +72,26 @@ def optional_login() -> None:
         accepted(f"optional SASL without TLS: {identity}", probe("identities"), identity)
 
 
+def console() -> None:
+    token = "t" * 32
+    Path("admin-token").write_text(token)
+    requests = [("POST", "", '{"path": "/open", "data": ""}'), ("GET", "?path=/open", None), ("DELETE", "?path=/open", None)]
+    for protocol, settings, expected in [
+        ("SASL_SSL", {}, 403),
+        ("SSL", {"listener.name.zookeeper.ssl.client.auth": "required"}, 403),
+        ("SSL", {}, 200),
+        ("SASL_SSL", {"admin.token.file": "admin-token"}, 200),
+    ]:
+        admin = ports.free()
+        Server({}, port_settings(ports.free(), protocol) | settings | {"admin": f"127.0.0.1:{admin}"}).start()
+        statuses = []
+        for method, query, body in requests:
+            connection = HTTPConnection("127.0.0.1", admin)
+            connection.request(method, f"/v1/znodes{query}", body, {"Content-Type": "application/json", "Authorization": f"Bearer {token}"})
+            statuses.append(connection.getresponse().status)
+        report.check(statuses == [expected] * 3, f"the console's znodes with {protocol} and {settings}: {statuses}")
+
+
 def main() -> None:
     source = start_zookeeper(f"{DIGEST} {USERS};")
     port = source if IS_REFERENCE else start_broker("SASL_SSL")
@@ -88,3 +109,4 @@ def main() -> None:
     accepted("the imported ACL admits its user", znodes(port, sasl(digest("app")), "get /imported"))
     rejected("others at the imported znode", znodes(port, sasl(digest("other")), "get /imported"), "NoAuth")
     optional_login()
+    console()

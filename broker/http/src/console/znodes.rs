@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_server::zookeeper::inner::{Requests, ask};
+use broker_server::zookeeper::requires_login;
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reader, Reply, ReplyHeader, Request as ZnodeRequest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,12 +16,27 @@ use crate::http::{Request, Response};
 /// Data beyond this are cut: nobody reads them here.
 const DATA_SHOWN_BYTES: usize = 64 << 10;
 
+/// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's login.
+async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
+    let admin = operator.admin;
+    if admin.broker.admin_token.is_none()
+        && admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(requires_login(shard))).await
+    {
+        return Err(Response::error(
+            403,
+            "the ZooKeeper port requires authentication, so the console requires a token for znodes; set admin_token_file",
+        ));
+    }
+    Ok(())
+}
+
 /// Makes the requests; an answer or an error for each.
 async fn each(
     operator: Operator<'_>,
     requests: &[ZnodeRequest<'_>],
     creates: bool,
 ) -> Result<Option<Vec<Result<Vec<u8>, ErrorCode>>>, Response> {
+    check_login(operator).await?;
     let mut written = Requests::default();
     requests.iter().for_each(|request| written.add(request));
     let peer = SocketAddr::new(operator.address, 0);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use broker_config::Config;
+use broker_config::settings::security::ClientAuth;
 use broker_kerberos::{ServerExchange, Step};
 use broker_runtime::clock::wall_clock_ms;
 use broker_runtime::{self as runtime, random_bits};
@@ -92,6 +93,13 @@ impl Sasl {
             Sasl::Authenticated => Err("the connection is already authenticated".to_owned()),
         }
     }
+}
+
+/// Whether this node's ZooKeeper port admits only clients that authenticate, by SASL or by certificate.
+pub fn requires_login(shard: &Shard) -> bool {
+    let protocol = shard.config().zookeeper_security_protocol;
+    protocol.has_sasl()
+        || protocol.has_tls() && shard.live().zookeeper.ssl_client_auth == ClientAuth::Required
 }
 
 /// None if the certificate has expired, which a resumed TLS session does not check.

@@ -18,3 +18,5 @@ mod mounts;
 pub mod relay;
 mod wire;
 pub(crate) mod words;
+
+pub use login::requires_login;
