@@ -59,11 +59,19 @@ class Cluster:
         self.pods: dict[int, Pod] = {}
         self.acknowledged: list[str] = []
 
-    def start(self, node: int, address: str = "") -> Pod:
+    def launch(self, node: int, address: str = "") -> Pod:
         manifest = self.release.admit(f"broker-{node}", self.release.broker_template())
-        self.pods[node] = pod = Pod(FOLDER, self.network, self.release, manifest, address)
+        self.pods[node] = Pod(FOLDER, self.network, self.release, manifest, address)
+        return self.pods[node]
+
+    def start(self, node: int, address: str = "") -> Pod:
+        pod = self.launch(node, address)
         wait_until(f"{pod.name} passes its startup probe", lambda: pod.passes("startup"), TIMEOUT_SECONDS)
         return pod
+
+    def await_lookups(self, pod: Pod, others: list[Pod]) -> None:
+        lookups = {(pod.address, other.fqdn) for other in others}
+        wait_until(f"{pod.name} fails to resolve a peer", lambda: lookups & self.network.misses, TIMEOUT_SECONDS)
 
     def publish(self) -> None:
         """Updates DNS, in which the names of Services lead straight to pods, and waits until all pods are ready."""
@@ -144,6 +152,44 @@ def single_node(api: ApiServer, network: Network, auth: bool) -> None:
     release.helm("uninstall", "broker")
 
 
+def changed_controllers(api: ApiServer, network: Network) -> None:
+    """A reinstallation keeps the volumes, and has no StatefulSet to compare the value with."""
+    release = Release(api, "changed")
+    cluster = Cluster(network, release)
+
+    def install(controllers: int) -> None:
+        release.apply({"replicas": 3, "controllers": controllers, "config": SMALL})
+
+    install(1)
+    cluster.start(0)
+    cluster.publish()
+    cluster.ctl("topic", "create", "orders")
+    cluster.produce()
+    cluster.crash()
+    release.helm("uninstall", "broker")
+    install(3)
+    first, others = cluster.pods[0], [cluster.launch(1), cluster.launch(2)]
+    del network.records[first.fqdn]
+    network.records.update({pod.fqdn: pod.address for pod in others})
+    for pod in others * 3:
+        network.misses.clear()
+        cluster.await_lookups(pod, [first])
+    check(not any((pod.claim / "meta.properties").exists() for pod in others), "new controllers do not start without the first pod")
+    first = cluster.launch(0)
+    is_refused = first.process.wait(TIMEOUT_SECONDS) == 1 and "cannot change from 1 to 3" in first.claim.with_suffix(".log").read_text()
+    check(is_refused, "the first pod rejects another number of controllers")
+    for pod in others:
+        pod.process.terminate()
+    check([pod.process.wait(TIMEOUT_SECONDS) for pod in others] == [0, 0], "waiting pods stop on SIGTERM")
+    release.helm("uninstall", "broker")
+    install(1)
+    for node in range(3):
+        cluster.start(node)
+    cluster.publish()
+    cluster.verify("the number of controllers is restored")
+    cluster.crash()
+
+
 def secured_values(release: Release) -> Json:
     domain = f"{release.namespace}.svc.cluster.local"
     certificate, key = self_signed(FOLDER / "tls", [f"DNS:broker.{domain}", f"DNS:*.broker-headless.{domain}", "DNS:*.example.test"])
@@ -159,11 +205,11 @@ def secured_values(release: Release) -> Json:
 
 
 def late_names(cluster: Cluster) -> None:
-    pods = [cluster.start(node) for node in range(3)]
-    for pod in pods:
-        lookups = {(pod.address, other.fqdn) for other in pods}
-        wait_until(f"{pod.name} fails to resolve a peer", partial(lambda wanted: wanted & cluster.network.misses, lookups), TIMEOUT_SECONDS)
-    check(all(pod.passes("liveness") and not pod.passes("readiness") for pod in pods), "pods are live but not ready while names do not resolve")
+    first, *others = cluster.start(0), cluster.launch(1), cluster.launch(2)
+    cluster.await_lookups(first, others)
+    for pod in others:
+        cluster.await_lookups(pod, [first])
+    check(first.passes("liveness") and not first.passes("readiness"), "the first pod is live but not ready while names do not resolve")
     cluster.publish()
     cluster.ctl("topic", "create", "orders", "--partitions=6")
     cluster.verify("names resolve late")
@@ -204,7 +250,8 @@ def changing_addresses(cluster: Cluster) -> None:
     cluster.verify("a crashed node returns with a new address")
     addresses = [pod.address for pod in cluster.pods.values()]
     cluster.crash()
-    for node in range(3):
+    # Members of a cluster do not wait for the first pod.
+    for node in [2, 1, 0]:
         cluster.start(node, addresses[node - 1])
     cluster.publish()
     cluster.verify("all nodes crash and return with each other's addresses")
@@ -247,6 +294,7 @@ def main() -> None:
         defaults(api)
         single_node(api, network, auth=False)
         single_node(api, network, auth=True)
+        changed_controllers(api, network)
         three_nodes(api, network)
     except BaseException:
         for log in sorted(FOLDER.glob("*.log")):
