@@ -12,7 +12,7 @@ use crate::socket::Socket;
 
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
 
-pub(super) struct BlockingTransport {
+pub(crate) struct BlockingTransport {
     connector: Connector,
     origin: Instant,
 }
@@ -43,7 +43,7 @@ impl Transport for BlockingTransport {
     }
 }
 
-pub(super) struct BlockingStream {
+pub(crate) struct BlockingStream {
     socket: Socket,
     address: String,
 }
