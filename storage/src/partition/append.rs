@@ -121,7 +121,7 @@ impl<D: Disk> PartitionLog<D> {
         })?;
         let log_start_offset = state.log_start;
         drop(state);
-        shared.evict_excess_producers();
+        shared.evict_after_append();
         Ok(AppendOutcome {
             base_offset,
             last_offset,

@@ -66,7 +66,7 @@ impl<D: Disk> PartitionLog<D> {
         };
         let commit = self.inner.place(&mut state, &entry, content, now_ms, |_| {})?;
         drop(state);
-        shared.evict_excess_producers();
+        shared.evict_after_append();
         Ok(ReplicaAppend { base_offset, end_offset: last_offset.next(), commit })
     }
 

@@ -128,6 +128,8 @@ pub(crate) struct Shared<D: Disk> {
     pub producers: ProducerLimit,
     /// Memory outside the store by which the cache shrinks. Bytes.
     pub external_bytes: Cell<usize>,
+    /// `counters.appended_bytes` at the last eviction.
+    evicted_at_bytes: Cell<u64>,
     /// When what was only written has to be synced, at the latest.
     pub sync_due_ms: Cell<Option<MonotonicMs>>,
     /// When compaction last looked for work.
@@ -177,6 +179,7 @@ impl<D: Disk> Shared<D> {
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
             external_bytes: Cell::new(0),
+            evicted_at_bytes: Cell::new(0),
             damage_changes: Cell::new(0),
             damage_news: Notify::default(),
             format_version: Cell::new(config.format_version),
@@ -378,9 +381,20 @@ impl<D: Disk> Shared<D> {
         }
     }
 
+    /// Enforces the memory limits after an append. Appends behind one slow commit can fill most of the cache, so eviction cannot wait for it.
+    pub fn evict_after_append(&self) {
+        const EVICTIONS_PER_CACHE: u64 = 64;
+        self.evict_excess_producers();
+        let appended = self.counters.appended_bytes.get() - self.evicted_at_bytes.get();
+        if appended >= self.config.cache_bytes as u64 / EVICTIONS_PER_CACHE {
+            self.evict();
+        }
+    }
+
     /// Drops released commits beyond the cache's bound, of which what waits to be written, other disk buffers, producer state and external memory take
     /// their parts.
     pub fn evict(&self) {
+        self.evicted_at_bytes.set(self.counters.appended_bytes.get());
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
         // Segment writes in flight, and evicted buffers of which an unsent response still holds a slice.

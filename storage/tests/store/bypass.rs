@@ -216,3 +216,21 @@ fn retention_of_the_only_segment_may_meet_its_roll_at_any_moment() {
         assert!(run.read_all(&log, Offset(2), 1 << 20) == expected, "delay {delay}");
     }
 }
+
+#[test]
+fn a_burst_of_appends_evicts_before_its_commit_is_durable() {
+    let config = config(JournalBypass::Always);
+    let limit = config.cache_bytes;
+    let mut producer = Producer::new(&SimDisk::new(1), config, 16);
+    producer.produce(140, 5, VALUE_BYTES);
+    let Producer { run, specs, .. } = &producer;
+    let before = run.store.stats();
+    let bytes = batch(BatchOptions::default(), 0, 1, VALUE_BYTES, NOW);
+    for spec in specs.iter().cycle().take(limit / 4 / VALUE_BYTES) {
+        append(&run.log(spec), &bytes).unwrap();
+    }
+    let after = run.store.stats();
+    let added = (after.direct_bytes - before.direct_bytes) as usize;
+    assert!(before.cache_bytes + added > limit + limit / 8, "{before:?}, {added}");
+    assert!(after.cache_bytes <= limit + limit / 32, "{after:?}");
+}
