@@ -105,7 +105,12 @@ fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
     drop(exclusive);
     let holding = new_socket(address)?;
     holding.set_reuse_port(true)?;
-    holding.bind(&SockAddr::from(address))?;
+    if holding.bind(&SockAddr::from(address)).is_err() {
+        // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT. On an unused port, SO_REUSEADDR would make the kernel skip its checks.
+        holding.set_reuse_address(true)?;
+        holding.bind(&SockAddr::from(address))?;
+        holding.set_reuse_address(false)?;
+    }
     let sockets = (0..shards).map(|_| {
         let socket = new_socket(address)?;
         socket.set_reuse_address(true)?;
@@ -277,6 +282,16 @@ mod tests {
         assert!(is_in_use(address), "its broker finishes what it has");
         drop(held);
         bind_all(address, 2).expect("free");
+    }
+
+    #[test]
+    fn the_closed_connections_of_another_program_do_not_block_its_port() {
+        let other = StdListener::bind(loopback(0)).unwrap();
+        let address = other.local_addr().unwrap();
+        let client = std::net::TcpStream::connect(address).unwrap();
+        drop((other.accept().unwrap(), client, other));
+        let _bound = bind_all(address, 2).unwrap();
+        assert!(bind_all(address, 1).is_err());
     }
 
     #[test]
