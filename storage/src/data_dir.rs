@@ -60,7 +60,7 @@ pub enum DataDirError {
     #[error("{} is not a data directory of this broker: its \"{FORMAT_FILE}\" file is invalid", .0.display())]
     UnknownFormat(PathBuf),
     /// There are files in it, but no format file.
-    #[error("{} is not empty and is not a data directory of this broker", .0.display())]
+    #[error("{} is not empty and is not a data directory of this broker; use a new subdirectory of it", .0.display())]
     Foreign(PathBuf),
     /// It belongs to a broker of Apache Kafka.
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
@@ -202,7 +202,10 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
                 let name = entry.map_err(failed)?.file_name();
                 // A file system's root has this directory; the other is left by a crash in the next lines.
                 let is_harmless = [LOCK_FILE, "lost+found", "format.tmp"].iter().any(|known| name == *known);
-                if !is_harmless && !is_configuration(&name) {
+                // The container image has these mount points in `/var/lib/kafka` and `/bitnami/kafka`.
+                let is_unused = (name == "data" || name == "logs")
+                    && fs::read_dir(path.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
+                if !is_harmless && !is_unused && !is_configuration(&name) {
                     // Of our own files this one is made after the format.
                     let is_kafkas = path.join("meta.properties").exists();
                     let foreign = if is_kafkas { DataDirError::OfKafka } else { DataDirError::Foreign };
@@ -264,6 +267,15 @@ mod tests {
         }
         File::open(&journal).unwrap().set_modified(at(4)).unwrap();
         assert_eq!(data.last_written(), Some(at(7)));
+    }
+
+    #[test]
+    fn only_empty_mount_points_of_the_image_are_tolerated() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("data")).unwrap();
+        check(dir.path()).unwrap();
+        fs::write(dir.path().join("data/format"), "").unwrap();
+        assert!(matches!(check(dir.path()), Err(DataDirError::Foreign(_))));
     }
 
     #[test]

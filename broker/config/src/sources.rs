@@ -16,6 +16,7 @@ use crate::settings::Config;
 use crate::settings::names::normalised;
 use crate::settings::security::Authorizer;
 use crate::sources::environment::is_of_others;
+use crate::sources::from_kafka::bitnami;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
 use crate::sources::from_kafka::{FromKafka, Given, security};
 pub use crate::sources::merged::Merged;
@@ -155,10 +156,11 @@ pub fn read_all(
     overrides: &[(String, String)],
 ) -> Result<Loaded, ConfigError> {
     let mut problems = Vec::new();
+    let is_mounted_for_bitnami = file == Some(Path::new(bitnami::MOUNTED_FILE));
     let has_file = file.is_some();
     let file = file.map(File::read).transpose()?;
     // What is no text is no name of ours.
-    let environment: Vec<(String, OsString)> =
+    let mut environment: Vec<(String, OsString)> =
         environment.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
     let mut merged = Merged::default();
     let (of_kafka, own) = match file {
@@ -168,9 +170,17 @@ pub fn read_all(
     };
     apply_defaults(&mut merged, &environment)?;
     let mut from_kafka = FromKafka::default();
+    if own.is_none() {
+        let has_data = stored_node_id(&merged.config).is_some()
+            || variables::volume(is_mounted, false, true)
+                .is_some_and(|path| !matches!(crate::identity::read(&path), Ok(None)));
+        problems.extend(bitnami::normalize(&mut environment, has_data).err());
+    }
     let Variables { mut settings, default_listeners, unknown, of_clients, scope, address_scope } =
         variables::read(environment.iter());
     let mut beside_own_file = Vec::new();
+    let mounted = of_kafka.as_ref().filter(|_| is_mounted_for_bitnami);
+    let overriding = mounted.map(|file| bitnami::overriding(file, &settings)).unwrap_or_default();
     if let Some((origin, entries)) = &own {
         // Who has a file of this broker means no variables that somebody else has set for Kafka.
         problems.extend(entries.iter().filter_map(|(key, value)| merged.apply(origin, key, value).err()));
@@ -216,6 +226,7 @@ pub fn read_all(
     }
     choose_node_id(&mut merged.config);
     from_kafka.settle(&mut merged, &mut problems);
+    problems.extend(from_kafka.check_ambiguous_variables(&overriding, &merged.config));
     if let Some(origin) = variable_that_disables_authorizer(&merged).filter(|_| has_file) {
         problems.push(ConfigError::Refused {
             origin: origin.clone(),

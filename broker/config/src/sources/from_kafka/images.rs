@@ -88,9 +88,12 @@ impl FromKafka {
                 Some("" | "$'\\n'" | "$'\n'") => list.replace(',', "+").replace(char::is_whitespace, ","),
                 Some(separator) => list.replace(',', "+").replace(separator, ","),
             };
-            // The image creates each topic separately.
+            // The image creates each topic separately, and reads four fields.
+            let entries = list
+                .split(',')
+                .map(|entry| entry.match_indices(':').nth(3).map_or(entry, |(end, _)| &entry[..end]));
             let (valid, invalid): (Vec<_>, Vec<_>) =
-                list.split(',').partition(|entry| List::<InitialTopic>::read(entry).is_ok());
+                entries.partition(|entry| List::<InitialTopic>::read(entry).is_ok());
             let mut apply = |list: &str| merged.apply(&given.origin, "create_topics", list);
             match self.resolved(given) {
                 Ok(_) => {

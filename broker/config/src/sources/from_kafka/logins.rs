@@ -105,10 +105,12 @@ impl FromKafka {
         };
         self.has_new_credentials |= !logins.is_empty() && listeners.iter().all(is_closed);
         // Release 0.2.0 did not read these users. Without super users, it had nobody who could create others.
-        self.has_new_credentials |= merged.config.super_users.0.is_empty()
-            && logins
-                .iter()
-                .any(|login| login.of_class(&[PLAIN_MODULE]).flat_map(LoginModule::users).next().is_some());
+        let has_users = |login: &Login<'_>| {
+            login.of_class(&[PLAIN_MODULE]).flat_map(LoginModule::users).next().is_some()
+                || merged.config.pending_users_file.is_some()
+                    && login.of_class(&[SCRAM_MODULE]).next().is_some()
+        };
+        self.has_new_credentials |= merged.config.super_users.0.is_empty() && logins.iter().any(has_users);
         let mut scram_users = String::new();
         for login in &logins {
             match login.mechanism.as_str() {

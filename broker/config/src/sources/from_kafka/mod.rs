@@ -5,7 +5,7 @@
 //!
 //! - [`names`]: what is not used, and why;
 //! - `variables`: those of container images, which begin with `KAFKA_`;
-//! - `images`: what their start scripts do; `placeholders`: config providers and templates;
+//! - `images`, `bitnami`: what their start scripts do; `placeholders`: config providers and templates;
 //! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that listeners share here;
 //! - `authorizer`: what a missing `authorizer.class.name` means; `escapes`: backslashes in variables;
 //! - `zookeeper`: what `zookeeper.connect` says about the cluster;
@@ -13,6 +13,7 @@
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
 
 mod authorizer;
+pub(super) mod bitnami;
 mod broker_wide;
 mod escapes;
 mod images;
@@ -229,6 +230,7 @@ impl FromKafka {
         from_kafka.unescape_credentials();
         from_kafka.resolve_values();
         from_kafka.translate_protocol_names();
+        from_kafka.default_controller_listener();
         if is_whole_broker && merged.config.listeners.0.is_empty() {
             // A controller leaves the default port to a broker on the same machine.
             let (host, port) =

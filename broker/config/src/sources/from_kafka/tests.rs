@@ -1,5 +1,6 @@
 mod clusters;
 mod credentials;
+mod images;
 
 use std::ffi::OsString;
 

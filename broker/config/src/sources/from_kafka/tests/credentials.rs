@@ -181,3 +181,10 @@ fn variables_are_unescaped_unless_that_would_change_principals_in_an_upgrade() {
         r"RULE:^CN=a\($/x/"
     );
 }
+
+#[test]
+fn scram_users_of_the_images_tools_get_kafkas_authorizer_without_super_users() {
+    let text = format!("listeners=SASL_PLAINTEXT://:1\nsasl.jaas.config={SCRAM};\npending.users.file=users");
+    assert!(!enforces_acls(from_file(&text)));
+    assert!(enforces_acls(from_file(&format!("{text}\nsuper.users=User:a"))));
+}
