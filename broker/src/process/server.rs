@@ -51,7 +51,6 @@ use broker_server::zookeeper::{self, relay};
 use broker_transport::cluster::{self, Cluster, Purpose};
 use broker_transport::net::listener::{Accepting, ListenerId, Listeners, bind, bind_at_once};
 use coord::metadata::MetadataImage;
-use storage::disk::file_system_space;
 use tokio::sync::watch;
 
 use crate::process::neighbours::{self, Neighbours};
@@ -80,8 +79,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     io.log();
     let unscaled_journal_file_bytes = settings.config.journal_file_bytes.0;
     for (position, path) in data_dirs.paths().enumerate() {
-        let total_bytes = file_system_space(path).map_or(0, |space| space.total_bytes);
-        volume::fit(&mut settings, total_bytes, data_dirs.ids.shards_at(position, count));
+        volume::fit_directory(&mut settings, path, data_dirs.ids.shards_at(position, count));
     }
     let is_admin_given = settings.is_given("admin");
     let forbids_acls = settings.has_kafkas_default_authorizer();
@@ -104,6 +102,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         clock: Arc::new(clock),
         devices: data_dirs.devices(&config, count),
         data_dirs,
+        append_rejections: Rejections::new(count),
+        routing_rejections: Rejections::new(count),
         budgets: Budgets::new(&config, count),
         listeners,
         token_key,
@@ -481,8 +481,7 @@ impl ShardTask {
             store: OnceCell::new(),
             moves: Default::default(),
             append_queue: AppendQueue::default(),
-            append_rejections: Rejections::default(),
-            routing_rejections: Rejections::default(),
+
             fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shards())),
             replication: Replication::new(info.budgets.catch_up.clone()),
             groups: Groups::new(groups::config::group_config(&info.config))

@@ -5,6 +5,7 @@ use std::path::Path;
 use broker_config::ByteSize;
 use broker_config::sources::Merged;
 use storage::disk::file_system_space;
+use storage::store::reusable_journal_file_bytes;
 
 const LOGGER: &str = "broker::process::volume";
 
@@ -22,11 +23,7 @@ pub(super) fn shards_max(data_dir: &Path) -> u64 {
 }
 
 /// Lowers the settings that were not given, for a volume of `total_bytes` with the journals of `shards` shards.
-pub(super) fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
-    // ramfs and some FUSE file systems report no size.
-    if total_bytes == 0 {
-        return;
-    }
+fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
     let before = (config.low_space_bytes, config.journal_file_bytes, config.journal_files_max);
     let share = total_bytes / VOLUME_SHARE;
     let journal_bytes = share / shards as u64;
@@ -54,6 +51,32 @@ pub(super) fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, sha
     }
 }
 
+/// The largest journal file size that spares the reserve. A new number of shards needs new journals beside the old ones.
+fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Option<u64>) -> u64 {
+    let bytes = (headroom_bytes / shards as u64 / JOURNAL_FILES_MIN).max(JOURNAL_FILE_BYTES_MIN);
+    // Changing the size of existing files needs space too.
+    (1 << bytes.ilog2()).max(reusable_bytes.unwrap_or(0) / JOURNAL_FILE_BYTES_MIN * JOURNAL_FILE_BYTES_MIN)
+}
+
+/// Fits the settings that were not given to the size and the free space of a directory's volume.
+pub(super) fn fit_directory(settings: &mut Merged, path: &Path, shards: usize) {
+    // ramfs and some FUSE file systems report no size.
+    let Some(space) = file_system_space(path).ok().filter(|space| space.total_bytes > 0) else { return };
+    fit(settings, space.total_bytes, shards);
+    let headroom_bytes = space.available_bytes.saturating_sub(settings.config.low_space_bytes.0);
+    let affordable =
+        ByteSize(affordable_file_bytes(headroom_bytes, shards, reusable_journal_file_bytes(path, shards)));
+    if affordable < settings.config.journal_file_bytes && !settings.origins.contains_key("journal_file_bytes")
+    {
+        settings.config.journal_file_bytes = affordable;
+        broker_log::warn!(
+            path = %path.display(),
+            journal_file_bytes = %affordable,
+            "the volume is nearly full; journal files stay smaller until a restart with more free space"
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +88,13 @@ mod tests {
         fit(&mut merged, total_mib << 20, shards);
         let config = merged.config;
         (config.low_space_bytes.0 >> 20, config.journal_file_bytes.0 >> 20, config.journal_files_max)
+    }
+
+    #[test]
+    fn new_journals_spare_the_reserve_and_existing_ones_keep_their_size() {
+        let mib = |headroom_mib: u64, reusable| affordable_file_bytes(headroom_mib << 20, 24, reusable) >> 20;
+        assert_eq!([mib(0, None), mib(1000, None), mib(8000, None)], [2, 8, 64]);
+        assert_eq!([mib(0, Some(64 << 20)), mib(176, Some(2 << 20)), mib(8000, Some(2 << 20))], [64, 2, 64]);
     }
 
     #[test]

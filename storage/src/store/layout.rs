@@ -129,6 +129,15 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
     Ok((!is_right).then(|| (FILE_NAME, found.text())))
 }
 
+/// The size of the journal files that a start with `shards` shards reuses; `None` if it has to create them.
+pub fn reusable_journal_file_bytes(data_dir: &Path, shards: usize) -> Option<u64> {
+    let layout = Layout::parse(&fs::read(data_dir.join(FILE_NAME)).ok()?)
+        .filter(|layout| layout.shards as usize == shards)?;
+    let files = fs::read_dir(layout.shard_dir(data_dir, 0).join("journal")).ok()?.flatten();
+    let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(FILE_SUFFIX));
+    files.filter_map(|file| Some(file.metadata().ok()?.len())).min()
+}
+
 /// Whether a file of a journal has anything after its header.
 fn has_commits(journal: &Path) -> bool {
     let files = fs::read_dir(journal).into_iter().flatten().flatten();

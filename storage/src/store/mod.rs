@@ -62,6 +62,7 @@ pub use config::{
     CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
 pub use device::Device;
+pub use layout::reusable_journal_file_bytes;
 pub use move_in::{StagedLog, remove_staged, staged_logs};
 pub use move_out::{LogMove, MoveError};
 pub use producers::PRODUCER_STATE_BYTES;

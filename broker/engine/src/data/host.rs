@@ -21,7 +21,7 @@ pub trait AppendHost: Host {
     /// The appends that wait for room.
     fn append_queue(&self) -> &AppendQueue<Self>;
 
-    /// The batches that this shard's logs have rejected.
+    /// The batches that this broker's logs have rejected.
     fn append_rejections(&self) -> &Rejections;
 
     /// The cluster's metadata as far as the shard has heard. Do not hold it across a wait.

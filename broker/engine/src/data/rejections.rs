@@ -9,28 +9,44 @@
 //! A producer retries from its oldest unacknowledged batch, and such a retry always passes. So a real gap is still reported, and a producer whose
 //! rejected batch was accepted by another broker is delayed by one retry at most.
 
-use std::cell::{Cell, RefCell};
 use std::hash::Hash;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
-use ahash::AHashMap;
+use ahash::{AHashMap, RandomState};
 use protocol::ErrorCode;
 use protocol::records::{BatchView, sequence_after};
 use storage::MonotonicMs;
 
 use super::append::AppendFailure;
 
-/// About 1 MiB. When the table is full, it keeps the newer half.
+/// About 1 MiB. When a stripe is full, it keeps the newer half.
 const ENTRIES_MAX: usize = 28_000;
 /// Clients give up a request after 30 to 60 s by default.
 const RETENTION_MS: i64 = 60_000;
 
 /// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass in the order of their connection.
-#[derive(Debug, Default)]
+///
+/// The shards share it, because connections and replicas move between them. Without a recent rejection, a batch takes no lock.
+#[derive(Debug)]
 pub struct Rejections {
+    stripes: Vec<Mutex<Stripe>>,
+    hasher: RandomState,
+    /// 0 while there are no entries.
+    expires_at_ms: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct Stripe {
     /// By a hash of partition, producer id and epoch, since a topic name may be of any length.
-    entries: RefCell<AHashMap<u64, Rejection>>,
-    last_serial: Cell<usize>,
-    expires_at_ms: Cell<i64>,
+    entries: AHashMap<u64, Rejection>,
+    last_serial: usize,
+}
+
+impl Default for Rejections {
+    fn default() -> Self {
+        Rejections::new(1)
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +71,19 @@ impl Rejection {
 }
 
 impl Rejections {
+    /// A table with one stripe per shard.
+    pub fn new(shards: usize) -> Self {
+        Rejections {
+            stripes: (0..shards).map(|_| Mutex::default()).collect(),
+            hasher: RandomState::new(),
+            expires_at_ms: AtomicI64::new(0),
+        }
+    }
+
+    fn stripe(&self, key: u64) -> MutexGuard<'_, Stripe> {
+        self.stripes[key as usize % self.stripes.len()].lock().expect("a panic ends the process")
+    }
+
     /// Runs `stage` for a batch, unless its predecessor was rejected.
     pub fn guard<T>(
         &self,
@@ -80,14 +109,7 @@ impl Rejections {
             let higher = earlier
                 .map(|(rejection, _)| rejection.next_sequence)
                 .filter(|earlier| is_after(*earlier, next));
-            let serial = self.last_serial.get() + 1;
-            let rejection = Rejection {
-                base_sequence: batch.base_sequence(),
-                next_sequence: higher.unwrap_or(next),
-                code,
-                serial,
-            };
-            self.insert(key, rejection, now());
+            self.insert(key, (batch.base_sequence(), higher.unwrap_or(next)), code, now());
         }
         result
     }
@@ -99,32 +121,47 @@ impl Rejections {
         records: &[u8],
         now: impl Fn() -> MonotonicMs,
     ) -> Option<(Rejection, i32)> {
-        if self.entries.borrow().is_empty() {
+        let expires_at_ms = self.expires_at_ms.load(Ordering::Relaxed);
+        if expires_at_ms == 0 {
             return None;
         }
-        if now().0 >= self.expires_at_ms.get() {
-            self.entries.take();
+        if now().0 >= expires_at_ms {
+            // All locks first, so that no new entry is dropped.
+            let stripes: Vec<_> = (0..self.stripes.len() as u64).map(|index| self.stripe(index)).collect();
+            if self
+                .expires_at_ms
+                .compare_exchange(expires_at_ms, 0, Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok()
+            {
+                stripes.into_iter().for_each(|mut stripe| *stripe = Stripe::default());
+            }
             return None;
         }
         let (key, batch) = self.identify(partition, records)?;
-        Some((self.entries.borrow_mut().remove(&key)?, batch.base_sequence()))
+        Some((self.stripe(key).entries.remove(&key)?, batch.base_sequence()))
     }
 
-    fn insert(&self, key: u64, rejection: Rejection, now: MonotonicMs) {
-        let mut entries = self.entries.borrow_mut();
+    fn insert(
+        &self,
+        key: u64,
+        (base_sequence, next_sequence): (i32, i32),
+        code: ErrorCode,
+        now: MonotonicMs,
+    ) {
+        let Stripe { entries, last_serial } = &mut *self.stripe(key);
+        *last_serial += 1;
         if entries.len() >= ENTRIES_MAX {
-            entries.retain(|_, older| rejection.serial - older.serial <= ENTRIES_MAX / 2);
+            entries.retain(|_, older| *last_serial - older.serial <= ENTRIES_MAX / 2);
         }
-        entries.insert(key, rejection);
-        self.last_serial.set(rejection.serial);
-        self.expires_at_ms.set(now.0 + RETENTION_MS);
+        entries.insert(key, Rejection { base_sequence, next_sequence, code, serial: *last_serial });
+        self.expires_at_ms.fetch_max(now.0 + RETENTION_MS, Ordering::Relaxed);
     }
 
     /// `None` unless the batch, which is not validated yet, is idempotent.
     fn identify<'a>(&self, partition: impl Hash, records: &'a [u8]) -> Option<(u64, BatchView<'a>)> {
         let batch = BatchView::parse(records).ok().filter(BatchView::has_producer_id)?;
         let stream = (partition, batch.producer_id(), batch.producer_epoch());
-        Some((self.entries.borrow().hasher().hash_one(stream), batch))
+        Some((self.hasher.hash_one(stream), batch))
     }
 }
 
@@ -206,15 +243,22 @@ mod tests {
     }
 
     #[test]
+    fn a_rejection_holds_on_another_shard() {
+        let stage = Stage { rejections: Rejections::new(8), now_ms: 0 };
+        std::thread::scope(|scope| drop(scope.spawn(|| stage.offer(0, 7, 0, NOT_LEADER))));
+        assert_eq!(stage.offer(0, 7, 2, NONE), NOT_LEADER);
+    }
+
+    #[test]
     fn rejections_are_bounded_and_expire() {
         let mut stage = Stage::default();
         for partition in 0..=ENTRIES_MAX {
             stage.offer(partition, 7, 0, NOT_LEADER);
         }
-        assert!(stage.rejections.entries.borrow().len() <= ENTRIES_MAX);
+        assert!(stage.rejections.stripe(0).entries.len() <= ENTRIES_MAX);
         assert_eq!(stage.offer(ENTRIES_MAX / 2, 7, 2, NONE), NOT_LEADER);
         stage.now_ms += RETENTION_MS;
         assert_eq!(stage.offer(ENTRIES_MAX, 7, 2, NONE), NONE);
-        assert_eq!(stage.rejections.entries.borrow().capacity(), 0);
+        assert_eq!(stage.rejections.stripe(0).entries.capacity(), 0);
     }
 }

@@ -15,6 +15,7 @@ use storage::disk::FileAccess;
 use storage::store::Device;
 
 use super::{Budgets, DataDirs};
+use crate::data::rejections::Rejections;
 use crate::metrics::history::History;
 
 /// With less the cache of a shard cannot hold what is on its way to the disk.
@@ -36,6 +37,10 @@ pub struct BrokerInfo {
     pub devices: Vec<Option<Arc<Device>>>,
     /// Limits that the shards share.
     pub budgets: Budgets,
+    /// The batches that logs have rejected.
+    pub append_rejections: Rejections,
+    /// The batches that could not be routed to a log.
+    pub routing_rejections: Rejections,
     /// The event loop that the shards try first.
     pub event_loop: EventLoop,
     /// Whether files bypass the page cache.

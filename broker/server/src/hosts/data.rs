@@ -29,7 +29,7 @@ impl AppendHost for Shard {
     }
 
     fn append_rejections(&self) -> &Rejections {
-        &self.append_rejections
+        &self.broker.append_rejections
     }
 
     fn image(&self) -> Rc<MetadataImage> {

@@ -9,7 +9,6 @@ use broker_config::live::LiveConfig;
 use broker_engine::controller::ShardMetadata;
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::data::append_queue::AppendQueue;
-use broker_engine::data::rejections::Rejections;
 use broker_engine::data::sessions::FetchSessions;
 use broker_engine::links::asking::AskedNodes;
 use broker_engine::logs::{ShardLog, Store};
@@ -70,10 +69,6 @@ pub struct Shard {
     pub moves: broker_engine::logs::moves::Moves,
     /// Appends that wait for room.
     pub append_queue: AppendQueue<Shard>,
-    /// The batches that this shard's logs have rejected.
-    pub append_rejections: Rejections,
-    /// The batches of this shard's connections that could not be routed to a log.
-    pub routing_rejections: Rejections,
     /// Fetch sessions of this shard's connections.
     pub fetch_sessions: RefCell<FetchSessions>,
     /// Replicas that share partitions with other brokers.

@@ -246,7 +246,7 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
             routed.push(match &data.records {
                 // A client without permission for the topic must not remove another one's rejection.
                 Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
-                    call.shard.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
+                    call.shard.broker.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
                 }
                 _ => stage(),
             });
