@@ -6,6 +6,8 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.ListGroupsOptions;
 import org.apache.kafka.clients.admin.NewPartitions;
@@ -16,6 +18,7 @@ import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.errors.InvalidRegularExpression;
 import org.apache.kafka.common.errors.UnknownMemberIdException;
@@ -130,6 +133,9 @@ final class ConsumerGroups extends Suite {
 
     private void staticMember() throws Exception {
         try (Group group = new Group(this, "consumer-static", 4, CONSUMER)) {
+            // The restart must not race with the suite's short sessions.
+            AlterConfigOp session = new AlterConfigOp(new ConfigEntry("consumer.session.timeout.ms", "60000"), AlterConfigOp.OpType.SET);
+            get(admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group.id), List.of(session))).all());
             Member a = group.join(Map.of("group.instance.id", "first"));
             Member b = group.join(Map.of("group.instance.id", "second"));
             group.balanced(a, b);
