@@ -111,6 +111,10 @@ impl FromKafka {
         overriding: &[Given],
         config: &Config,
     ) -> Vec<ConfigError> {
+        // Our `kafka-server-start` passes `--override` in `KAFKA_CFG_` variables.
+        if self.environment.contains_key("IMAGE_HAS_OVERRIDES") {
+            return Vec::new();
+        }
         let beside_file = format!(
             "bitnami/kafka ignores it because of {MOUNTED_FILE}; remove it, or move it into that file"
         );
