@@ -212,6 +212,9 @@ error_codes! {
     STREAMS_INVALID_TOPOLOGY_EPOCH = 131, final, "The streams topology epoch is invalid.";
     STREAMS_TOPOLOGY_FENCED = 132, final, "The streams topology is outdated.";
     SHARE_SESSION_LIMIT_REACHED = 133, retriable, "The limit on share sessions has been reached.";
+    GROUP_DELETION_FAILED = 134, final, "The group could not be deleted.";
+    STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED = 135, final, "The topology description could not be stored.";
+    CONTROLLER_ID_NOT_REGISTERED = 136, final, "No controller with this id is registered.";
 }
 
 #[cfg(test)]

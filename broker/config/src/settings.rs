@@ -1,6 +1,7 @@
 //! The struct [`Config`]: the documentation of every setting stands here and nowhere else.
 
 mod checks;
+mod groups;
 pub(crate) mod listeners;
 pub mod lists;
 pub(crate) mod names;
@@ -528,6 +529,114 @@ settings! {
     /// Interval at which regular expression subscriptions are re-evaluated.
     /// (Kafka: `group.consumer.regex.refresh.interval.ms`)
     group_consumer_regex_refresh_interval_ms as "group.consumer.regex.refresh.interval.ms": i32 = 600_000;
+    /// Minimum time between two assignments of a consumer group.
+    /// (Kafka: `group.consumer.assignment.interval.ms`)
+    group_consumer_assignment_interval_ms as "group.consumer.assignment.interval.ms": i32 = 1_000;
+    /// Minimum of the group config `consumer.assignment.interval.ms`.
+    /// (Kafka: `group.consumer.min.assignment.interval.ms`)
+    group_consumer_min_assignment_interval_ms as "group.consumer.min.assignment.interval.ms": i32 = 0;
+    /// Maximum of the group config `consumer.assignment.interval.ms`.
+    /// (Kafka: `group.consumer.max.assignment.interval.ms`)
+    group_consumer_max_assignment_interval_ms as "group.consumer.max.assignment.interval.ms": i32 = 15_000;
+    /// Minimum time between two assignments of a share group.
+    /// (Kafka: `group.share.assignment.interval.ms`)
+    group_share_assignment_interval_ms as "group.share.assignment.interval.ms": i32 = 1_000;
+    /// Minimum of the group config `share.assignment.interval.ms`.
+    /// (Kafka: `group.share.min.assignment.interval.ms`)
+    group_share_min_assignment_interval_ms as "group.share.min.assignment.interval.ms": i32 = 0;
+    /// Maximum of the group config `share.assignment.interval.ms`.
+    /// (Kafka: `group.share.max.assignment.interval.ms`)
+    group_share_max_assignment_interval_ms as "group.share.max.assignment.interval.ms": i32 = 15_000;
+    /// Deliveries after which a share group gives up a record.
+    /// (Kafka: `group.share.delivery.count.limit`)
+    group_share_delivery_count_limit as "group.share.delivery.count.limit": i32 = 5;
+    /// Minimum of the group config `share.delivery.count.limit`.
+    /// (Kafka: `group.share.min.delivery.count.limit`)
+    group_share_min_delivery_count_limit as "group.share.min.delivery.count.limit": i32 = 2;
+    /// Maximum of the group config `share.delivery.count.limit`.
+    /// (Kafka: `group.share.max.delivery.count.limit`)
+    group_share_max_delivery_count_limit as "group.share.max.delivery.count.limit": i32 = 10;
+    /// Heartbeat interval for members of a share group.
+    /// (Kafka: `group.share.heartbeat.interval.ms`)
+    group_share_heartbeat_interval_ms as "group.share.heartbeat.interval.ms": i32 = 5_000;
+    /// Minimum of the group config `share.heartbeat.interval.ms`.
+    /// (Kafka: `group.share.min.heartbeat.interval.ms`)
+    group_share_min_heartbeat_interval_ms as "group.share.min.heartbeat.interval.ms": i32 = 5_000;
+    /// Maximum of the group config `share.heartbeat.interval.ms`.
+    /// (Kafka: `group.share.max.heartbeat.interval.ms`)
+    group_share_max_heartbeat_interval_ms as "group.share.max.heartbeat.interval.ms": i32 = 15_000;
+    /// Unfinished records that a share group may have in one partition.
+    /// (Kafka: `group.share.partition.max.record.locks`)
+    group_share_partition_max_record_locks as "group.share.partition.max.record.locks": i32 = 2_000;
+    /// Minimum of the group config `share.partition.max.record.locks`.
+    /// (Kafka: `group.share.min.partition.max.record.locks`)
+    group_share_min_partition_max_record_locks as "group.share.min.partition.max.record.locks": i32 = 100;
+    /// Maximum of the group config `share.partition.max.record.locks`.
+    /// (Kafka: `group.share.max.partition.max.record.locks`)
+    group_share_max_partition_max_record_locks as "group.share.max.partition.max.record.locks": i32 = 4_000;
+    /// How long a member of a share group holds an acquired record.
+    /// (Kafka: `group.share.record.lock.duration.ms`)
+    group_share_record_lock_duration_ms as "group.share.record.lock.duration.ms": i32 = 30_000;
+    /// Minimum of the group config `share.record.lock.duration.ms`.
+    /// (Kafka: `group.share.min.record.lock.duration.ms`)
+    group_share_min_record_lock_duration_ms as "group.share.min.record.lock.duration.ms": i32 = 15_000;
+    /// Maximum of the group config `share.record.lock.duration.ms`.
+    /// (Kafka: `group.share.max.record.lock.duration.ms`)
+    group_share_max_record_lock_duration_ms as "group.share.max.record.lock.duration.ms": i32 = 60_000;
+    /// Session timeout for members of a share group.
+    /// (Kafka: `group.share.session.timeout.ms`)
+    group_share_session_timeout_ms as "group.share.session.timeout.ms": i32 = 45_000;
+    /// Minimum of the group config `share.session.timeout.ms`.
+    /// (Kafka: `group.share.min.session.timeout.ms`)
+    group_share_min_session_timeout_ms as "group.share.min.session.timeout.ms": i32 = 45_000;
+    /// Maximum of the group config `share.session.timeout.ms`.
+    /// (Kafka: `group.share.max.session.timeout.ms`)
+    group_share_max_session_timeout_ms as "group.share.max.session.timeout.ms": i32 = 60_000;
+    /// Minimum time between two assignments of a streams group.
+    /// (Kafka: `group.streams.assignment.interval.ms`)
+    group_streams_assignment_interval_ms as "group.streams.assignment.interval.ms": i32 = 1_000;
+    /// Minimum of the group config `streams.assignment.interval.ms`.
+    /// (Kafka: `group.streams.min.assignment.interval.ms`)
+    group_streams_min_assignment_interval_ms as "group.streams.min.assignment.interval.ms": i32 = 0;
+    /// Maximum of the group config `streams.assignment.interval.ms`.
+    /// (Kafka: `group.streams.max.assignment.interval.ms`)
+    group_streams_max_assignment_interval_ms as "group.streams.max.assignment.interval.ms": i32 = 15_000;
+    /// Heartbeat interval for members of a streams group.
+    /// (Kafka: `group.streams.heartbeat.interval.ms`)
+    group_streams_heartbeat_interval_ms as "group.streams.heartbeat.interval.ms": i32 = 5_000;
+    /// Minimum of the group config `streams.heartbeat.interval.ms`.
+    /// (Kafka: `group.streams.min.heartbeat.interval.ms`)
+    group_streams_min_heartbeat_interval_ms as "group.streams.min.heartbeat.interval.ms": i32 = 5_000;
+    /// Maximum of the group config `streams.heartbeat.interval.ms`.
+    /// (Kafka: `group.streams.max.heartbeat.interval.ms`)
+    group_streams_max_heartbeat_interval_ms as "group.streams.max.heartbeat.interval.ms": i32 = 15_000;
+    /// Time that an empty streams group waits for more members.
+    /// (Kafka: `group.streams.initial.rebalance.delay.ms`)
+    group_streams_initial_rebalance_delay_ms as "group.streams.initial.rebalance.delay.ms": i32 = 3_000;
+    /// Standby replicas for each stateful task of a streams group.
+    /// (Kafka: `group.streams.num.standby.replicas`)
+    group_streams_num_standby_replicas as "group.streams.num.standby.replicas": i32 = 0;
+    /// Maximum of the group config `streams.num.standby.replicas`.
+    /// (Kafka: `group.streams.max.standby.replicas`)
+    group_streams_max_standby_replicas as "group.streams.max.standby.replicas": i32 = 2;
+    /// Session timeout for members of a streams group.
+    /// (Kafka: `group.streams.session.timeout.ms`)
+    group_streams_session_timeout_ms as "group.streams.session.timeout.ms": i32 = 45_000;
+    /// Minimum of the group config `streams.session.timeout.ms`.
+    /// (Kafka: `group.streams.min.session.timeout.ms`)
+    group_streams_min_session_timeout_ms as "group.streams.min.session.timeout.ms": i32 = 45_000;
+    /// Maximum of the group config `streams.session.timeout.ms`.
+    /// (Kafka: `group.streams.max.session.timeout.ms`)
+    group_streams_max_session_timeout_ms as "group.streams.max.session.timeout.ms": i32 = 60_000;
+    /// Maximum number of members in a streams group.
+    /// (Kafka: `group.streams.max.size`)
+    group_streams_max_size as "group.streams.max.size": i32 = i32::MAX;
+    /// Maximum number of members in a share group.
+    /// (Kafka: `group.share.max.size`)
+    group_share_max_size as "group.share.max.size": i32 = 200;
+    /// Maximum number of share consumers that fetch from this broker.
+    /// (Kafka: `group.share.max.share.sessions`)
+    group_share_max_share_sessions as "group.share.max.share.sessions": u32 = 2_000;
     /// Maximum size of the metadata of a committed offset. (Kafka: `offset.metadata.max.bytes`)
     offset_metadata_max_bytes as "offset.metadata.max.bytes": i32 = 4_096;
     /// Retention time for committed offsets, once their group is empty or no longer subscribes to the topic.

@@ -379,7 +379,7 @@ words_value! {
 
 words_value! {
     /// Protocols of groups.
-    RebalanceProtocols of ["classic", "consumer"], by default ["classic", "consumer"], at least ["classic"]
+    RebalanceProtocols of ["classic", "consumer", "share", "streams"], by default ["classic", "consumer", "streams"], at least ["classic"]
 }
 
 words_value! {

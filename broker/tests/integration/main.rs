@@ -41,6 +41,7 @@ mod replication;
 mod resilience;
 mod security;
 mod shards;
+mod streams_groups;
 mod tls;
 mod topics;
 mod transaction_limits;

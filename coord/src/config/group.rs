@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid, check_each};
 use crate::error::CoordError;
-use crate::group::GroupConfig;
-
-const NO_SHARE_GROUPS: &str = "share groups are not supported by this broker version";
-const NO_STREAMS_GROUPS: &str = "the streams rebalance protocol is not supported by this broker version";
+use crate::group::{GroupConfig, bounded};
 
 /// The rows, sorted by name. Defaults are those of a broker without settings of its own; see [`default_of`].
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
+    row(
+        "consumer.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a consumer group.",
+    ),
     row(
         "consumer.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
         Valid::AtLeast(1),
-        Support::Works,
         "The heartbeat interval for members of a consumer group.",
     ),
     row(
@@ -24,72 +27,154 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         ConfigType::Int,
         "45000",
         Valid::AtLeast(1),
-        Support::Works,
         "The session timeout for members of a consumer group. A member that sends no heartbeat for this long is removed.",
+    ),
+    row(
+        "errors.deadletterqueue.copy.record.enable",
+        ConfigType::Boolean,
+        "false",
+        Valid::Any,
+        "Whether a dead letter has the key and value of its record.",
+    ),
+    row(
+        "errors.deadletterqueue.topic.name",
+        ConfigType::String,
+        "",
+        Valid::Any,
+        "The topic for records that a share group rejects or gives up; empty for none.",
+    ),
+    row(
+        "share.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a share group.",
     ),
     row(
         "share.auto.offset.reset",
         ConfigType::String,
         "latest",
         Valid::Any,
-        Support::Only(&[], NO_SHARE_GROUPS),
         "The initial offset of a share group in a partition: earliest, latest, or by_duration:PnDTnHnMn.nS.",
+    ),
+    row(
+        "share.delivery.count.limit",
+        ConfigType::Int,
+        "5",
+        Valid::AtLeast(1),
+        "Deliveries after which a share group gives up a record.",
+    ),
+    row(
+        "share.delivery.delay.ms",
+        ConfigType::Long,
+        "0",
+        Valid::AtLeast(0),
+        "Minimum age of a record at its first delivery.",
     ),
     row(
         "share.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
         Valid::AtLeast(1),
-        Support::Only(&[], NO_SHARE_GROUPS),
-        "The heartbeat interval for members of a share group.",
+        "Heartbeat interval for members of a share group.",
     ),
     row(
         "share.isolation.level",
         ConfigType::String,
         "read_uncommitted",
         Valid::OneOf(&["read_committed", "read_uncommitted"]),
-        Support::Only(&[], NO_SHARE_GROUPS),
         "Whether a share group reads uncommitted transactional records.",
+    ),
+    row(
+        "share.partition.max.record.locks",
+        ConfigType::Int,
+        "2000",
+        Valid::AtLeast(1),
+        "Unfinished records that a share group may have in one partition.",
+    ),
+    row(
+        "share.paused",
+        ConfigType::Boolean,
+        "false",
+        Valid::Any,
+        "Whether deliveries to a share group are paused.",
     ),
     row(
         "share.record.lock.duration.ms",
         ConfigType::Int,
         "30000",
         Valid::AtLeast(1),
-        Support::Only(&[], NO_SHARE_GROUPS),
-        "How long a member of a share group holds the lock on an acquired record.",
+        "How long a member of a share group holds an acquired record.",
+    ),
+    row(
+        "share.record.ttl.ms",
+        ConfigType::Long,
+        "0",
+        Valid::AtLeast(0),
+        "Age at which a record expires instead of being delivered; 0 for never.",
+    ),
+    row(
+        "share.renew.acknowledge.enable",
+        ConfigType::Boolean,
+        "true",
+        Valid::Any,
+        "Whether members of a share group may renew their locks.",
+    ),
+    row(
+        "share.retry.backoff.max.ms",
+        ConfigType::Int,
+        "900000",
+        Valid::AtLeast(0),
+        "Limit of the doubling of share.retry.backoff.ms.",
+    ),
+    row(
+        "share.retry.backoff.ms",
+        ConfigType::Int,
+        "0",
+        Valid::AtLeast(0),
+        "Delay before the second delivery of a record. It doubles with each delivery.",
     ),
     row(
         "share.session.timeout.ms",
         ConfigType::Int,
         "45000",
         Valid::AtLeast(1),
-        Support::Only(&[], NO_SHARE_GROUPS),
-        "The session timeout for members of a share group.",
+        "Session timeout for members of a share group.",
+    ),
+    row(
+        "streams.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a streams group.",
     ),
     row(
         "streams.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
         Valid::AtLeast(1),
-        Support::Only(&[], NO_STREAMS_GROUPS),
-        "The heartbeat interval for members of a streams group.",
+        "Heartbeat interval for members of a streams group.",
+    ),
+    row(
+        "streams.initial.rebalance.delay.ms",
+        ConfigType::Int,
+        "3000",
+        Valid::AtLeast(0),
+        "Time that an empty streams group waits for more members.",
     ),
     row(
         "streams.num.standby.replicas",
         ConfigType::Int,
         "0",
         Valid::AtLeast(0),
-        Support::Only(&[], NO_STREAMS_GROUPS),
-        "The number of standby replicas for each task of a streams group.",
+        "Standby replicas for each stateful task of a streams group.",
     ),
     row(
         "streams.session.timeout.ms",
         ConfigType::Int,
         "45000",
         Valid::AtLeast(1),
-        Support::Only(&[], NO_STREAMS_GROUPS),
-        "The session timeout for members of a streams group.",
+        "Session timeout for members of a streams group.",
     ),
 ];
 
@@ -98,10 +183,9 @@ const fn row(
     kind: ConfigType,
     default: &'static str,
     valid: Valid,
-    support: Support,
     documentation: &'static str,
 ) -> ConfigDefinition {
-    let importance = Importance::Medium;
+    let (importance, support) = (Importance::Medium, Support::Works);
     ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
 }
 
@@ -116,7 +200,8 @@ pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig) -> String
     match definition.name {
         "consumer.heartbeat.interval.ms" => broker.group_consumer_heartbeat_interval_ms.to_string(),
         "consumer.session.timeout.ms" => broker.group_consumer_session_timeout_ms.to_string(),
-        _ => definition.default.to_owned(),
+        name => bounded::position(name)
+            .map_or_else(|| definition.default.to_owned(), |at| broker.bounded[at].default.to_string()),
     }
 }
 
@@ -143,16 +228,24 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
         session_ms,
         (broker.group_consumer_min_session_timeout_ms, broker.group_consumer_max_session_timeout_ms),
     )?;
-    if session_ms <= heartbeat_ms {
-        let text = format!("{session} must be greater than {heartbeat}");
-        return Err(CoordError::InvalidConfig(text));
+    for row in &broker.bounded {
+        within(row.name, number(row.name, row.default), (row.min, row.max))?;
+    }
+    for kind in ["consumer", "share", "streams"] {
+        let [session, heartbeat] =
+            ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{kind}.{name}"));
+        let value = |name: &str, default| {
+            number(name, bounded::position(name).map_or(default, |at| broker.bounded[at].default))
+        };
+        if value(&session, session_ms) <= value(&heartbeat, heartbeat_ms) {
+            return Err(CoordError::InvalidConfig(format!("{session} must be greater than {heartbeat}")));
+        }
     }
     Ok(())
 }
 
-/// `name` is `consumer.X`; the limits are the broker's `group.consumer.min.X` and `group.consumer.max.X`.
 fn within(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), CoordError> {
-    let limit = |end: &str| name.replacen("consumer.", &format!("group.consumer.{end}."), 1);
+    let limit = |end: &str| bounded::limit_setting(name, end);
     let text = if value < low {
         format!("{name} must be greater than or equal to {}", limit("min"))
     } else if value > high {
@@ -215,10 +308,18 @@ mod tests {
     }
 
     #[test]
-    fn configs_of_groups_that_do_not_exist_here_are_refused_except_for_their_defaults() {
-        assert!(outcome("share.session.timeout.ms", "50000").unwrap_err().contains("share groups"));
-        assert_eq!(outcome("share.session.timeout.ms", "45000"), Ok(()));
-        assert!(outcome("streams.num.standby.replicas", "1").unwrap_err().contains("streams"));
+    fn configs_of_share_and_streams_groups_stay_within_the_brokers_limits() {
+        assert!(
+            outcome("share.session.timeout.ms", "1000")
+                .unwrap_err()
+                .contains("group.share.min.session.timeout.ms")
+        );
+        assert_eq!(outcome("share.session.timeout.ms", "50000"), Ok(()));
+        assert!(
+            outcome("streams.num.standby.replicas", "3")
+                .unwrap_err()
+                .contains("group.streams.max.standby.replicas")
+        );
     }
 
     #[test]

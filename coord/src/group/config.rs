@@ -1,5 +1,6 @@
 //! Kafka's configs of the group coordinator, with Kafka's defaults (`GroupCoordinatorConfig`, 4.1).
 
+use super::bounded::{BOUNDED, Bounded};
 use crate::planted::Planted;
 
 /// Which groups may change their protocol while they have members (`group.consumer.migration.policy`).
@@ -75,6 +76,12 @@ pub struct GroupConfig {
     pub group_consumer_migration_policy: ConsumerGroupMigrationPolicy,
     /// `group.consumer.regex.refresh.interval.ms`: how often regular expressions are resolved again, in ms.
     pub group_consumer_regex_refresh_interval_ms: i32,
+    /// `group.share.max.size`: members that one share group may have.
+    pub group_share_max_size: i32,
+    /// `group.streams.max.size`: members that one streams group may have.
+    pub group_streams_max_size: i32,
+    /// Defaults and ranges of the other numeric group configs.
+    pub bounded: [Bounded; BOUNDED.len()],
     /// `offsets.retention.minutes`: how long offsets of a group without members (or of topics it has left) are kept, in minutes.
     pub offsets_retention_minutes: i32,
     /// `offsets.retention.check.interval.ms`: how often expired offsets are looked for, in ms.
@@ -108,6 +115,9 @@ impl Default for GroupConfig {
             group_consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
             group_consumer_migration_policy: ConsumerGroupMigrationPolicy::Bidirectional,
             group_consumer_regex_refresh_interval_ms: 600_000,
+            group_share_max_size: 200,
+            group_streams_max_size: i32::MAX,
+            bounded: BOUNDED,
             offsets_retention_minutes: 10_080,
             offsets_retention_check_interval_ms: 600_000,
             offset_metadata_max_bytes: 4_096,

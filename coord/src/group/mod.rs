@@ -3,7 +3,7 @@
 //! | module | owns |
 //! |---|---|
 //! | [`api`] | what goes in and comes out of the coordinator: tokens, contexts, outputs, replies |
-//! | [`config`] | Kafka's `group.*` and `offsets.*` configs |
+//! | [`config`], [`bounded`] | Kafka's `group.*` and `offsets.*` configs |
 //! | [`record`] | the records of `__consumer_offsets`, in Kafka's formats |
 //! | [`coordinator`] | [`GroupCoordinator`]: one partition of `__consumer_offsets`; replay, timers, dispatch |
 //! | [`either`] | [`Group`]: a name belongs to one group, classic or consumer |
@@ -21,6 +21,7 @@
 
 mod admission;
 pub mod api;
+pub mod bounded;
 pub mod classic;
 pub mod config;
 pub mod consumer;

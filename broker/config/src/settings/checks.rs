@@ -114,7 +114,11 @@ impl Config {
 
     /// Kafka's `GroupCoordinatorConfig` checks the same.
     fn check_groups(&self) -> Result<(), String> {
+        self.check_bounded_group_configs()?;
         self.check_positive(&[
+            ("group_share_max_size", self.group_share_max_size.into()),
+            ("group_share_max_share_sessions", self.group_share_max_share_sessions.into()),
+            ("group_streams_max_size", self.group_streams_max_size.into()),
             ("group_min_session_timeout_ms", self.group_min_session_timeout_ms.into()),
             ("group_max_session_timeout_ms", self.group_max_session_timeout_ms.into()),
             ("group_max_size", self.group_max_size.into()),

@@ -38,10 +38,10 @@ served! {
     ListOffsets 0..=10 by records::list_offsets on Broker needs [Topic Describe];
     /// Auto-creation, topic ids and names; 13 brings the top-level error.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
-    /// 10 (topic ids) is of Kafka 4.2.
-    OffsetCommit 0..=9 by groups::offset_commit on Broker needs [Group Read, Topic Read];
+    /// Topic ids from 10.
+    OffsetCommit 0..=10 by groups::offset_commit on Broker needs [Group Read, Topic Read];
     /// Several groups from 8.
-    OffsetFetch 0..=9 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
+    OffsetFetch 0..=10 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
     /// Several keys from 4. librdkafka takes version 0 as the sign that a broker knows LZ4.
     FindCoordinator 0..=6 by coordinators::find_coordinator on Broker needs [Group Describe, TransactionalId Describe, Cluster ClusterAction];
     /// Static members from 5.
@@ -79,7 +79,7 @@ served! {
     /// Ends a transaction that hangs.
     WriteTxnMarkers 0..=1 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
     /// Members of the group are fenced from 3 on (KIP-447).
-    TxnOffsetCommit 0..=5 by transactions::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
+    TxnOffsetCommit 0..=6 by transactions::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
     /// Literal names alone in 0, as of the next two.
     DescribeAcls 0..=3 by security::describe_acls on Broker needs [Cluster Describe];
     /// One that is there already is a success.
@@ -107,7 +107,7 @@ served! {
     /// Own ones, and those of others.
     DescribeDelegationToken 0..=3 by security::describe_delegation_token on Broker needs [DelegationToken Describe, User DescribeTokens];
     /// Groups without members.
-    DeleteGroups 0..=2 by groups::delete_groups on Broker needs [Group Delete];
+    DeleteGroups 0..=3 by groups::delete_groups on Broker needs [Group Delete];
     /// Preferred or unclean.
     ElectLeaders 0..=2 by topics::elect_leaders on ActiveController needs [Cluster Alter];
     /// Changes some configs of a resource.
@@ -152,6 +152,12 @@ served! {
     AddRaftVoter 0..=0 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
     /// And votes no more.
     RemoveRaftVoter 0..=0 by cluster::remove_raft_voter on ActiveController needs [Cluster Alter];
+    /// KIP-1071.
+    StreamsGroupHeartbeat 0..=1 by groups::streams_group_heartbeat on Broker needs [Group Read, Topic Describe, Topic Create, Cluster Create];
+    /// Members, tasks and topology.
+    StreamsGroupDescribe 0..=1 by groups::streams_group_describe on Broker needs [Group Describe, Topic Describe];
+    /// Rejected, as by Kafka without a plugin.
+    StreamsGroupTopologyDescriptionUpdate 0..=0 by groups::streams_group_topology_description_update on Broker needs [Group Read];
     /// Of `brokerctl migrate`; no Kafka broker has it.
     CopyRecords 0..=0 by records::copy_records on Broker needs [Cluster ClusterAction];
     /// Of `brokerctl log` and `cluster`; no Kafka broker has this and the next two.

@@ -256,7 +256,7 @@ impl GroupCoordinator {
         self.timers.schedule(timer, self.now.monotonic + i64::from(delay_ms.max(0)));
     }
 
-    fn group_overrides(&self, group_id: &str) -> GroupOverrides {
+    pub(in crate::group) fn group_overrides(&self, group_id: &str) -> GroupOverrides {
         self.consumer.overrides.get(group_id).copied().unwrap_or_default()
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::group::bounded::{self, BOUNDED};
+
 use crate::group::config::GroupConfig;
 
 /// The name of a group's own session time-out.
@@ -16,16 +18,26 @@ pub struct GroupOverrides {
     pub consumer_session_timeout_ms: Option<i32>,
     /// `consumer.heartbeat.interval.ms`
     pub consumer_heartbeat_interval_ms: Option<i32>,
+    /// The configs of [`BOUNDED`].
+    pub bounded: [Option<i32>; BOUNDED.len()],
 }
 
 impl GroupOverrides {
-    /// What these configs say, as [`crate::config::group::validate`] has let them in; those of other kinds of groups are not looked at.
+    /// What these configs say, as [`crate::config::group::validate`] has let them in.
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let number = |name| configs.get(name).and_then(|value: &String| value.trim().parse().ok());
         GroupOverrides {
             consumer_session_timeout_ms: number(CONSUMER_SESSION_TIMEOUT_MS),
             consumer_heartbeat_interval_ms: number(CONSUMER_HEARTBEAT_INTERVAL_MS),
+            bounded: BOUNDED.map(|row| number(row.name)),
         }
+    }
+
+    /// The group's value of a config of [`BOUNDED`], within the broker's current limits.
+    pub fn number(&self, name: &str, broker: &GroupConfig) -> i32 {
+        let at = bounded::position(name).expect("a name of the table");
+        let row = broker.bounded[at];
+        self.bounded[at].map_or(row.default, |own| own.max(row.min).min(row.max))
     }
 
     /// The group's session time-out, in ms: its own, within the broker's limits of today.
@@ -64,7 +76,7 @@ mod tests {
         let own = of(&[(CONSUMER_SESSION_TIMEOUT_MS, "50000"), (CONSUMER_HEARTBEAT_INTERVAL_MS, "6000")]);
         let broker = GroupConfig::default();
         assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (50_000, 6_000));
-        let none = of(&[("share.session.timeout.ms", "50000")]);
+        let none = of(&[("share.paused", "true")]);
         assert_eq!((none.session_timeout_ms(&broker), none.heartbeat_interval_ms(&broker)), (45_000, 5_000));
     }
 

@@ -30,6 +30,8 @@ pub static FEATURES: &[SupportedFeature] = &[
     SupportedFeature { name: FORMAT_VERSION, min_level: 1, max_level: FormatVersion::NEWEST.0 as i16 },
     SupportedFeature { name: "group.version", min_level: 0, max_level: 1 },
     SupportedFeature { name: SECURITY_VERSION, min_level: 0, max_level: 1 },
+    SupportedFeature { name: "share.version", min_level: 0, max_level: 2 },
+    SupportedFeature { name: "streams.version", min_level: 0, max_level: 1 },
     SupportedFeature { name: "transaction.version", min_level: 0, max_level: 2 },
 ];
 

@@ -450,17 +450,6 @@ impl FromKafka {
                     |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
                 Ok(given.value.split(',').map(str::trim).filter(known).collect::<Vec<_>>().join(","))
             }
-            "group_coordinator_rebalance_protocols" => {
-                let (missing, served): (Vec<_>, Vec<_>) = given
-                    .value
-                    .split(',')
-                    .map(str::trim)
-                    .partition(|name| matches!(*name, "streams" | "share"));
-                self.warnings.extend(missing.iter().map(|name| {
-                    format!("{}: the {name} protocol is not supported, and is not served", given.written)
-                }));
-                Ok(served.join(","))
-            }
             _ => Ok(given.value.clone()),
         }
     }

@@ -123,7 +123,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
         ],
     },
     Group {
-        reason: "share groups and streams groups are not supported",
+        reason: "the group coordinator stores the state of share groups, and has one assignor for each kind of group",
         names: &["group.share.*", "group.streams.*", "share.*"],
     },
     Group {

@@ -85,7 +85,7 @@ mod tests {
             set_at_run_time(&mut image, ConfigResourceType::Group, group, config, value);
         };
         set("a", "consumer.session.timeout.ms", "50000");
-        set("b", "share.session.timeout.ms", "45000");
+        set("b", "share.paused", "true");
         let overrides = all_overrides(&image);
         assert_eq!(overrides["a"].consumer_session_timeout_ms, Some(50_000));
         assert_eq!(overrides["b"], GroupOverrides::default());

@@ -1,0 +1,77 @@
+//! The settings that give numeric group configs their defaults and ranges.
+
+use coord::group::bounded::{BOUNDED, Bounded, limit_setting};
+
+use super::Config;
+use super::names::{find, normalised};
+
+/// The highest limits that an operator may set.
+const CEILINGS: [(&str, i32); 3] = [
+    ("share.delivery.count.limit", 1_000),
+    ("share.partition.max.record.locks", 10_000),
+    ("share.record.lock.duration.ms", 12 * 3_600_000),
+];
+
+impl Config {
+    /// The rows of [`BOUNDED`] with this broker's settings.
+    pub fn bounded_group_configs(&self) -> [Bounded; BOUNDED.len()] {
+        let number = |name: String| (find(&normalised(&name))?.text)(self)?.parse().ok();
+        BOUNDED.map(|Bounded { name, default, min, max }| Bounded {
+            name,
+            default: number(format!("group.{name}")).unwrap_or(default),
+            min: number(limit_setting(name, "min")).unwrap_or(min),
+            max: number(limit_setting(name, "max")).unwrap_or(max),
+        })
+    }
+
+    pub(super) fn check_bounded_group_configs(&self) -> Result<(), String> {
+        for (Bounded { name, default, min, max }, usual) in
+            self.bounded_group_configs().into_iter().zip(BOUNDED)
+        {
+            let (low, high) = (limit_setting(name, "min"), limit_setting(name, "max"));
+            let ceiling =
+                CEILINGS.iter().find(|(known, _)| *known == name).map_or(i32::MAX, |(_, ceiling)| *ceiling);
+            if default < 0 {
+                return Err(format!("group.{name} = {default} is too small"));
+            } else if min < usual.min.min(1) {
+                return Err(format!("{low} = {min} is too small"));
+            } else if max > ceiling {
+                return Err(format!("{high} = {max} must not be greater than {ceiling}"));
+            } else if default < min {
+                return Err(format!("{low} = {min} must not be greater than group.{name} = {default}"));
+            } else if default > max {
+                return Err(format!("group.{name} = {default} must not be greater than {high} = {max}"));
+            }
+        }
+        for (kind, heartbeat, session) in [
+            ("share", self.group_share_heartbeat_interval_ms, self.group_share_session_timeout_ms),
+            ("streams", self.group_streams_heartbeat_interval_ms, self.group_streams_session_timeout_ms),
+        ] {
+            if heartbeat >= session {
+                return Err(format!(
+                    "group.{kind}.heartbeat.interval.ms must be less than group.{kind}.session.timeout.ms"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_must_lie_within_its_limits() {
+        assert_eq!(Config::default().bounded_group_configs(), BOUNDED);
+        let check = |limit| {
+            Config {
+                group_share_delivery_count_limit: 20,
+                group_share_max_delivery_count_limit: limit,
+                ..Config::default()
+            }
+            .check_bounded_group_configs()
+        };
+        assert_eq!([10, 20, 1001].map(|limit| check(limit).is_ok()), [false, true, false]);
+    }
+}

@@ -1,0 +1,45 @@
+//! Numeric group configs whose default and range are broker settings: `group.share.X`, `group.share.min.X` and `group.share.max.X` for `share.X`.
+
+/// One such config, as the broker's settings define it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounded {
+    /// The group config's name.
+    pub name: &'static str,
+    /// The value of a group that does not set it.
+    pub default: i32,
+    /// The lowest value.
+    pub min: i32,
+    /// The highest value.
+    pub max: i32,
+}
+
+const fn row(name: &'static str, default: i32, min: i32, max: i32) -> Bounded {
+    Bounded { name, default, min, max }
+}
+
+/// All of them, with Kafka's defaults.
+pub const BOUNDED: [Bounded; 12] = [
+    row("consumer.assignment.interval.ms", 1_000, 0, 15_000),
+    row("share.assignment.interval.ms", 1_000, 0, 15_000),
+    row("share.delivery.count.limit", 5, 2, 10),
+    row("share.heartbeat.interval.ms", 5_000, 5_000, 15_000),
+    row("share.partition.max.record.locks", 2_000, 100, 4_000),
+    row("share.record.lock.duration.ms", 30_000, 15_000, 60_000),
+    row("share.session.timeout.ms", 45_000, 45_000, 60_000),
+    row("streams.assignment.interval.ms", 1_000, 0, 15_000),
+    row("streams.heartbeat.interval.ms", 5_000, 5_000, 15_000),
+    row("streams.initial.rebalance.delay.ms", 3_000, 0, i32::MAX),
+    row("streams.num.standby.replicas", 0, 0, 2),
+    row("streams.session.timeout.ms", 45_000, 45_000, 60_000),
+];
+
+/// The position of a config in [`BOUNDED`].
+pub fn position(name: &str) -> Option<usize> {
+    BOUNDED.iter().position(|row| row.name == name)
+}
+
+/// The broker setting with the `min` or `max` of a group config.
+pub fn limit_setting(name: &str, end: &str) -> String {
+    let (kind, rest) = name.split_once('.').expect("it begins with the kind of group");
+    format!("group.{kind}.{end}.{}", rest.trim_start_matches("num."))
+}
