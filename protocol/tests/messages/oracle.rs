@@ -1,4 +1,4 @@
-//! Every message in every version against another implementation, the crate `kafka-protocol`.
+//! Every message, in every version that both know, against another implementation, the crate `kafka-protocol`.
 //!
 //! A random value encoded by us must be read by the other side to its end, be written by it in the same bytes, and be
 //! read from those by us as the same value.
@@ -10,7 +10,7 @@ use kafka_protocol::{
     protocol::{Decodable, Encodable, Message as TheirMessage},
 };
 use protocol::{ApiKey, Decoder, EncodeError, Encoder, Message, messages as ours};
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 /// Random values per message and version.
 const VALUES: u64 = 40;
@@ -19,51 +19,61 @@ const VALUES: u64 = 40;
 const DROPPED_BY_ORACLE: &[&str] =
     &["replica_state", "diverging_epoch", "current_leader", "snapshot_id", "node_endpoints"];
 
-/// Messages that the other side does not have; the golden frames check them.
-const NOT_IN_ORACLE: &[&str] = &[
-    "group_log",
-    "transaction_log",
-    "copy_records",
-    "describe_log_damage",
-    "verify_log",
-    "accept_log_loss",
-    "report_replicas",
-    "read_replica",
-    "set_replica_directory",
-];
+/// Expands to its block unless the oracle, which knows Kafka 4.1 without streams groups, lacks the message.
+macro_rules! if_in_oracle {
+    (group_log $body:block) => {};
+    (share_log $body:block) => {};
+    (share_state $body:block) => {};
+    (streams_log $body:block) => {};
+    (transaction_log $body:block) => {};
+    (streams_group_describe $body:block) => {};
+    (streams_group_heartbeat $body:block) => {};
+    (streams_group_topology_description_update $body:block) => {};
+    (unregister_controller $body:block) => {};
+    (accept_log_loss $body:block) => {};
+    (copy_records $body:block) => {};
+    (describe_log_damage $body:block) => {};
+    (read_replica $body:block) => {};
+    (report_replicas $body:block) => {};
+    (set_replica_directory $body:block) => {};
+    (verify_log $body:block) => {};
+    ($module:ident $body:block) => {
+        $body
+    };
+}
 
 macro_rules! oracles {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
         fn every_message_agrees_with_the_oracle_in_every_version() {
             let mut compared = 0;
-            $(oracles!(@run compared $module $message);)*
+            $(if_in_oracle!($module { oracles!(@run compared $module $message); });)*
             assert!(compared > 400, "only {compared} pairs of message and version were compared");
         }
 
         #[test]
         fn defaults_and_what_may_be_dropped_agree_with_the_oracle_when_versions_change() {
             let mut differences: Vec<String> = Vec::new();
-            $(oracles!(@change differences $module $message);)*
+            $(if_in_oracle!($module { oracles!(@change differences $module $message); });)*
             assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
         }
 
-        /// Kind, module and name of all our messages.
-        const OURS: &[(&str, &str, &str)] =
-            &[$((stringify!($kind), stringify!($module), stringify!($message))),*];
+        #[test]
+        fn every_api_that_both_sides_decode_is_compared() {
+            let mut compared = BTreeSet::new();
+            $(if_in_oracle!($module { compared.insert(stringify!($message)); });)*
+            for key in ApiKey::ALL {
+                let is_shared = key.codec_versions().is_some() && theirs::ApiKey::try_from(*key as i16).is_ok();
+                for message in [format!("{key}Request"), format!("{key}Response")] {
+                    assert_eq!(compared.contains(message.as_str()), is_shared, "{message}");
+                }
+            }
+        }
     };
-    (@change $differences:ident group_log $message:ident) => {};
-    (@change $differences:ident transaction_log $message:ident) => {};
-    (@change $differences:ident copy_records $message:ident) => {};
-    (@change $differences:ident describe_log_damage $message:ident) => {};
-    (@change $differences:ident verify_log $message:ident) => {};
-    (@change $differences:ident accept_log_loss $message:ident) => {};
-    (@change $differences:ident report_replicas $message:ident) => {};
-    (@change $differences:ident read_replica $message:ident) => {};
-    (@change $differences:ident set_replica_directory $message:ident) => {};
     (@change $differences:ident $module:ident $message:ident) => {
-        for from in versions_of::<theirs::$message>() {
-            for to in versions_of::<theirs::$message>() {
+        let shared = shared_versions::<ours::$module::$message, theirs::$message>();
+        for from in shared.clone() {
+            for to in shared.clone() {
                 for seed in 0..8 {
                     let value: ours::$module::$message = Generate::generate(&mut Gen::without_unknown_tags(seed), from);
                     let bytes = encode(&value, from);
@@ -90,31 +100,20 @@ macro_rules! oracles {
             }
         }
     };
-    (@run $compared:ident group_log $message:ident) => {};
-    (@run $compared:ident transaction_log $message:ident) => {};
-    (@run $compared:ident copy_records $message:ident) => {};
-    (@run $compared:ident describe_log_damage $message:ident) => {};
-    (@run $compared:ident verify_log $message:ident) => {};
-    (@run $compared:ident accept_log_loss $message:ident) => {};
-    (@run $compared:ident report_replicas $message:ident) => {};
-    (@run $compared:ident read_replica $message:ident) => {};
-    (@run $compared:ident set_replica_directory $message:ident) => {};
     (@run $compared:ident $module:ident $message:ident) => {
-        for version in ours::$module::$message::VERSIONS {
-            if (versions_of::<theirs::$message>()).contains(&version) {
-                $compared += 1;
-                for seed in 0..VALUES {
-                    let value: ours::$module::$message = Generate::generate(&mut Gen::new(seed), version);
-                    let bytes = encode(&value, version);
-                    let rewritten = rewrite::<theirs::$message>(&bytes, version)
-                        .unwrap_or_else(|problem| panic!("{} v{version} seed {seed}: {problem}\n{value:?}",
-                            stringify!($message)));
-                    assert_eq!(bytes, rewritten, "{} v{version} seed {seed}\n{value:?}", stringify!($message));
-                    let mut d = Decoder::new(&rewritten);
-                    let read = ours::$module::$message::decode(&mut d, version).expect("what they wrote");
-                    assert_eq!(read, value, "{} v{version} seed {seed}", stringify!($message));
-                    d.finish().expect("nothing left");
-                }
+        for version in shared_versions::<ours::$module::$message, theirs::$message>() {
+            $compared += 1;
+            for seed in 0..VALUES {
+                let value: ours::$module::$message = Generate::generate(&mut Gen::new(seed), version);
+                let bytes = encode(&value, version);
+                let rewritten = rewrite::<theirs::$message>(&bytes, version)
+                    .unwrap_or_else(|problem| panic!("{} v{version} seed {seed}: {problem}\n{value:?}",
+                        stringify!($message)));
+                assert_eq!(bytes, rewritten, "{} v{version} seed {seed}\n{value:?}", stringify!($message));
+                let mut d = Decoder::new(&rewritten);
+                let read = ours::$module::$message::decode(&mut d, version).expect("what they wrote");
+                assert_eq!(read, value, "{} v{version} seed {seed}", stringify!($message));
+                d.finish().expect("nothing left");
             }
         }
     };
@@ -122,8 +121,8 @@ macro_rules! oracles {
 
 protocol::for_each_message!(oracles);
 
-fn versions_of<M: TheirMessage>() -> RangeInclusive<i16> {
-    M::VERSIONS.min..=M::VERSIONS.max
+fn shared_versions<'a, Ours: Message<'a>, Theirs: TheirMessage>() -> RangeInclusive<i16> {
+    Theirs::VERSIONS.min.max(*Ours::VERSIONS.start())..=Theirs::VERSIONS.max.min(*Ours::VERSIONS.end())
 }
 
 fn encode<'a, M: Message<'a>>(value: &M, version: i16) -> Bytes {
@@ -150,14 +149,7 @@ fn no_api_of_the_oracle_is_forgotten() {
     for number in -1..1000 {
         let theirs = theirs::ApiKey::try_from(number).ok();
         let ours = ApiKey::from_i16(number);
-        let Some(theirs) = theirs else {
-            // Streams groups (KIP-1071) are in Kafka 4.1 but not in the oracle.
-            assert!(matches!(
-                ours,
-                None | Some(ApiKey::StreamsGroupHeartbeat | ApiKey::StreamsGroupDescribe)
-            ));
-            continue;
-        };
+        let Some(theirs) = theirs else { continue };
         let ours = ours.unwrap_or_else(|| panic!("no name for {theirs:?}"));
         assert_eq!(ours.name(), format!("{theirs:?}"));
         for version in 0..20 {
@@ -192,7 +184,7 @@ fn no_api_of_the_oracle_is_forgotten() {
     }
 }
 
-/// APIs between brokers and of share groups, whose messages we do not speak.
+/// APIs between Kafka's nodes, whose messages we do not speak.
 const NAME_ONLY: &[ApiKey] = &[
     ApiKey::Vote,
     ApiKey::BeginQuorumEpoch,
@@ -201,35 +193,9 @@ const NAME_ONLY: &[ApiKey] = &[
     ApiKey::FetchSnapshot,
     ApiKey::ControllerRegistration,
     ApiKey::AssignReplicasToDirs,
-    ApiKey::ShareGroupHeartbeat,
-    ApiKey::ShareGroupDescribe,
-    ApiKey::ShareFetch,
-    ApiKey::ShareAcknowledge,
     ApiKey::InitializeShareGroupState,
     ApiKey::ReadShareGroupState,
     ApiKey::WriteShareGroupState,
     ApiKey::DeleteShareGroupState,
     ApiKey::ReadShareGroupStateSummary,
-    ApiKey::StreamsGroupHeartbeat,
-    ApiKey::StreamsGroupDescribe,
-    ApiKey::DescribeShareGroupOffsets,
-    ApiKey::AlterShareGroupOffsets,
-    ApiKey::DeleteShareGroupOffsets,
 ];
-
-#[test]
-fn only_the_coordinators_own_records_and_our_own_api_are_not_compared() {
-    for (kind, module, message) in OURS {
-        if NOT_IN_ORACLE.contains(module) {
-            let is_extension = |key: &ApiKey| *key as i16 >= 20000 && message.starts_with(&key.to_string());
-            assert!(*kind == "data" || ApiKey::ALL.iter().any(is_extension), "{message}");
-        }
-    }
-    for &key in ApiKey::ALL {
-        let name_only = NAME_ONLY.contains(&key);
-        let count = OURS.iter().filter(|(_, _, message)| {
-            *message == format!("{key}Request") || *message == format!("{key}Response")
-        });
-        assert_eq!(count.count(), if name_only { 0 } else { 2 }, "{key}");
-    }
-}
