@@ -5,6 +5,7 @@
 //! - [`defaults`]: the operator's defaults for topics, by the broker-side names (`log.retention.hours`);
 //! - [`broker`]: the configs of brokers that can be changed at run time;
 //! - [`group`]: the configs of groups;
+//! - [`mod@format`]: which configs require format version 2;
 //! - [`resource`]: what configs belong to;
 //! - [`throttle`]: which replicas are throttled;
 //! - [`resolve`]: the values in force for one topic, with their sources;
@@ -15,6 +16,7 @@
 pub mod broker;
 pub mod defaults;
 pub mod definition;
+pub mod format;
 pub mod group;
 pub mod log_config;
 pub mod resolve;

@@ -68,7 +68,8 @@ def main() -> int:
             clients.settle(f"the upgrade of node {node}")
             if not clients.look(f"the upgrade of node {node}"):
                 break
-        operate("cluster", "finalize")
+        finalized = operate("cluster", "finalize")
+        report.check("raised share.version" in finalized and "raised streams.version" in finalized, "finalizing enables share groups and streams groups")
         clients.settle("finalizing")
         clients.look("finalizing")
     clients.conclude()

@@ -40,7 +40,8 @@ pub fn create_cluster(
         return Decision::unchanged(image.cluster_id());
     }
     let cluster_id = configured_id.unwrap_or_else(|| context.new_id());
-    let features = FEATURES.iter().map(|feature| MetadataRecord::FeatureLevel {
+    let stored = FEATURES.iter().filter(|feature| feature.fixed_level().is_none());
+    let features = stored.map(|feature| MetadataRecord::FeatureLevel {
         feature: feature.name.to_owned(),
         level: feature.max_level,
     });

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::Decision;
+use storage::data_dir::FormatVersion;
+
+use super::{Decision, requires_format_2};
 use crate::config::definition::{ConfigDefinition, ConfigType, list_elements};
+use crate::config::format::fits_format_1;
 use crate::config::{ConfigResourceType, broker, group, topic_config, validate_topic_configs};
 use crate::error::CoordError;
 use crate::group::GroupConfig;
@@ -117,6 +120,7 @@ fn alter_one(
             let topic = existing_topic(image, name)?;
             let configs = edited(kind, &topic.configs, &resource.edit)?;
             validate_topic_configs(&configs)?;
+            check_format(image, kind, &configs)?;
             super::znodes_topic::check_configs(name, &topic.configs, &configs)?;
             let id = topic.id;
             Ok(changes(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
@@ -129,6 +133,7 @@ fn alter_one(
             check_broker(image, name)?;
             let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
+            check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }
         ConfigResourceType::Group => {
@@ -138,11 +143,26 @@ fn alter_one(
             }
             let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
             group::validate(&configs, &rules.group)?;
+            check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }
         ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => {
             Err(CoordError::InvalidRequest(format!("Unknown resource type {}", kind.wire())))
         }
+    }
+}
+
+/// Rejects configs that the cluster's format version cannot hold.
+pub(super) fn check_format(
+    image: &MetadataImage,
+    kind: ConfigResourceType,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), CoordError> {
+    match configs.iter().find(|(name, value)| !fits_format_1(kind, name, value)) {
+        Some((name, _)) if image.format_version() < FormatVersion::V2 => {
+            Err(CoordError::InvalidConfig(requires_format_2(&format!("The config {name}"))))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -28,7 +28,8 @@ pub use configs::{AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules,
 pub use damage::report_replicas;
 pub use elections::{ElectionType, elect_leaders};
 pub use features::{
-    FEATURES, FORMAT_VERSION, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType, update_features,
+    FEATURES, FORMAT_VERSION, FeatureUpdate, SECURITY_VERSION, SupportedFeature, UpgradeType,
+    finalized_levels, requires_format_2, update_features,
 };
 pub use internal_topics::{InternalTopic, grow_internal_topics};
 pub use log_dirs::{place_added_replicas, set_replica_directory, settle_directories};

@@ -162,6 +162,7 @@ fn plan_topic(
 ) -> Result<TopicPlan, CoordError> {
     check_name(image, &topic.name, new_collisions)?;
     let configs = check_configs(&topic.configs)?;
+    super::configs::check_format(image, config::ConfigResourceType::Topic, &configs)?;
     let partitions = if topic.assignments.is_empty() {
         place_partitions(image, topic, options, context)?
     } else {

@@ -117,20 +117,22 @@ impl<T: Transport> Client<T> {
         Ok(features)
     }
 
-    /// Raises the finalized level of a feature, or only checks that it can be raised.
-    pub async fn upgrade_feature(
+    /// Raises the finalized levels of features, all or none, or only checks that they can be raised.
+    pub async fn upgrade_features(
         &self,
-        name: &str,
-        level: i16,
+        levels: &[(&str, i16)],
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let update =
-            FeatureUpdateKey { feature: name.into(), max_version_level: level, ..Default::default() };
+        let updates = levels.iter().map(|&(name, max_version_level)| FeatureUpdateKey {
+            feature: name.into(),
+            max_version_level,
+            ..Default::default()
+        });
         let request =
-            UpdateFeaturesRequest { feature_updates: vec![update], validate_only, ..Default::default() };
+            UpdateFeaturesRequest { feature_updates: updates.collect(), validate_only, ..Default::default() };
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
-        let action = || format!("upgrading the feature {name}");
+        let action = || "upgrading the cluster's features".to_owned();
         check(action, response.error_code, response.error_message.as_deref())?;
         response
             .results

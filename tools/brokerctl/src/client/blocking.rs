@@ -205,7 +205,7 @@ blocking! {
 
     fn describe_cluster() -> ClientResult<ClusterDescription>;
     fn features() -> ClientResult<Vec<Feature>>;
-    fn upgrade_feature(name: &str, level: i16, validate_only: bool) -> ClientResult<()>;
+    fn upgrade_features(levels: &[(&str, i16)], validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
     fn damaged_replicas(broker: i32) -> ClientResult<Vec<DamagedReplica>>;
     fn verify_log(broker: i32, partition: &TopicPartition) -> ClientResult<bool>;

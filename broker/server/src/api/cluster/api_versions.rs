@@ -4,7 +4,7 @@
 //! so that the client can come again (KIP-511). Features are told with the levels that the cluster has (KIP-584).
 
 use coord::metadata::MetadataImage;
-use coord::metadata::decide::FEATURES;
+use coord::metadata::decide::{FEATURES, finalized_levels};
 use protocol::ErrorCode;
 use protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -78,10 +78,10 @@ fn response(
             max_version: feature.max_level,
             ..Default::default()
         });
-    let finalized = image.features().iter().map(|(name, level)| FinalizedFeatureKey {
-        name: name.clone().into(),
-        max_version_level: *level,
-        min_version_level: *level,
+    let finalized = finalized_levels(image).into_iter().map(|(name, level)| FinalizedFeatureKey {
+        name: name.to_owned().into(),
+        max_version_level: level,
+        min_version_level: level,
         ..Default::default()
     });
     ApiVersionsResponse {

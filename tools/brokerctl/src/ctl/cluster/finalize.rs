@@ -1,9 +1,10 @@
-//! `brokerctl cluster finalize`: raises the format version after an upgrade.
+//! `brokerctl cluster finalize`: raises the format version, and the features that depend on it, after an upgrade.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::Args;
-use coord::metadata::decide::FORMAT_VERSION;
+use coord::metadata::decide::{FEATURES, FORMAT_VERSION};
 use serde_json::json;
 
 use crate::ctl::{CtlError, GlobalArgs};
@@ -22,21 +23,41 @@ pub struct FinalizeArgs {
 
 pub fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
-    let feature = client.features()?.into_iter().find(|feature| feature.name == FORMAT_VERSION);
+    let features = client.features()?;
+    let feature = features.iter().find(|feature| feature.name == FORMAT_VERSION);
     let feature = feature.ok_or_else(|| {
         CtlError::Refused(format!(
             "the broker does not support the feature {FORMAT_VERSION}; upgrade all nodes first"
         ))
     })?;
     let (from, to) = (feature.level.unwrap_or(feature.min), feature.max);
-    if from < to {
-        client.upgrade_feature(FORMAT_VERSION, to, args.dry_run)?;
+    let behind = features
+        .iter()
+        .filter(|feature| needs_finalizing(&feature.name) && feature.level < Some(feature.max));
+    let mut levels: Vec<(&str, i16)> = behind.map(|feature| (feature.name.as_str(), feature.max)).collect();
+    if !levels.is_empty() {
+        client.upgrade_features(&levels, args.dry_run)?;
     }
-    match (global.json, args.dry_run) {
-        (true, _) => writeln!(out, "{}", json!({ "from": from, "to": to, "dry_run": args.dry_run })),
+    levels.retain(|(name, _)| *name != FORMAT_VERSION);
+    if global.json {
+        let features = BTreeMap::from_iter(levels);
+        let result = json!({ "from": from, "to": to, "dry_run": args.dry_run, "features": features });
+        return writeln!(out, "{result}").map_err(CtlError::stdout);
+    }
+    match args.dry_run {
         _ if from >= to => writeln!(out, "the cluster already has format version {from}"),
-        (_, true) => writeln!(out, "all nodes support format version {to}; the cluster has {from}"),
-        (_, false) => writeln!(out, "raised the format version from {from} to {to}"),
+        true => writeln!(out, "all nodes support format version {to}; the cluster has {from}"),
+        false => writeln!(out, "raised the format version from {from} to {to}"),
     }
-    .map_err(CtlError::stdout)
+    .map_err(CtlError::stdout)?;
+    let verb = if args.dry_run { "would raise" } else { "raised" };
+    levels
+        .iter()
+        .try_for_each(|(name, level)| writeln!(out, "{verb} {name} to {level}"))
+        .map_err(CtlError::stdout)
+}
+
+/// Whether the feature has levels that format version 1 does not allow.
+fn needs_finalizing(name: &str) -> bool {
+    FEATURES.iter().any(|known| known.name == name && known.max_level_in_format_1 < known.max_level)
 }

@@ -1,0 +1,34 @@
+//! Which configs a cluster may store before its format version is 2.
+//!
+//! A node of an older release ignores a config that it does not know, and as the controller rejects every later change of that resource.
+
+use super::ConfigResourceType;
+
+/// Prefixes of the topic and broker configs that release 0.2.0 lacks.
+const NEW_PREFIXES: [&str; 5] =
+    ["cordoned.", "errors.deadletterqueue.", "log.remote.copy.", "max.decompressed.", "remote.copy."];
+
+/// The group configs of release 0.2.0, with the only value that it accepts, if it is restricted.
+const OLD_GROUP_CONFIGS: [(&str, Option<&str>); 10] = [
+    ("consumer.heartbeat.interval.ms", None),
+    ("consumer.session.timeout.ms", None),
+    ("share.auto.offset.reset", Some("latest")),
+    ("share.heartbeat.interval.ms", Some("5000")),
+    ("share.isolation.level", Some("read_uncommitted")),
+    ("share.record.lock.duration.ms", Some("30000")),
+    ("share.session.timeout.ms", Some("45000")),
+    ("streams.heartbeat.interval.ms", Some("5000")),
+    ("streams.num.standby.replicas", Some("0")),
+    ("streams.session.timeout.ms", Some("45000")),
+];
+
+/// Whether format version 1 can hold this config, which is otherwise valid.
+pub fn fits_format_1(kind: ConfigResourceType, name: &str, value: &str) -> bool {
+    match kind {
+        ConfigResourceType::Group => OLD_GROUP_CONFIGS
+            .iter()
+            .any(|(old, only)| *old == name && only.is_none_or(|only| only == value.trim())),
+        ConfigResourceType::ClientMetrics => false,
+        _ => !NEW_PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
+    }
+}
