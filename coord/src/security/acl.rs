@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use crate::error::CoordError;
 use crate::security::principal::{Principal, USER};
+use crate::security::subnet::Subnet;
 
 /// The one name that the cluster has as a resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -157,7 +158,7 @@ pub struct AclBinding {
     pub pattern_type: PatternType,
     /// `User:alice`, or `User:*`.
     pub principal: String,
-    /// An address, or `*`.
+    /// An address, a subnet in CIDR notation, or `*`.
     pub host: String,
     /// What is done.
     pub operation: Operation,
@@ -184,10 +185,10 @@ impl AclBinding {
                 self.principal
             ));
         }
-        if self.host != WILDCARD && self.host.parse::<IpAddr>().is_err() {
+        if self.host != WILDCARD && Subnet::parse(&self.host).is_none() {
             // Kafka takes it and never matches it.
             return invalid(format!(
-                "Invalid host `{}`: expected an IP address, or * for all hosts",
+                "Invalid host `{}`: expected an IP address, a subnet such as 10.0.0.0/8, or * for all hosts",
                 self.host
             ));
         }
@@ -201,8 +202,7 @@ impl AclBinding {
 
     /// Whether the entry is about clients at this address. Addresses are compared, not their texts.
     pub fn is_from(&self, host: IpAddr) -> bool {
-        self.host == WILDCARD
-            || self.host.parse::<IpAddr>().is_ok_and(|known| known.to_canonical() == host.to_canonical())
+        self.host == WILDCARD || Subnet::parse(&self.host).is_some_and(|subnet| subnet.contains(host))
     }
 }
 

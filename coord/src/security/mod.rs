@@ -11,6 +11,7 @@
 //! - [`quotas`]: how much clients may have;
 //! - [`rate`]: how much was used lately;
 //! - [`sasl`]: the server's side of a login;
+//! - `subnet`: the hosts of ACLs;
 //! - [`tokens`]: delegation tokens.
 
 pub mod acl;
@@ -24,6 +25,7 @@ pub mod principal;
 pub mod quotas;
 pub mod rate;
 pub mod sasl;
+mod subnet;
 pub mod tokens;
 
 pub use acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};

@@ -53,14 +53,14 @@ def rejected_entries() -> None:
 
     for topic in ("payroll", "logs"):
         create(topic)
-    for acl in ("ALLOW payroll User:ann *", "ALLOW payroll User: *", "DENY logs User:c 10.0.0.0/8", "ALLOW logs User:* *"):
+    for acl in ("ALLOW payroll User:ann *", "ALLOW payroll User: *", "DENY logs User:c localhost", "ALLOW logs User:* *"):
         probe("acl", properties(source), *acl.split()).required()
     for quota in ("--ip localhost connection_creation_rate=7", *(f"--user {user} producer_byte_rate=1000000" for user in ("a", "m", "z"))):
         brokerctl(source, f"quota set {quota}").required()
     wait_until("Kafka has the last quota", lambda: "user z" in listed(source, "quota"), DEADLINE_SECONDS)
     for arguments in ("--dry-run", "--dry-run --json", "--once"):
         outcome = migrate(arguments)
-        for entry in ("for User: from host *", "for User:c from host 10.0.0.0/8: Invalid host", "for User:* from host *: it is restricted", "of ip localhost"):
+        for entry in ("for User: from host *", "for User:c from host localhost: Invalid host", "for User:* from host *: it is restricted", "of ip localhost"):
             accepted(f"{arguments} lists {entry}", outcome, entry)
     report.check(listed(admin, "quota").count("producer_byte_rate") == 3, "the other quotas are copied")
     accepted("the other ACL is copied", brokerctl(ann, "consume payroll"), "confidential")

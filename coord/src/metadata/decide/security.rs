@@ -52,6 +52,12 @@ pub fn create_acls(
     let outcomes = entries.into_iter().map(|entry| {
         let entry = entry?;
         entry.check()?;
+        // An older node would not match the subnet, and so ignore a DENY.
+        if entry.host.contains('/') && image.features().get(SECURITY_VERSION).is_none_or(|level| *level < 2) {
+            return Err(CoordError::UnsupportedVersion(format!(
+                "ACLs for subnets require {SECURITY_VERSION} 2: upgrade all nodes, then run 'brokerctl cluster finalize'."
+            )));
+        }
         if !image.security().acls.contains(&entry) && added.insert(entry.clone()) {
             records.push(MetadataRecord::AccessControlEntry { entry, is_removed: false });
         }

@@ -69,7 +69,7 @@ pub struct EntryArgs {
     /// Deny the operations instead of allowing them
     #[arg(long)]
     deny: bool,
-    /// Client IP address to which the ACLs apply
+    /// Client IP address or subnet (10.0.0.0/8) to which the ACLs apply
     #[arg(long, default_value = WILDCARD)]
     host: String,
 }
