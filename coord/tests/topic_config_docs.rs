@@ -8,7 +8,7 @@ use coord::config::{Support, TOPIC_CONFIGS};
 const HEAD: &str = "\
 # Topic configs
 
-The broker recognizes every topic config of Kafka 4.1, `message.downconversion.enable` from Kafka 3, and its own
+The broker recognizes every topic config of Kafka 4.4, `message.downconversion.enable` from Kafka 3, and its own
 `migration.source`. An unsupported value is rejected with `INVALID_CONFIG` and a reason; the default is always accepted.
 This page is generated from `coord/src/config/topic.rs`, and a test keeps it up to date.
 

@@ -92,6 +92,19 @@ fn the_size_limit_counts_the_whole_batch() {
 }
 
 #[test]
+fn the_decompressed_size_limit_applies_to_each_record_of_a_compressed_batch() {
+    for compression in Compression::ALL {
+        let bytes = batch_with(BatchOptions { compression, ..BatchOptions::default() }, &[NOW_MS; 3]);
+        let error = |max_decompressed_message_bytes| {
+            let limits = ValidationLimits { max_decompressed_message_bytes, ..ValidationLimits::default() };
+            validate(&bytes, &limits, NOW_MS).err().map(|error| error.code())
+        };
+        assert_eq!(error(14), None, "{compression}");
+        assert_eq!(error(13), (compression != Compression::None).then_some(ErrorCode::INVALID_RECORD));
+    }
+}
+
+#[test]
 fn producers_start_at_offset_zero_and_the_log_does_not() {
     let bytes = batch_with(BatchOptions { base_offset: 5, ..BatchOptions::default() }, &[NOW_MS]);
     assert_eq!(code(&bytes), ErrorCode::INVALID_RECORD);

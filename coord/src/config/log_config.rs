@@ -38,6 +38,8 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
         retention_ms: unless_mirror(values.number("retention.ms", fallback.retention_ms)),
         retention_bytes: unless_mirror(values.number("retention.bytes", fallback.retention_bytes)),
         max_message_bytes: values.number("max.message.bytes", fallback.max_message_bytes),
+        max_decompressed_message_bytes: values
+            .number("max.decompressed.message.bytes", fallback.max_decompressed_message_bytes),
         timestamp_type: match values.text("message.timestamp.type").as_str() {
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,

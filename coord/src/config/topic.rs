@@ -1,4 +1,4 @@
-//! All topic configs of Kafka 4.1, with the one of Kafka 3 that old clients need, and what this broker does with each.
+//! All topic configs of Kafka 4.4, with the one of Kafka 3 that old clients need, and what this broker does with each.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ const HOUR_IN_MS: i64 = 3_600_000;
 const NO_TIERED_STORAGE: &str = "tiered storage is not supported by this broker";
 const ALL_IS_LOCAL: &str =
     "as in Kafka, it has no effect without tiered storage; retention.bytes and retention.ms apply";
+const NO_UPLOADS: &str = "as in Kafka, it has no effect without tiered storage";
 const NO_LEVELS: &str = "this broker version supports only the default compression level";
 
 const fn server(name: &'static str) -> ServerSynonym {
@@ -187,6 +188,17 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         documentation: "The maximum time a record in a compacted topic remains ineligible for compaction.",
     },
     ConfigDefinition {
+        name: "max.decompressed.message.bytes",
+        kind: ConfigType::Int,
+        default: "2147483639",
+        valid: Valid::Between(1, 2_147_483_639),
+        importance: Medium,
+        synonyms: &[server("max.decompressed.message.bytes")],
+        support: Support::Works,
+        documentation: "The maximum size of one record of a compressed batch, after decompression. A producer that exceeds it \
+             receives INVALID_RECORD. Stored records are not affected.",
+    },
+    ConfigDefinition {
         name: "max.message.bytes",
         kind: ConfigType::Int,
         default: "1048588",
@@ -292,6 +304,26 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         synonyms: &[server("log.preallocate")],
         support: Support::Satisfied("disk space is always preallocated incrementally, ahead of writes"),
         documentation: "Whether to preallocate disk space when a segment is created.",
+    },
+    ConfigDefinition {
+        name: "remote.copy.lag.bytes",
+        kind: ConfigType::Long,
+        default: "-1",
+        valid: Valid::AtLeast(-1),
+        importance: Medium,
+        synonyms: &[server("log.remote.copy.lag.bytes")],
+        support: Support::Satisfied(NO_UPLOADS),
+        documentation: "With tiered storage, the amount of newer local data at which a segment is uploaded.",
+    },
+    ConfigDefinition {
+        name: "remote.copy.lag.ms",
+        kind: ConfigType::Long,
+        default: "0",
+        valid: Valid::AtLeast(-1),
+        importance: Medium,
+        synonyms: &[server("log.remote.copy.lag.ms")],
+        support: Support::Satisfied(NO_UPLOADS),
+        documentation: "With tiered storage, the age at which a segment is uploaded.",
     },
     ConfigDefinition {
         name: "remote.log.copy.disable",

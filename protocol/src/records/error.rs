@@ -101,6 +101,18 @@ pub enum BatchError {
     /// Bytes are left behind the last record.
     #[error("Incorrect declared batch size: bytes remain after the last record")]
     BytesBehindRecords,
+    /// A record of a compressed batch is larger than the topic allows.
+    #[error(
+        "record {index} has {size} bytes after decompression, but max.decompressed.message.bytes is {max}"
+    )]
+    RecordTooLarge {
+        /// Its index in the batch.
+        index: i32,
+        /// Its size in bytes.
+        size: u32,
+        /// The limit.
+        max: u32,
+    },
     /// The batch is sound, but some of its records break the topic's rules (KIP-467).
     #[error("{}", .0.message())]
     Records(Box<RecordErrors>),
@@ -200,6 +212,7 @@ impl BatchError {
             | Self::Compression(_)
             | Self::MalformedRecord { .. }
             | Self::BytesBehindRecords
+            | Self::RecordTooLarge { .. }
             | Self::Records(_) => ErrorCode::INVALID_RECORD,
         }
     }

@@ -46,6 +46,8 @@ pub struct ValidationLimits {
     pub depth: Depth,
     /// `max.message.bytes`: size of the whole batch as it is sent.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`: size of one record of a compressed batch.
+    pub max_decompressed_message_bytes: u32,
     /// What may come out of compressed records.
     pub decompression: DecompressionLimit,
     /// `message.timestamp.type`. With LogAppendTime the producer's timestamps do not matter.
@@ -67,6 +69,7 @@ impl Default for ValidationLimits {
             origin: Origin::Client,
             depth: Depth::Records,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: u32::MAX,
             decompression: DecompressionLimit::default(),
             message_timestamp_type: TimestampType::CreateTime,
             message_timestamp_before_max_ms: i64::MAX,
@@ -193,11 +196,11 @@ pub fn validate(
     if limits.depth == Depth::Records {
         let mut rules = Rules::new(&batch, limits, now_ms);
         if compression == Compression::None {
-            rules.check_all(&mut SliceInput::new(batch.payload()))?;
+            rules.check_all(&mut SliceInput::new(batch.payload()), u32::MAX)?;
         } else {
             let limit = limits.decompression.for_input(batch.payload().len());
             let source = Decompressor::new(compression, batch.payload(), limit)?;
-            rules.check_all(&mut StreamInput::new(source))?;
+            rules.check_all(&mut StreamInput::new(source), limits.max_decompressed_message_bytes)?;
         }
         if limits.origin != Origin::Replication {
             validated.max_timestamp = rules.max_timestamp;
@@ -276,7 +279,7 @@ impl Rules {
         }
     }
 
-    fn check_all(&mut self, input: &mut impl Input) -> Result<(), BatchError> {
+    fn check_all(&mut self, input: &mut impl Input, max_record_bytes: u32) -> Result<(), BatchError> {
         let mut previous_offset_delta = -1;
         for index in 0..self.record_count {
             let record = input.record().map_err(|stop| stop.at(index))?;
@@ -287,6 +290,9 @@ impl Rules {
             };
             if !in_order {
                 return Err(Stop::from(RecordFault::OffsetDelta).at(index));
+            }
+            if record.size > max_record_bytes {
+                return Err(BatchError::RecordTooLarge { index, size: record.size, max: max_record_bytes });
             }
             previous_offset_delta = record.offset_delta;
             self.check(index, record);

@@ -13,6 +13,8 @@ use super::{
 /// What validation wants to know of a record.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outline {
+    /// Without the length field itself.
+    pub(super) size: u32,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) has_key: bool,
@@ -35,7 +37,7 @@ pub(super) fn walk_record(input: &mut impl Input) -> Result<Outline, Stop> {
     if input.position() != end {
         return Err(RecordFault::Size.into());
     }
-    Ok(Outline { timestamp_delta, offset_delta, has_key })
+    Ok(Outline { size: length as u32, timestamp_delta, offset_delta, has_key })
 }
 
 fn walk_headers(input: &mut impl Input, count: i32, end: u64) -> Result<(), Stop> {

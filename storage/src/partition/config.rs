@@ -55,6 +55,8 @@ pub struct LogConfig {
     pub retention_bytes: i64,
     /// `max.message.bytes`: the largest batch that is accepted. Bytes.
     pub max_message_bytes: u32,
+    /// `max.decompressed.message.bytes`: the largest record that is accepted in a compressed batch. Bytes.
+    pub max_decompressed_message_bytes: u32,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`. Milliseconds.
@@ -94,6 +96,7 @@ impl Default for LogConfig {
             retention_ms: 7 * 24 * 3_600_000,
             retention_bytes: -1,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: 2_147_483_639,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,

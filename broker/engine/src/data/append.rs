@@ -198,6 +198,7 @@ fn append_one<H: AppendHost>(
 fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits {
     ValidationLimits {
         max_message_bytes: config.max_message_bytes as usize,
+        max_decompressed_message_bytes: config.max_decompressed_message_bytes,
         decompression: DecompressionLimit::bytes(DECOMPRESSED_BATCH_MAX),
         message_timestamp_type: match config.timestamp_type {
             TimestampType::CreateTime => records::TimestampType::CreateTime,

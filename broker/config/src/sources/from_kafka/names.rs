@@ -28,6 +28,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "num.replica.alter.log.dirs.threads",
             "background.threads",
             "group.coordinator.threads",
+            "group.coordinator.background.threads",
         ],
     },
     Group {
@@ -70,6 +71,8 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "controller.quorum.append.linger.ms",
             "controller.quorum.election.backoff.max.ms",
             "controller.quorum.fetch.timeout.ms",
+            "controller.quorum.fetch.max.bytes",
+            "controller.quorum.fetch.snapshot.max.bytes",
             "controller.quorum.request.timeout.ms",
             "controller.quorum.retry.backoff.ms",
             "initial.broker.registration.timeout.ms",
@@ -107,6 +110,8 @@ pub static WITHOUT_MEANING: &[Group] = &[
         reason: "the coordinators do not use these buffers, threads or delays",
         names: &[
             "group.coordinator.append.linger.ms",
+            "group.coordinator.cached.buffer.max.bytes",
+            "group.consumer.assignor.offload.enable",
             "group.coordinator.new.enable",
             "offsets.commit.timeout.ms",
             "offsets.commit.required.acks",
@@ -128,7 +133,12 @@ pub static WITHOUT_MEANING: &[Group] = &[
     },
     Group {
         reason: "tiered storage is not supported",
-        names: &["remote.log.*", "remote.fetch.max.wait.ms", "remote.list.offsets.request.timeout.ms"],
+        names: &[
+            "remote.log.*",
+            "remote.fetch.max.wait.ms",
+            "remote.list.offsets.request.timeout.ms",
+            "follower.fetch.last.tiered.offset.enable",
+        ],
     },
     Group {
         reason: "metrics are served over HTTP; see `admin`",
