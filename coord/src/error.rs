@@ -49,6 +49,9 @@ pub enum CoordError {
     /// No broker of this id is registered (BROKER_ID_NOT_REGISTERED).
     #[error("Broker ID {0} is not currently registered")]
     BrokerIdNotRegistered(i32),
+    /// No such controller is known (CONTROLLER_ID_NOT_REGISTERED).
+    #[error("Controller ID {0} is not currently registered")]
+    ControllerIdNotRegistered(i32),
     /// The broker's epoch is not that of its current registration (STALE_BROKER_EPOCH).
     #[error("Expected broker epoch {expected}, but got broker epoch {got}.")]
     StaleBrokerEpoch {
@@ -144,6 +147,7 @@ impl CoordError {
             CoordError::TopicDeletionDisabled => ErrorCode::TOPIC_DELETION_DISABLED,
             CoordError::DuplicateBrokerRegistration(_) => ErrorCode::DUPLICATE_BROKER_REGISTRATION,
             CoordError::BrokerIdNotRegistered(_) => ErrorCode::BROKER_ID_NOT_REGISTERED,
+            CoordError::ControllerIdNotRegistered(_) => ErrorCode::CONTROLLER_ID_NOT_REGISTERED,
             CoordError::StaleBrokerEpoch { .. } => ErrorCode::STALE_BROKER_EPOCH,
             CoordError::ElectionNotNeeded => ErrorCode::ELECTION_NOT_NEEDED,
             CoordError::PreferredLeaderNotAvailable => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,

@@ -269,7 +269,7 @@ pub fn api_key(modules: &[Module]) -> String {
             .filter_map(|(api, module)| f(module).map(|value| format!("ApiKey::{} => {value},\n", api.name)))
             .collect()
     };
-    writeln!(out, "/// The APIs of Kafka 4.1, also those whose messages this crate cannot decode.").unwrap();
+    writeln!(out, "/// The APIs of Kafka 4.4, also those whose messages this crate cannot decode.").unwrap();
     writeln!(out, "#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]\n#[repr(i16)]")
         .unwrap();
     writeln!(out, "pub enum ApiKey {{").unwrap();

@@ -23,7 +23,7 @@
 //! kind 12 SnapshotEnd     := next_offset i64
 //! kind 13 ResourceConfig  := resource_type u8 (Kafka's number, never 2) | resource_name string | config string
 //!                            | value optional string (absent = back to the default)
-//! kind 14 NodeDirectory   := node_id i32 | directory_id uuid | host string | port u16
+//! kind 14 NodeDirectory   := node_id i32 | directory_id uuid (nil = removed; needs format version 2) | host string | port u16
 //! kinds 15 to 18 are about security: see `security_records`.
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32 | list of replica i32 | list of in-sync replica i32
 //!

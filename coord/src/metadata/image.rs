@@ -390,8 +390,10 @@ impl MetadataImage {
             MetadataRecord::ResourceConfig { resource_type, resource_name, config, value } => {
                 self.set_resource_config(*resource_type, resource_name, config, value.as_deref())
             }
+            MetadataRecord::NodeDirectory(node) if node.directory.is_nil() => {
+                ensure(self.nodes.remove(&node.id).is_some(), || format!("node {} is not known", node.id))
+            }
             MetadataRecord::NodeDirectory(node) => {
-                ensure(!node.directory.is_nil(), || format!("node {} has no directory id", node.id))?;
                 self.nodes.insert(node.id, node.clone());
                 Ok(())
             }

@@ -115,7 +115,7 @@ pub enum MetadataRecord {
         /// The new value; `None` goes back to the default.
         value: Option<String>,
     },
-    /// A node keeps its data in this directory from now on, and is reached there.
+    /// A node keeps its data in this directory from now on, and is reached there. A nil directory removes the node.
     NodeDirectory(NodeDirectory),
     /// An entry of an access control list was added or removed.
     AccessControlEntry {

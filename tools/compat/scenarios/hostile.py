@@ -26,8 +26,8 @@ from cluster import NODES, REPLICATION_FACTOR, one_or_several
 SLACK_BYTES = 200_000_000
 DEADLINE_SECONDS = 30
 HUGE = 2**31 - 1
-# The last key of Kafka 4.1, and a few that nobody knows.
-LAST_API_KEY = 95
+# The last key of Kafka 4.4, and a few that nobody knows.
+LAST_API_KEY = 97
 
 
 class Attack:

@@ -261,6 +261,16 @@ impl<H: ControllerHost> Quorum<H> {
         self.committed(position).await
     }
 
+    /// Like [`Quorum::change_members`], but returns once the change is in this node's log. It may never be committed.
+    pub(super) async fn append_member_change(
+        self: &Rc<Self>,
+        change: MemberChange,
+    ) -> Result<(), ControllerError> {
+        self.input(|node| node.change_members(change))?;
+        self.synced().await;
+        Ok(())
+    }
+
     /// Hands leadership to another voter that is alive, if this node leads and there is one.
     pub fn hand_over(self: &Rc<Self>) -> Option<BrokerId> {
         let members = self.status().members;

@@ -8,11 +8,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coord::CoordError;
+use coord::metadata::decide::{forget_node, requires_format_2};
 use coord::quorum::{MemberChange, MemberStatus};
 use coord::types::BrokerId;
 use storage::MonotonicMs;
+use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
+use super::commands::submit;
 use super::config::millis;
 use super::host::ControllerHost;
 use super::{ControllerError, Quorum};
@@ -25,6 +28,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 const ROLL_CALL: Duration = Duration::from_secs(3);
 /// How long a leader that is to be removed waits until another one leads.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
+/// How long the removal of an observer waits for another change of the quorum.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// When a change of the quorum is reported as done.
+#[derive(Debug, Clone, Copy)]
+pub enum Ack {
+    /// A majority has it.
+    Committed,
+    /// The leader's log has it.
+    Appended,
+}
 
 /// Lets a node vote that follows the log and keeps its data in `directory`.
 pub async fn add<H: ControllerHost>(
@@ -32,6 +46,7 @@ pub async fn add<H: ControllerHost>(
     node: BrokerId,
     directory: Uuid,
     patience: Duration,
+    ack: Ack,
 ) -> Result<(), ControllerError> {
     let quorum = office(shard)?;
     let members = quorum.members();
@@ -56,7 +71,7 @@ pub async fn add<H: ControllerHost>(
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
         wait(shard, deadline).await?;
     }
-    change(shard, &quorum, MemberChange::Promote(node), deadline, || Ok(())).await?;
+    change(shard, &quorum, MemberChange::Promote(node), ack, deadline, || Ok(())).await?;
     broker_log::info!(node = node.0, "added voter to the metadata quorum");
     Ok(())
 }
@@ -100,8 +115,34 @@ pub async fn remove<H: ControllerHost>(
     let follows_on = is_alive(&quorum, node) || shard.image().is_active(node);
     let removal = if follows_on { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
     // While this waits, a repeated request may remove the voter, and the node may return as an observer.
-    change(shard, &quorum, removal, shard.now_ms() + millis(patience), check_voter).await?;
+    change(shard, &quorum, removal, Ack::Committed, shard.now_ms() + millis(patience), check_voter).await?;
     broker_log::info!(node = node.0, follows_on, "removed voter from the metadata quorum");
+    Ok(())
+}
+
+/// Forgets a controller that is no longer a voter. One that is also a broker remains an observer.
+pub async fn unregister<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) -> Result<(), ControllerError> {
+    if shard.image().format_version() < FormatVersion::V2 {
+        return Err(CoordError::UnsupportedVersion(requires_format_2("Unregistering a controller")).into());
+    }
+    let quorum = office(shard)?;
+    let check_not_voter = || {
+        if quorum.members().voters.contains(&node) {
+            let text = format!("Controller {node} is a voter. Remove it from the metadata quorum first.");
+            return Err(CoordError::InvalidRequest(text).into());
+        }
+        Ok(())
+    };
+    check_not_voter()?;
+    if shard.image().broker(node).is_some() {
+        return Ok(());
+    }
+    if quorum.members().learners.contains(&node) {
+        let deadline = shard.now_ms() + millis(UNREGISTER_TIMEOUT);
+        change(shard, &quorum, MemberChange::Remove(node), Ack::Committed, deadline, check_not_voter).await?;
+    }
+    submit(shard, move |image, _| forget_node(image, node)).await?;
+    broker_log::info!(node = node.0, "unregistered controller");
     Ok(())
 }
 
@@ -131,14 +172,19 @@ async fn change<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     change: MemberChange,
+    ack: Ack,
     deadline: MonotonicMs,
     check: impl Fn() -> Result<(), ControllerError>,
 ) -> Result<(), ControllerError> {
     loop {
         check()?;
-        match quorum.change_members(change).await {
+        let outcome = match ack {
+            Ack::Committed => quorum.change_members(change).await.map(drop),
+            Ack::Appended => quorum.append_member_change(change).await,
+        };
+        match outcome {
             Err(ControllerError::Busy) => wait(shard, deadline).await?,
-            outcome => return outcome.map(|_| ()),
+            outcome => return outcome,
         }
     }
 }

@@ -13,6 +13,7 @@ use coord::security::{Operation, ResourceType};
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::{self, IncrementalAlterConfigsRequest};
 use protocol::{ApiKey, Message, Request};
+use storage::data_dir::FormatVersion;
 
 use super::call::{AnsweredBy, Call, Refusal, Served};
 use super::config::{alter_configs, incremental_alter_configs};
@@ -64,10 +65,11 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         ($request:ident, $handler:ident) => {{
             let mut request: messages::$request<'_> = call.decode()?;
             let denied = $handler::take_denied(call, &mut request);
-            let changed = (!denied.is_empty()).then_some(&request);
+            let changed = (!denied.is_empty()).then_some((&request, call.version));
             forward(call, changed, |response| $handler::complete(call, response, denied)).await
         }};
     }
+    let may_have_old_controller = call.shard.image().format_version() < FormatVersion::V2;
     match call.key {
         ApiKey::CreateTopics => per_resource!(CreateTopicsRequest, create_topics),
         ApiKey::DeleteTopics => per_resource!(DeleteTopicsRequest, delete_topics),
@@ -90,6 +92,14 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         ApiKey::DescribeQuorum => whole!(DescribeQuorumRequest),
         ApiKey::UpdateFeatures => whole!(UpdateFeaturesRequest),
         ApiKey::UnregisterBroker => whole!(UnregisterBrokerRequest),
+        // The handler explains that the upgrade is not finalized.
+        ApiKey::UnregisterController if may_have_old_controller => Ok(None),
+        ApiKey::UnregisterController => whole!(UnregisterControllerRequest),
+        // Older releases know only version 0, which has the same response.
+        ApiKey::AddRaftVoter if may_have_old_controller && has_cluster_permissions(call) => {
+            let request = messages::AddRaftVoterRequest { ack_when_committed: true, ..call.decode()? };
+            forward(call, Some((&request, 0)), |_| {}).await
+        }
         ApiKey::AddRaftVoter => whole!(AddRaftVoterRequest),
         ApiKey::RemoveRaftVoter => whole!(RemoveRaftVoterRequest),
         key => Err(Refusal::new(format!("{} has no authorization rule for forwarding", key.name()))),
@@ -115,17 +125,17 @@ fn may_create_token(call: &Call) -> Result<bool, Refusal> {
     }))
 }
 
-/// Sends the request, or `changed` in its place, and has `complete` amend the response. The controller's throttle time applies to the client's connection.
+/// Sends the request, or the `changed` one in its version, and has `complete` amend the response. The controller's throttle time applies to the client's connection.
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
-    changed: Option<&Q>,
+    changed: Option<(&Q, i16)>,
     complete: impl for<'r> FnOnce(&mut Q::Response<'r>),
 ) -> Forwarded {
     let name = call.key.name();
     let frame = match changed {
         None => call.frame(),
-        Some(request) => {
-            let encoded = encode_request(call.correlation_id, Some(&call.client_id()), request, call.version);
+        Some((request, version)) => {
+            let encoded = encode_request(call.correlation_id, Some(&call.client_id()), request, version);
             let segments = encoded.map_err(|error| Refusal::malformed(name, error))?;
             Bytes::from(segments.concat()).slice(LENGTH_BYTES..)
         }

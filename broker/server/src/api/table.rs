@@ -1,6 +1,6 @@
 //! The requests that are served: the one place that says which, in which versions, by which handler, and on which node.
 //!
-//! `docs/protocol.md` lists the same for people. The highest versions are those of Kafka 4.1, from which clients infer the broker's version, so a row is complete
+//! `docs/protocol.md` lists the same for people. The highest versions are those of Kafka 4.4, from which clients infer the broker's version, so a row is complete
 //! or absent. The lowest are those of Kafka 3.9: what Kafka 4 removed (KIP-896) is what clients before Kafka 2.1 ask for.
 
 use broker_config::Config;
@@ -35,7 +35,7 @@ served! {
     /// Message sets up to 3, sessions from 7, topic ids from 13.
     Fetch 0..=18 by records::fetch on Broker needs [Topic Read];
     /// Several offsets in 0, maximum timestamp from 7, local log from 8.
-    ListOffsets 0..=10 by records::list_offsets on Broker needs [Topic Describe];
+    ListOffsets 0..=11 by records::list_offsets on Broker needs [Topic Describe];
     /// Auto-creation, topic ids and names; 13 brings the top-level error.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
     /// Topic ids from 10.
@@ -59,14 +59,14 @@ served! {
     /// With version 0 the messages of the login follow without headers.
     SaslHandshake 0..=1 by security::sasl_handshake on AnyNode needs [];
     /// Any version is answered, see the handler.
-    ApiVersions 0..=4 by cluster::api_versions on AnyNode needs [];
+    ApiVersions 0..=5 by cluster::api_versions on AnyNode needs [];
     /// Error messages from 1, topic ids from 7.
     CreateTopics 0..=7 by topics::create_topics on ActiveController needs [Cluster Create, Topic Create, Topic DescribeConfigs];
     /// By topic id from 6.
     DeleteTopics 0..=6 by topics::delete_topics on ActiveController needs [Topic Delete, Topic Describe];
     /// -1 deletes everything below the high watermark.
     DeleteRecords 0..=2 by records::delete_records on Broker needs [Topic Delete];
-    /// Idempotent producers. 6 (two-phase commit) is not stable in 4.1.
+    /// Idempotent producers. 6 (two-phase commit) is not stable in 4.4.
     InitProducerId 0..=5 by transactions::init_producer_id on Broker needs [TransactionalId Write, Cluster IdempotentWrite, Topic Write];
     /// Consumers find out whether their leader has lost records.
     OffsetForLeaderEpoch 0..=4 by records::offset_for_leader_epoch on Broker needs [Topic Describe];
@@ -77,7 +77,7 @@ served! {
     /// Each transaction has its own epoch from 5 on (KIP-890).
     EndTxn 0..=5 by transactions::end_txn on Broker needs [TransactionalId Write];
     /// Ends a transaction that hangs.
-    WriteTxnMarkers 0..=1 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
+    WriteTxnMarkers 0..=2 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
     /// Members of the group are fenced from 3 on (KIP-447).
     TxnOffsetCommit 0..=6 by transactions::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
     /// Literal names alone in 0, as of the next two.
@@ -128,7 +128,7 @@ served! {
     AlterUserScramCredentials 0..=0 by security::alter_user_scram_credentials on ActiveController needs [Cluster Alter];
     /// Voters and learners that keep the metadata log.
     DescribeQuorum 0..=2 by cluster::describe_quorum on ActiveController needs [Cluster Describe];
-    /// `group.version`.
+    /// All that are named, or none.
     UpdateFeatures 0..=2 by cluster::update_features on ActiveController needs [Cluster Alter];
     /// Admin clients fall back to Metadata without it.
     DescribeCluster 0..=2 by cluster::describe_cluster on AnyNode needs [Cluster Describe];
@@ -149,7 +149,7 @@ served! {
     /// Admin clients fall back to Metadata without it.
     DescribeTopicPartitions 0..=0 by topics::describe_topic_partitions on Broker needs [Topic Describe];
     /// A node that follows the metadata log votes from now on.
-    AddRaftVoter 0..=0 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
+    AddRaftVoter 0..=1 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
     /// And votes no more.
     RemoveRaftVoter 0..=0 by cluster::remove_raft_voter on ActiveController needs [Cluster Alter];
     /// KIP-1071.
@@ -158,6 +158,8 @@ served! {
     StreamsGroupDescribe 0..=1 by groups::streams_group_describe on Broker needs [Group Describe, Topic Describe];
     /// Rejected, as by Kafka without a plugin.
     StreamsGroupTopologyDescriptionUpdate 0..=0 by groups::streams_group_topology_description_update on Broker needs [Group Read];
+    /// Forgets a controller that was removed from the voters.
+    UnregisterController 0..=0 by cluster::unregister_controller on ActiveController needs [Cluster Alter];
     /// Of `brokerctl migrate`; no Kafka broker has it.
     CopyRecords 0..=0 by records::copy_records on Broker needs [Cluster ClusterAction];
     /// Of `brokerctl log` and `cluster`; no Kafka broker has this and the next two.

@@ -33,7 +33,7 @@ pub use features::{
 };
 pub use internal_topics::{InternalTopic, grow_internal_topics};
 pub use log_dirs::{place_added_replicas, set_replica_directory, settle_directories};
-pub use nodes::note_directory;
+pub use nodes::{forget_node, note_directory};
 pub use partitions::{
     CreatePartitions, CreatePartitionsReply, MAX_PARTITIONS_PER_REQUEST, create_partitions,
 };

@@ -1,9 +1,12 @@
 //! Where nodes keep their data: by that a voter that has lost its disk is told from the one that it was (KIP-853).
 
+use uuid::Uuid;
+
 use super::Decision;
 use crate::error::CoordError;
 use crate::metadata::image::{MetadataImage, NodeDirectory};
 use crate::metadata::record::MetadataRecord;
+use crate::types::BrokerId;
 
 /// Notes where a node keeps its data; replies whether that is another directory than before. A voter may not change it: others count on what it has acknowledged
 /// and promised, and whoever comes with another directory knows nothing of that.
@@ -27,12 +30,16 @@ pub fn note_directory(
     Ok(Decision { records: vec![MetadataRecord::NodeDirectory(node)], reply: is_other })
 }
 
+/// Removes a node's directory and address. Requires format version 2.
+pub fn forget_node(image: &MetadataImage, id: BrokerId) -> Result<Decision<()>, CoordError> {
+    let known = image.node(id).ok_or(CoordError::ControllerIdNotRegistered(id.0))?;
+    let tombstone = NodeDirectory { directory: Uuid::nil(), ..known.clone() };
+    Ok(Decision { records: vec![MetadataRecord::NodeDirectory(tombstone)], reply: () })
+}
+
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
-    use crate::types::BrokerId;
 
     fn node(directory: u128, port: u16) -> NodeDirectory {
         NodeDirectory { id: BrokerId(1), directory: Uuid::from_u128(directory), host: "h".to_owned(), port }

@@ -31,7 +31,13 @@ pub(super) async fn answer(shard: Rc<Shard>, frame: Bytes) -> Option<Few<Bytes>>
         ApiKey::DescribeQuorum => encode_response(0, &describe(&shard)?, version),
         ApiKey::AddRaftVoter => {
             let request = AddRaftVoterRequest::decode(&mut body, version).ok()?;
-            let added = voters::add(&shard, BrokerId(request.voter_id), request.voter_directory_id, TIMEOUT);
+            let added = voters::add(
+                &shard,
+                BrokerId(request.voter_id),
+                request.voter_directory_id,
+                TIMEOUT,
+                voters::Ack::Committed,
+            );
             encode_response(
                 0,
                 &AddRaftVoterResponse { error_code: code(added.await), ..Default::default() },

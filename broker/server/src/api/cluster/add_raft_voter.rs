@@ -28,9 +28,10 @@ pub async fn handle(call: Call) -> Answer {
         Ok(()) => {
             let (node, directory) = (BrokerId(request.voter_id), request.voter_directory_id);
             let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+            let ack = if request.ack_when_committed { voters::Ack::Committed } else { voters::Ack::Appended };
             let added = call.shard.mesh.call(CONTROLLER_SHARD, move |shard: &Rc<Shard>| {
                 let shard = Rc::clone(shard);
-                async move { voters::add(&shard, node, directory, patience).await }
+                async move { voters::add(&shard, node, directory, patience, ack).await }
             });
             told(added.await)
         }

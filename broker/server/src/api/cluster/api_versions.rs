@@ -3,6 +3,7 @@
 //! The only request that is answered in whatever version it comes: an unknown one gets version 0 with UNSUPPORTED_VERSION and the list,
 //! so that the client can come again (KIP-511). Features are told with the levels that the cluster has (KIP-584).
 
+use broker_config::values::{ClusterId, Value};
 use coord::metadata::MetadataImage;
 use coord::metadata::decide::{FEATURES, finalized_levels};
 use protocol::ErrorCode;
@@ -13,9 +14,10 @@ use protocol::messages::api_versions::{
 use crate::api::call::{Answer, Call, Served, is_served_here};
 use crate::api::table;
 use crate::net::connection::ClientSoftware;
+use crate::shard::Shard;
 
 /// The highest version of ApiVersions itself.
-const MAX_VERSION: i16 = 4;
+const MAX_VERSION: i16 = 5;
 /// A connection keeps so much of its client's software name and version.
 const SOFTWARE_CHARS_MAX: usize = 128;
 
@@ -28,10 +30,8 @@ pub async fn handle(call: Call) -> Answer {
     let request: ApiVersionsRequest<'_> = call.decode()?;
     if call.version >= 3 {
         let (name, version) = (&request.client_software_name, &request.client_software_version);
-        if !is_software_text(name) || !is_software_text(version) {
-            let refusal =
-                ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST.code(), ..Default::default() };
-            return call.respond(&refusal);
+        if let Err(error) = check(&call.shard, &request) {
+            return call.respond(&ApiVersionsResponse { error_code: error.code(), ..Default::default() });
         }
         // A second ApiVersions on one connection changes nothing.
         if let Some(connection) = &call.connection {
@@ -41,6 +41,24 @@ pub async fn handle(call: Call) -> Answer {
         }
     }
     call.respond(&list(&call, ErrorCode::NONE, call.version))
+}
+
+/// Validates the client's software name, and that it has reached the node that it meant (KIP-1242).
+fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCode> {
+    if !is_software_text(&request.client_software_name) || !is_software_text(&request.client_software_version)
+    {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
+        (Some(cluster_id), node_id) => {
+            // Nodes of one cluster may spell its id differently.
+            let is_own =
+                ClusterId::read(cluster_id).is_ok_and(|named| named.uuid == shard.image().cluster_id());
+            (is_own && node_id == shard.broker_id().0).then_some(()).ok_or(ErrorCode::REBOOTSTRAP_REQUIRED)
+        }
+    }
 }
 
 /// What this node serves.

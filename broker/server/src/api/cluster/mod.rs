@@ -8,4 +8,5 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod unregister_broker;
+pub(crate) mod unregister_controller;
 pub(crate) mod update_features;

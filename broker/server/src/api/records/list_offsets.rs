@@ -26,6 +26,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 const UNKNOWN: i64 = -1;
 const ANY_REPLICA: i32 = -2;
 const FIRST_VERSION_WITH_EPOCHS: i16 = 4;
@@ -145,6 +146,7 @@ fn question(
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
         LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
     if call.version < since {
@@ -184,7 +186,7 @@ async fn answer(shard: Rc<Shard>, question: Question) -> Result<Place, ErrorCode
             return Ok(place(UNKNOWN, start, epoch.map_or(UNKNOWN as i32, |epoch| epoch.0)));
         }
         // There is no tier, so nothing has been moved to it.
-        LATEST_TIERED => return Ok(Place::NOWHERE),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Place::NOWHERE),
         MAX_TIMESTAMP => log.max_timestamp().await.map_err(|error| error.code())?,
         timestamp => log.offset_for_timestamp(timestamp).await.map_err(|error| error.code())?,
     };

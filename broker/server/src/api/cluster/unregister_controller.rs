@@ -1,0 +1,33 @@
+//! UnregisterController (key 94): forgets a controller that was removed from the voters.
+
+use std::rc::Rc;
+
+use broker_engine::controller::{CONTROLLER_SHARD, voters};
+use coord::security::Operation;
+use coord::types::BrokerId;
+use protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+
+use super::add_raft_voter::told;
+use crate::api::call::{Answer, Call};
+use crate::shard::Shard;
+
+/// Responds when the removal is committed.
+pub async fn handle(call: Call) -> Answer {
+    let request: UnregisterControllerRequest<'_> = call.decode()?;
+    let node = BrokerId(request.controller_id);
+    let (error, message) = match call.check_cluster(Operation::Alter) {
+        Ok(()) => {
+            let unregistered = call.shard.mesh.call(CONTROLLER_SHARD, move |shard: &Rc<Shard>| {
+                let shard = Rc::clone(shard);
+                async move { voters::unregister(&shard, node).await }
+            });
+            told(unregistered.await)
+        }
+        Err(denied) => (denied, Some(denied.message().to_owned())),
+    };
+    call.respond(&UnregisterControllerResponse {
+        error_code: error.code(),
+        error_message: message.map(Into::into),
+        ..Default::default()
+    })
+}
