@@ -162,6 +162,9 @@ settings! {
     /// Internal listener addresses of all controllers, as an alternative to `controller_quorum_voters`. At its
     /// first start, a node asks them for their ids. (Kafka: `controller.quorum.bootstrap.servers`)
     controller_quorum_bootstrap_servers as "controller.quorum.bootstrap.servers": List<HostPort> = List(Vec::new());
+    /// At startup, a controller that is not a voter adds itself to the voters. It need not be listed in either of
+    /// the two settings above. (Kafka: `controller.quorum.auto.join.enable`)
+    controller_quorum_auto_join_enable as "controller.quorum.auto.join.enable": bool = false;
     /// Id of a new cluster, as `kafka-storage random-uuid` prints it. An existing cluster keeps its id. Empty:
     /// generated.
     cluster_id: Option<ClusterId> = None;

@@ -47,8 +47,13 @@ pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
     };
     config.controller_quorum_voters =
         QuorumVoters::read(&voters.to_string()).map_err(|_| invalid("each needs a different node.id"))?;
-    if config.process_roles.controller() && config.voter_address().is_none() {
-        return Err(invalid("this controller is not among them; list all controllers, on all nodes"));
+    if config.process_roles.controller()
+        && config.voter_address().is_none()
+        && !config.controller_quorum_auto_join_enable
+    {
+        return Err(invalid(
+            "this controller is not among them; list all controllers, on all nodes, or set controller.quorum.auto.join.enable",
+        ));
     }
     config.check().map_err(|problem| invalid(&problem))?;
     if !is_complete

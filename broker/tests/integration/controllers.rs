@@ -11,6 +11,7 @@ use protocol::messages::api_versions::ApiVersionsRequest;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::describe_cluster::DescribeClusterRequest;
 use protocol::messages::metadata::MetadataRequest;
+use protocol::messages::{AddRaftVoterRequest, UnregisterControllerRequest};
 use protocol::{ApiKey, ErrorCode};
 use serde_json::Value;
 
@@ -215,4 +216,43 @@ fn a_controller_that_joins_follows_first_and_votes_in_the_place_of_another_one()
     brokerctl(through, "topic create after", "");
     wait_until(|| fourth.metric("kafka_controller_global_topic_count") == 2.0);
     assert_eq!(fourth.terminate(), Some(0));
+}
+
+#[test]
+fn a_controller_joins_by_itself_and_is_forgotten_after_its_removal() {
+    let cluster = RunningCluster::start(1, &SETTINGS);
+    let broker = cluster.node(1);
+    let settings = ["process_roles=controller", "controller_quorum_auto_join_enable=true"];
+    let joined = cluster.join(2, &settings);
+    wait_until(|| quorum(broker).0 == [1, 2]);
+    let unregister = |controller_id| {
+        let request = UnregisterControllerRequest { controller_id, ..Default::default() };
+        Client::new(broker).call(&request, 0, |response| ErrorCode(response.error_code))
+    };
+    assert_eq!([1, 2].map(unregister), [ErrorCode::INVALID_REQUEST; 2], "both are voters");
+    brokerctl(broker, "quorum remove 2", "");
+    assert_eq!([2, 2].map(unregister), [ErrorCode::NONE, ErrorCode::CONTROLLER_ID_NOT_REGISTERED]);
+    assert_eq!(quorum(broker), (vec![1], vec![]));
+
+    let (code, dir) = joined.terminate_keeping_data();
+    assert_eq!(code, Some(0));
+    let _returned = cluster.join_in(dir, 2, &settings);
+    wait_until(|| quorum(broker).0 == [1, 2]);
+}
+
+#[test]
+fn a_voter_is_added_without_waiting_for_the_commit() {
+    let cluster = RunningCluster::start(1, &SETTINGS);
+    let observer = cluster.join(2, &[]);
+    let identity = broker_config::identity::read(&observer.ready_file.with_file_name("data"));
+    let request = AddRaftVoterRequest {
+        cluster_id: None,
+        timeout_ms: 30_000,
+        voter_id: 2,
+        voter_directory_id: identity.expect("readable").expect("it exists").directory_id,
+        ack_when_committed: false,
+        ..Default::default()
+    };
+    assert_eq!(Client::new(&observer).call(&request, 1, |response| response.error_code), 0);
+    wait_until(|| quorum(cluster.node(1)).0 == [1, 2]);
 }

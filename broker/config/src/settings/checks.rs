@@ -238,14 +238,14 @@ impl Config {
             |address: &Option<HostPort>| address.as_ref().is_some_and(|address| address.port == 0);
         let node_id = self.node_id;
         match (self.process_roles.controller(), self.voter_address().is_some()) {
-            (true, false) => Err(format!(
+            (true, false) if !self.controller_quorum_auto_join_enable => Err(format!(
                 "process_roles includes controller, but node {node_id} is not in controller_quorum_voters; add it there on all nodes, or \
                  set process_roles = \"broker\""
             )),
             (false, true) => Err(format!(
                 "node {node_id} is in controller_quorum_voters, so process_roles must include controller"
             )),
-            (false, false) if self.cluster_listen.is_none() => {
+            (_, false) if self.cluster_listen.is_none() => {
                 Err("cluster_listen is required on a node that is not in controller_quorum_voters".into())
             }
             _ if has_port_0(&self.cluster_advertise) && !has_port_0(&self.cluster_listen) => Err(

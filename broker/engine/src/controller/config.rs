@@ -38,6 +38,8 @@ pub struct ControllerConfig {
     pub is_broker: bool,
     /// Whether `process_roles` includes `controller`.
     pub is_controller: bool,
+    /// Whether the node adds itself to the voters at startup.
+    pub auto_joins: bool,
     /// The advertised client listeners.
     pub client_endpoints: Vec<Endpoint>,
     /// The advertised listener for links between nodes; `None` on a standalone node.
@@ -94,6 +96,9 @@ impl ControllerConfig {
             shards: info.shards(),
             is_broker: config.process_roles.broker(),
             is_controller: config.process_roles.controller(),
+            auto_joins: config.process_roles.controller()
+                && config.controller_quorum_auto_join_enable
+                && info.cluster.is_some(),
             client_endpoints: listeners
                 .map(|listener| endpoint(&listener.name, &listener.advertised, listener.protocol))
                 .collect(),

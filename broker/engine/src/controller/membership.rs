@@ -190,8 +190,12 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
         });
         match asked.await {
             Ok((ErrorCode::NONE, index)) => {
+                // A new node that is not among the configured voters has ignored the quorum until now.
+                if let Some(quorum) = shard.metadata().quorum() {
+                    quorum.open();
+                }
                 shard.metadata().applied.reach(index).await;
-                return rejoin::regain_vote(Rc::clone(&shard)).await;
+                return rejoin::become_voter(Rc::clone(&shard)).await;
             }
             Ok((ErrorCode::INVALID_VOTER_KEY, _)) => {
                 rejoin::remove_former_self(&shard).await;

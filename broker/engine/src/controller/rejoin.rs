@@ -204,9 +204,11 @@ async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
     removed.await.map_err(|error| error.to_string())?.0
 }
 
-/// Makes this node a voter again, if it has removed its former self. It is registered as an observer.
-pub(super) async fn regain_vote<H: ControllerHost>(shard: Rc<H>) {
-    if !shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.is_rejoining)) {
+/// Makes this node a voter, if it has removed its former self or is configured to join. It is registered as an observer.
+pub(super) async fn become_voter<H: ControllerHost>(shard: Rc<H>) {
+    let is_rejoining =
+        shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.is_rejoining));
+    if !is_rejoining && !shard.controller_config().auto_joins {
         return;
     }
     let request = AddRaftVoterRequest {
@@ -222,6 +224,10 @@ pub(super) async fn regain_vote<H: ControllerHost>(shard: Rc<H>) {
         })
         .await
         {
+            Ok((ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER, _)) if !is_rejoining => {
+                broker_log::info!("this node is a voter in the metadata quorum");
+                return;
+            }
             Ok((ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER, _)) => {
                 broker_log::info!("this node is a voter in the metadata quorum again");
                 return set_rejoining(&*shard, false);

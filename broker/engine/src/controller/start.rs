@@ -186,7 +186,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     let known = keep_strays(shard, &disk, read_identity(shard)?.unwrap_or(known)).await?;
     settle_identity(shard, known)?;
     if shard.controller_config().is_broker {
-        shard.spawn(Box::pin(rejoin::regain_vote(Rc::clone(shard))));
+        shard.spawn(Box::pin(rejoin::become_voter(Rc::clone(shard))));
     }
     Ok(())
 }

@@ -79,6 +79,7 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
         shards: 1,
         is_broker: true,
         is_controller: voters.contains(&me),
+        auto_joins: false,
         client_endpoints: Vec::new(),
         cluster_endpoint: Some(Endpoint {
             listener,

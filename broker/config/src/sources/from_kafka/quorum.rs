@@ -46,9 +46,13 @@ impl FromKafka {
 
     /// Where this node listens for controllers.
     fn controller_address(&self) -> Option<HostPort> {
+        self.controller_address_in("listeners")
+    }
+
+    fn controller_address_in(&self, setting: &str) -> Option<HostPort> {
         let names = self.controller_listeners();
         let is_one = |name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-        self.addresses("listeners").into_iter().find(|(name, _)| is_one(name)).map(|(_, address)| address)
+        self.addresses(setting).into_iter().find(|(name, _)| is_one(name)).map(|(_, address)| address)
     }
 
     /// Whether clients have a listener here: a node that is a controller only has none in Kafka.
@@ -225,6 +229,18 @@ impl FromKafka {
             return Ok(());
         }
         if merged.config.process_roles.controller() {
+            // No list of voters has the address of a controller that joins by itself.
+            if merged.config.controller_quorum_auto_join_enable
+                && let Some(address) =
+                    self.controller_address_in("advertised_listeners").or(self.controller_address())
+            {
+                let host = if address.is_wildcard() { host_name() } else { address.host };
+                merged.apply_default(
+                    ORIGIN,
+                    "cluster_advertise",
+                    &HostPort { host, port: address.port }.to_string(),
+                )?;
+            }
             let own = self.controller_address().map(|address| (ORIGIN, address));
             let own = own.or_else(|| Some((OF_BROKERS, self.address_behind_voter(&merged.config)?)));
             return own.map_or(Ok(()), |(origin, address)| {
