@@ -31,7 +31,7 @@ impl Cluster {
             // With every third seed, brokers have up to four directories.
             let disks = if seed.is_multiple_of(3) { shards.min(2 + id.0 as usize % 3) } else { 1 };
             let log_dirs =
-                LogDirs { online: (1..disks as u128).map(Uuid::from_u128).collect(), offline: Vec::new() };
+                LogDirs { online: (1..disks as u128).map(Uuid::from_u128).collect(), ..LogDirs::default() };
             let broker =
                 RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: false, shards, log_dirs };
             cluster.commit(&register_broker(&cluster.image, broker, false).unwrap().records);

@@ -6,6 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use coord::metadata::cordon;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -117,6 +118,25 @@ impl Config {
     pub fn data_dirs(&self) -> impl Iterator<Item = &PathBuf> {
         std::iter::once(&self.data_dir).chain(&self.extra_data_dirs.0)
     }
+
+    /// `cordoned_log_dirs` with absolute paths.
+    pub fn cordoned_paths(&self) -> String {
+        let entry = |path: &PathBuf| match path.as_os_str() == cordon::ALL {
+            true => cordon::ALL.to_owned(),
+            false => path_text(path),
+        };
+        self.cordoned_log_dirs.0.iter().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    pub(crate) fn check_cordoned(&self) -> Result<(), String> {
+        let paths: Vec<String> = self.data_dirs().map(|path| path_text(path)).collect();
+        cordon::validate(&self.cordoned_paths(), &paths)
+    }
+}
+
+/// The [normalized](normalize) path as text.
+pub fn path_text(path: &Path) -> String {
+    normalize(path).display().to_string()
 }
 
 /// The form in which the list and DescribeLogDirs name a directory: absolute, without `.` or a trailing slash.

@@ -97,6 +97,8 @@ settings! {
     /// Further directories for topics, one on each additional disk, such as "/mnt/b,/mnt/c". Kafka's `log.dirs`
     /// sets `data_dir` to its first entry and this to the others.
     extra_data_dirs: Paths = Paths::default();
+    /// Data directories that get no new replicas, or "*" for all of them. (Kafka: `cordoned.log.dirs`)
+    cordoned_log_dirs as "cordoned.log.dirs": Paths = Paths::default();
     /// The broker stops if a synced test write to a data directory takes longer than this. Values below 1000 count as 1000.
     /// (Kafka: `log.dir.failure.timeout.ms`)
     log_dir_failure_timeout_ms as "log.dir.failure.timeout.ms": u64 = 30_000;

@@ -46,7 +46,7 @@ pub(super) fn check(config: &Config) -> Result<(), Error> {
 pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     let primary = &config.data_dir;
     let extras: Vec<PathBuf> = config.extra_data_dirs.0.iter().map(|path| normalize(path)).collect();
-    let mut dirs = DataDirs::new(primary.clone());
+    let mut dirs = DataDirs::new(primary.clone(), config.cordoned_paths());
     if DirectoryMarker::is_in(primary) {
         return Err(unsuitable(
             primary,

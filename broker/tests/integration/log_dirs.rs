@@ -378,3 +378,46 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
     wait_until(|| leaders(cluster.node(3), "t") == [Some(3); 4]);
     assert_eq!(consumed(cluster.node(3), "t"), numbers(1..=400));
 }
+
+#[test]
+fn a_cordoned_directory_gets_no_new_replicas() {
+    let home = home();
+    let broker = start(home.path(), "b");
+    let (primary, extra) = (home.path().join("data"), home.path().join("b"));
+    let cordon =
+        |value: &str| try_brokerctl(&broker, &format!("config set broker 1 cordoned.log.dirs={value}"), "");
+    assert!(cordon("/elsewhere").unwrap_err().1.contains("Invalid entry /elsewhere"));
+    cordon(&format!("{}/", primary.display())).unwrap();
+    let flags: Vec<bool> = Client::new(&broker).call(&DescribeLogDirsRequest::default(), 5, |response| {
+        response.results.iter().map(|result| result.is_cordoned).collect()
+    });
+    assert_eq!(flags, [true, false]);
+    brokerctl(&broker, "topic create t --partitions 3", "");
+    assert_eq!(placement(&broker, "t"), BTreeMap::from([("b".to_owned(), vec![0, 1, 2])]));
+    assert_eq!(alter(&broker, "t", &[0], &primary), [ErrorCode::INVALID_REPLICA_ASSIGNMENT]);
+
+    cordon("*").unwrap();
+    assert_eq!(alter(&broker, "t", &[0], &extra), [ErrorCode::NONE], "it is already there");
+    assert!(try_brokerctl(&broker, "topic create u", "").unwrap_err().1.contains("cordoned"));
+    brokerctl(&broker, "produce t", "1\n");
+    assert_eq!(
+        brokerctl(&broker, "consume t --group first --count 1", ""),
+        "1\n",
+        "internal topics are exempt"
+    );
+}
+
+#[test]
+fn a_broker_that_starts_cordoned_gets_replicas_only_after_that_is_lifted() {
+    let cluster = RunningCluster::start(1, &SMALL);
+    let (broker, _cordoned) = (cluster.node(1), cluster.join(2, &["cordoned_log_dirs=*"]));
+    brokerctl(broker, "cluster --wait 60", "");
+    brokerctl(broker, "topic create t --partitions 4 --replication-factor 1", "");
+    assert_eq!(replicas(broker, "t").0, [[1]; 4]);
+    for line in ["partition move t:0 --to 2", "cluster rebalance", "broker decommission 1"] {
+        assert!(try_brokerctl(broker, line, "").unwrap_err().1.contains("cordoned"), "{line}");
+    }
+    brokerctl(broker, "config set broker 2 cordoned.log.dirs=", "");
+    brokerctl(broker, "partition move t:0 --to 2", "");
+    wait_until(|| replicas(broker, "t").0[0] == [2]);
+}

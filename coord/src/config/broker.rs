@@ -13,10 +13,22 @@ use crate::error::CoordError;
 
 /// Limits the copying of replicas between a broker's directories.
 pub const LOG_DIR_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+/// The directories of one broker that get no new replicas.
+pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// Dynamic configs of brokers that are not defaults of topics, sorted by name.
 pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
+    ConfigDefinition {
+        name: CORDONED_LOG_DIRS,
+        kind: ConfigType::List,
+        default: "",
+        valid: Valid::Any,
+        importance: Importance::High,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "The log directories that get no new replicas, or * for all of them.",
+    },
     throttle(
         FOLLOWER_RATE,
         "The maximum inbound replication rate of a broker, in bytes per second, for throttled replicas that are not in sync.",

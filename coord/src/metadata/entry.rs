@@ -41,6 +41,9 @@
 //! Version 4, and version 2 of kind 2, are written for brokers with several data directories. Both need format version 2:
 //! partition      := as in version 3 | list of (broker_id i32 | directory uuid (nil = primary) | is_suspended bool)
 //! RegisterBroker := as in version 1 | list of online directory uuid | list of offline directory uuid
+//!
+//! Version 3 of kind 2 is written when the directories' paths are known, which needs format version 2:
+//! RegisterBroker := as in version 2 | list of path string | cordoned.log.dirs string
 //! ```
 //!
 //! A reader refuses entry versions, kinds and record versions that it does not know: silently skipping a change would give an image
@@ -72,6 +75,8 @@ const SHARDED_BROKER_VERSION: u8 = 1;
 const DIRECTORIES_PARTITION_VERSION: u8 = 4;
 /// Version of a registration with several directories.
 const DIRECTORIES_BROKER_VERSION: u8 = 2;
+/// Version of a registration with the paths of its directories.
+const PATHS_BROKER_VERSION: u8 = 3;
 /// kind + version + body length
 const MIN_RECORD_BYTES: usize = 6;
 /// leader, two epochs, two list lengths
@@ -85,7 +90,10 @@ impl MetadataRecord {
                 partitions.as_slice()
             }
             MetadataRecord::PartitionChange { state, .. } => std::slice::from_ref(state),
-            MetadataRecord::RegisterBroker(broker) if broker.log_dirs != LogDirs::default() => {
+            MetadataRecord::RegisterBroker(broker) if !broker.log_dirs.paths.is_empty() => {
+                return PATHS_BROKER_VERSION;
+            }
+            MetadataRecord::RegisterBroker(broker) if broker.log_dirs.has_extras() => {
                 return DIRECTORIES_BROKER_VERSION;
             }
             MetadataRecord::RegisterBroker(broker) if broker.shards > 0 => return SHARDED_BROKER_VERSION,
@@ -360,6 +368,11 @@ fn encode_broker(w: &mut Writer, broker: &BrokerRegistration, version: u8) {
             directories.iter().for_each(|directory| w.uuid(*directory));
         }
     }
+    if version >= PATHS_BROKER_VERSION {
+        w.len(broker.log_dirs.paths.len());
+        broker.log_dirs.paths.iter().for_each(|path| w.string(path));
+        w.string(&broker.log_dirs.cordoned);
+    }
 }
 
 fn decode_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, RecordError> {
@@ -385,6 +398,12 @@ fn decode_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, 
             let count = r.len(16, "directories")?;
             *directories = (0..count).map(|_| r.uuid("directory id")).collect::<Result<_, _>>()?;
         }
+    }
+    if version >= PATHS_BROKER_VERSION {
+        for _ in 0..r.len(2, "directory paths")? {
+            log_dirs.paths.push(r.string("directory path")?.to_owned());
+        }
+        log_dirs.cordoned = r.string("cordoned directories")?.to_owned();
     }
     Ok(BrokerRegistration { id, incarnation_id, broker_epoch, fenced, rack, endpoints, shards, log_dirs })
 }

@@ -13,16 +13,25 @@ use crate::types::BrokerId;
 /// Stands for the directory with the metadata log. A broker cannot run without it.
 pub const PRIMARY_DIRECTORY: Uuid = Uuid::nil();
 
-/// The directories of a broker other than the primary one.
+/// The directories of a broker. The primary one has no id here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogDirs {
     /// Those in use, in the order in which they get shards.
     pub online: Vec<Uuid>,
     /// Those that have failed or are missing, but may return with their data.
     pub offline: Vec<Uuid>,
+    /// The absolute paths of the online directories by position, followed by those of the offline ones. Empty if they are not known.
+    pub paths: Vec<String>,
+    /// The broker's static `cordoned.log.dirs`, with absolute paths.
+    pub cordoned: String,
 }
 
 impl LogDirs {
+    /// Whether there is any directory besides the primary one.
+    pub fn has_extras(&self) -> bool {
+        !self.online.is_empty() || !self.offline.is_empty()
+    }
+
     /// The number of online directories, including the primary one.
     pub fn count(&self) -> usize {
         1 + self.online.len()
@@ -117,8 +126,8 @@ mod tests {
     fn a_replica_keeps_its_shard_within_its_directory_while_that_has_as_many_shards() {
         let (me, disk) = (BrokerId(1), Uuid::from_u128(7));
         let id = TopicIdPartition::new(Uuid::from_u128(1), PartitionId(0));
-        let two = LogDirs { online: vec![disk], offline: Vec::new() };
-        let three = LogDirs { online: vec![Uuid::from_u128(8), disk], offline: Vec::new() };
+        let two = LogDirs { online: vec![disk], ..LogDirs::default() };
+        let three = LogDirs { online: vec![Uuid::from_u128(8), disk], ..LogDirs::default() };
         for slot in 0..12 {
             let mut state = PartitionImage::new(me, [me].into(), [me].into());
             state.slots = Some(Slots { shared: slot, exceptions: Box::default() });
@@ -131,7 +140,7 @@ mod tests {
 
     #[test]
     fn every_shard_lives_on_one_directory() {
-        let dirs = LogDirs { online: [1, 2].map(Uuid::from_u128).into(), offline: Vec::new() };
+        let dirs = LogDirs { online: [1, 2].map(Uuid::from_u128).into(), ..LogDirs::default() };
         assert_eq!([0, 1, 2].map(|position| dirs.shards_at(position, 8)), [3, 3, 2]);
         assert_eq!([0, 4, 7].map(|shard| dirs.locate(shard)), [(0, 0), (1, 1), (1, 2)]);
     }

@@ -11,11 +11,13 @@
 //! - [`snapshot`]: an image as the shortest list of records that gives it;
 //! - [`names`]: rules for topic names;
 //! - [`placement`]: which brokers hold a new partition; [`log_dirs`] and [`slots`]: which of their directories and shards;
+//! - [`cordon`]: directories that get no new replicas;
 //! - [`balance`]: where existing replicas should move.
 
 pub mod balance;
 pub mod census;
 pub mod codec;
+pub mod cordon;
 pub mod decide;
 pub mod entry;
 pub mod heartbeats;

@@ -7,9 +7,30 @@ use crate::error::CoordError;
 use crate::metadata::image::{BrokerRegistration, MetadataImage};
 use crate::types::BrokerId;
 
-/// A list of replicas for each new partition, the preferred leader first.
+/// A list of replicas for each new partition, the preferred leader first. Cordoned brokers get none.
 pub fn place(
     image: &MetadataImage,
+    partitions: usize,
+    replication_factor: i16,
+    random: &mut dyn FnMut() -> u64,
+) -> Result<Vec<Box<[BrokerId]>>, CoordError> {
+    place_among(image, |id| !image.is_cordoned(id), partitions, replication_factor, random)
+}
+
+/// Like [`place`], but falls back to cordoned brokers: groups and transactions must work on a cordoned cluster too.
+pub fn place_internal(
+    image: &MetadataImage,
+    partitions: usize,
+    replication_factor: i16,
+    random: &mut dyn FnMut() -> u64,
+) -> Result<Vec<Box<[BrokerId]>>, CoordError> {
+    place(image, partitions, replication_factor, random)
+        .or_else(|_| place_among(image, |_| true, partitions, replication_factor, random))
+}
+
+fn place_among(
+    image: &MetadataImage,
+    is_usable: impl Fn(BrokerId) -> bool,
     partitions: usize,
     replication_factor: i16,
     random: &mut dyn FnMut() -> u64,
@@ -24,16 +45,21 @@ pub fn place(
             "Invalid replication factor {replication_factor}: the replication factor must be positive."
         )));
     }
-    let active = striped(image, false, random);
-    let fenced = striped(image, true, random);
+    let usable: Vec<_> = image.brokers().filter(|broker| is_usable(broker.id)).collect();
+    let (or_cordoned, not_cordoned) = match usable.len() < image.brokers().len() {
+        true => (" or cordoned", " and not cordoned"),
+        false => ("", ""),
+    };
+    let active = striped(&usable, false, random);
+    let fenced = striped(&usable, true, random);
     let registered = active.len() + fenced.len();
     if active.is_empty() {
-        return Err(refuse("All brokers are currently fenced.".to_owned()));
+        return Err(refuse(format!("All brokers are currently fenced{or_cordoned}.")));
     }
     if factor > registered {
         return Err(refuse(format!(
             "The target replication factor of {factor} cannot be reached because only {registered} broker(s) \
-             are registered."
+             are registered{not_cordoned}."
         )));
     }
     Ok((0..partitions).map(|partition| replicas(&active, &fenced, partition, factor)).collect())
@@ -42,12 +68,12 @@ pub fn place(
 /// Brokers that are (not) fenced, so that neighbours in the list are on different racks as far as possible; where racks and brokers
 /// start is random, so that many small topics do not all land on the first broker.
 fn striped<'a>(
-    image: &'a MetadataImage,
+    usable: &[&'a BrokerRegistration],
     fenced: bool,
     random: &mut dyn FnMut() -> u64,
 ) -> Vec<&'a BrokerRegistration> {
     let mut racks: Vec<(Option<&str>, Vec<&BrokerRegistration>)> = Vec::new();
-    for broker in image.brokers().filter(|broker| broker.fenced == fenced) {
+    for broker in usable.iter().copied().filter(|broker| broker.fenced == fenced) {
         let rack = broker.rack.as_deref();
         match racks.iter_mut().find(|(name, _)| *name == rack) {
             Some((_, brokers)) => brokers.push(broker),

@@ -211,7 +211,7 @@ macro_rules! kinds {
 kinds! {
     0 NoOp 0;
     1 Cluster 0;
-    2 RegisterBroker 2;
+    2 RegisterBroker 3;
     3 UnregisterBroker 0;
     4 BrokerFencing 0;
     5 Topic 4;

@@ -62,6 +62,7 @@ impl Config {
             self.check_transactions(),
             self.check_cluster(),
             self.check_listeners(),
+            self.check_cordoned(),
             SubjectMapping::parse(&self.ssl_principal_mapping_rules)
                 .map(drop)
                 .map_err(|error| format!("ssl_principal_mapping_rules: {error}")),

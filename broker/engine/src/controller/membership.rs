@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime::placement::ShardId;
+use coord::config::list_elements;
 use coord::metadata::decide::FEATURES;
 use coord::metadata::{Endpoint, PRIMARY_DIRECTORY};
 use coord::types::BrokerId;
@@ -157,6 +158,8 @@ async fn try_to_register<H: ControllerHost>(
         shards: i16::try_from(config.shards).unwrap_or(0),
         log_dirs: [&[shard.metadata().directory_id.get()], &shard.log_dirs().online[..]].concat(),
         offline_log_dirs: shard.log_dirs().offline.clone(),
+        log_dir_paths: shard.log_dirs().paths.iter().map(Cow::from).collect(),
+        cordoned_log_dirs: list_elements(&shard.log_dirs().cordoned).map(Cow::from).collect(),
         previous_broker_epoch: if is_new { -1 } else { rejoin::previous_broker_epoch(&**shard) },
         ..Default::default()
     };

@@ -400,6 +400,8 @@ fn registration(request: &BrokerRegistrationRequest<'_>) -> RegisterBroker {
         log_dirs: LogDirs {
             online: request.log_dirs.iter().skip(1).copied().collect(),
             offline: request.offline_log_dirs.to_vec(),
+            paths: request.log_dir_paths.iter().map(|path| path.to_string()).collect(),
+            cordoned: request.cordoned_log_dirs.join(","),
         },
     }
 }

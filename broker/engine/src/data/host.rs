@@ -38,7 +38,8 @@ pub trait AppendHost: Host {
 
     /// The broker's data directories.
     fn log_dirs(&self) -> &LogDirs {
-        static ONLY_PRIMARY: LogDirs = LogDirs { online: Vec::new(), offline: Vec::new() };
+        static ONLY_PRIMARY: LogDirs =
+            LogDirs { online: Vec::new(), offline: Vec::new(), paths: Vec::new(), cordoned: String::new() };
         &ONLY_PRIMARY
     }
 

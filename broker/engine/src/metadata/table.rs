@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ahash::AHashMap;
 use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
-use coord::metadata::{LogDirs, MetadataImage, MetadataRecord, PartitionImage, TopicImage};
+use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use futures::FutureExt;
 use storage::disk::Disk;
 use storage::store::{HighWatermarkMode, TopicStatus};
@@ -250,7 +250,7 @@ async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Res
     for spec in specs {
         if host.store().partition(&spec.id()).is_none() {
             // The metadata may have switched to a copy that waits here.
-            let may_have_moved = host.log_dirs() != &LogDirs::default();
+            let may_have_moved = host.log_dirs().has_extras();
             let adopted = if may_have_moved { host.store().adopt_staged(&spec).await? } else { None };
             let log = match adopted {
                 Some(log) => log,

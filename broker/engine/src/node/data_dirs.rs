@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use broker_config::Config;
-use broker_config::directories::normalize;
+use broker_config::directories::{normalize, path_text};
 use coord::metadata::LogDirs;
 use storage::store::Device;
 use uuid::Uuid;
@@ -34,10 +34,10 @@ pub struct DataDirs {
 }
 
 impl DataDirs {
-    /// Only the primary directory.
-    pub fn new(primary: PathBuf) -> Self {
+    /// Only the primary directory. For `cordoned`, see [`LogDirs::cordoned`].
+    pub fn new(primary: PathBuf, cordoned: String) -> Self {
         DataDirs {
-            ids: LogDirs::default(),
+            ids: LogDirs { paths: vec![path_text(&primary)], cordoned, ..LogDirs::default() },
             offline: Vec::new(),
             is_primary_outdated: false,
             primary,
@@ -47,12 +47,14 @@ impl DataDirs {
 
     /// Adds a directory at the next position.
     pub fn add_online(&mut self, id: Uuid, directory: ExtraDir) {
+        self.ids.paths.insert(self.ids.count(), path_text(&directory.path));
         self.ids.online.push(id);
         self.extras.push(directory);
     }
 
     /// Adds a directory that has failed or is missing.
     pub fn add_offline(&mut self, id: Uuid, path: PathBuf) {
+        self.ids.paths.push(path_text(&path));
         self.ids.offline.push(id);
         self.offline.push(path);
     }

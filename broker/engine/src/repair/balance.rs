@@ -85,7 +85,10 @@ impl Balancer {
             self.usage = sizes::collect(shard, &up, settings.reserve_bytes).await;
         }
         let (sizes, room) = self.usage.as_mut()?;
-        full.iter().for_each(|id| room.set(id.0, 0, 0, 0));
+        let cordoned: Vec<BrokerId> = controller.look(|image, _| {
+            image.brokers().map(|broker| broker.id).filter(|id| image.is_cordoned(*id)).collect()
+        })?;
+        full.iter().chain(&cordoned).for_each(|id| room.set(id.0, 0, 0, 0));
         if !dead.is_empty() {
             let size = |topic: &str, partition| sizes.of(topic, partition);
             let replaced = controller

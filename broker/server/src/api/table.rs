@@ -92,8 +92,8 @@ served! {
     AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
     /// Moves replicas between the directories of this broker (KIP-113).
     AlterReplicaLogDirs 1..=2 by cluster::alter_replica_log_dirs on Broker needs [Cluster Alter];
-    /// Errors of the whole request from 3, the file system from 4.
-    DescribeLogDirs 0..=4 by cluster::describe_log_dirs on Broker needs [Cluster Describe];
+    /// Errors of the whole request from 3, the file system from 4, cordoning from 5.
+    DescribeLogDirs 0..=5 by cluster::describe_log_dirs on Broker needs [Cluster Describe];
     /// Says how long the session lasts from 1 on (KIP-368).
     SaslAuthenticate 0..=2 by security::sasl_authenticate on AnyNode needs [];
     /// A topic grows.

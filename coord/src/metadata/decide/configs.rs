@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use storage::data_dir::FormatVersion;
 
 use super::{Decision, requires_format_2};
+use crate::config::broker::CORDONED_LOG_DIRS;
 use crate::config::definition::{ConfigDefinition, ConfigType, list_elements};
 use crate::config::format::fits_format_1;
 use crate::config::{ConfigResourceType, broker, group, topic_config, validate_topic_configs};
 use crate::error::CoordError;
 use crate::group::GroupConfig;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::names;
 use crate::metadata::record::MetadataRecord;
+use crate::metadata::{cordon, names};
 use crate::types::BrokerId;
 
 /// What an incremental change does to one config (KIP-339).
@@ -133,6 +134,7 @@ fn alter_one(
             check_broker(image, name)?;
             let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
+            check_cordoned(image, name, &configs).map_err(CoordError::InvalidRequest)?;
             check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }
@@ -189,6 +191,22 @@ fn check_broker(image: &MetadataImage, name: &str) -> Result<(), CoordError> {
     match image.broker(BrokerId(id)) {
         Some(_) => Ok(()),
         None => Err(CoordError::InvalidRequest(format!("No broker with id {id} is registered."))),
+    }
+}
+
+/// An unchanged value is not checked again: it may name a directory that the broker no longer has.
+fn check_cordoned(
+    image: &MetadataImage,
+    name: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let current = image.resource_configs(ConfigResourceType::Broker, name).get(CORDONED_LOG_DIRS);
+    let Some(value) = configs.get(CORDONED_LOG_DIRS).filter(|value| current != Some(*value)) else {
+        return Ok(());
+    };
+    match name.parse().ok().and_then(|id| image.broker(BrokerId(id))) {
+        Some(broker) => cordon::validate(value, &broker.log_dirs.paths),
+        None => Err(format!("{CORDONED_LOG_DIRS} cannot be set for all brokers: specify a broker id")),
     }
 }
 

@@ -116,7 +116,8 @@ fn next_replica(
     let candidates = view
         .image
         .brokers()
-        .filter(|broker| !broker.fenced && !full.contains(&broker.id) && !replicas.contains(&broker.id));
+        .filter(|broker| !broker.fenced && !full.contains(&broker.id) && !replicas.contains(&broker.id))
+        .filter(|broker| !view.image.is_cordoned(broker.id));
     let best = candidates.min_by_key(|broker| {
         (broker.rack.as_ref().is_some_and(|rack| racks.contains(&rack)), load.get(&broker.id).copied())
     });

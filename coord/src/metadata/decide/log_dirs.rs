@@ -15,7 +15,7 @@ use crate::metadata::log_dirs::ReplicaDirectory;
 use crate::metadata::record::MetadataRecord;
 use crate::types::BrokerId;
 
-/// Chooses for each new replica the online directory with the fewest replicas per shard.
+/// Chooses for each new replica the online directory with the fewest replicas per shard, and a cordoned one only if there is no other.
 #[derive(Default)]
 struct DirectoryChooser {
     /// Replicas by the position of their directory. Counted on first use.
@@ -34,7 +34,9 @@ impl DirectoryChooser {
             replicas
         });
         let load = |at: &usize| replicas[*at] * broker.shards / dirs.shards_at(*at, broker.shards);
-        let position = (0..dirs.count()).min_by_key(load).unwrap_or(0);
+        let position = (0..dirs.count())
+            .min_by_key(|at| (image.is_directory_cordoned(broker.id, *at), load(at)))
+            .unwrap_or(0);
         replicas[position] += 1;
         dirs.id_at(position)
     }

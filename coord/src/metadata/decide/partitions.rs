@@ -101,6 +101,7 @@ fn add_partitions(
             }
             for brokers in assignments {
                 check_manual_assignment(image, brokers, Some(factor))?;
+                check_not_cordoned(image, brokers)?;
             }
             assignments.iter().map(|brokers| brokers.as_slice().into()).collect()
         }
@@ -165,6 +166,19 @@ pub(super) fn check_manual_assignment(
             brokers.len()
         )),
         _ => Ok(()),
+    }
+}
+
+/// Checks that each of the brokers has a directory for a new replica.
+pub(super) fn check_not_cordoned<'a>(
+    image: &MetadataImage,
+    brokers: impl IntoIterator<Item = &'a BrokerId>,
+) -> Result<(), CoordError> {
+    match brokers.into_iter().find(|id| image.is_cordoned(**id)) {
+        Some(id) => Err(CoordError::InvalidReplicaAssignment(format!(
+            "Broker {id} cannot get a new replica, because all its log directories are cordoned."
+        ))),
+        None => Ok(()),
     }
 }
 

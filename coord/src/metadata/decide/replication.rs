@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use storage::TopicIdPartition;
 
-use super::partitions::check_manual_assignment;
+use super::partitions::{check_manual_assignment, check_not_cordoned};
 use super::{
     AlterConfigs, ConfigRules, Decision, ElectionType, Reassignment, RegisterBroker, alter_configs,
     register_broker, set_fencing,
@@ -337,6 +337,7 @@ pub fn reassign_partition(
         },
         Reassignment::To(target) => {
             check_manual_assignment(view.image, target, None)?;
+            check_not_cordoned(view.image, target.iter().filter(|id| !state.replicas.contains(id)))?;
             let factor = state.replicas.len() - state.adding_replicas.len();
             if !allow_replication_factor_change && target.len() != factor {
                 return Err(CoordError::InvalidReplicationFactor(format!(

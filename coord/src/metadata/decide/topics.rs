@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::partitions::{check_count, check_manual_assignment, new_partition, new_partitions};
+use super::partitions::{
+    check_count, check_manual_assignment, check_not_cordoned, new_partition, new_partitions,
+};
 use super::{DecideContext, Decision};
 use crate::config;
 use crate::error::CoordError;
@@ -226,6 +228,7 @@ fn assigned_partitions(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<Pa
             return Err(CoordError::InvalidReplicaAssignment(text));
         }
         check_manual_assignment(image, brokers, factor)?;
+        check_not_cordoned(image, brokers)?;
         factor = Some(brokers.len());
         by_index.insert(*index, new_partition(image, brokers.as_slice().into(), *index)?);
     }
@@ -261,7 +264,8 @@ fn place_partitions(
             "num.partitions is {count}, which is not a valid number of partitions."
         ))
     })?;
-    new_partitions(image, placement::place(image, count, factor, context.random)?, 0)
+    let place = if names::is_internal(&topic.name) { placement::place_internal } else { placement::place };
+    new_partitions(image, place(image, count, factor, context.random)?, 0)
 }
 
 fn new_topic_id(image: &MetadataImage, context: &mut DecideContext<'_>) -> Uuid {

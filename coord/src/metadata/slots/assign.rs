@@ -25,6 +25,8 @@ const COUNTED_PARTITIONS_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct ShardLoad {
+    /// Its directory is cordoned, and the broker has one that is not.
+    is_excluded: bool,
     /// Of all topics.
     replicas: usize,
     topic_replicas: usize,
@@ -43,8 +45,13 @@ struct BrokerLoad<'a> {
 }
 
 impl<'a> BrokerLoad<'a> {
-    fn new(broker: &'a BrokerRegistration) -> Self {
-        let shards = vec![ShardLoad::default(); broker.shards.max(broker.log_dirs.count())];
+    fn new(image: &MetadataImage, broker: &'a BrokerRegistration) -> Self {
+        let mut shards = vec![ShardLoad::default(); broker.shards.max(broker.log_dirs.count())];
+        if broker.log_dirs.count() > 1 && !image.is_cordoned(broker.id) {
+            for (index, shard) in shards.iter_mut().enumerate() {
+                shard.is_excluded = image.is_directory_cordoned(broker.id, broker.log_dirs.locate(index).0);
+            }
+        }
         BrokerLoad { log_dirs: &broker.log_dirs, shards, level: 0, extras: 0 }
     }
 
@@ -64,9 +71,10 @@ impl<'a> BrokerLoad<'a> {
 
     /// Sets the level for the `extras` replicas that the topic gains.
     fn settle_level(&mut self) {
-        self.level = self.shards.iter().map(|shard| shard.topic_replicas).min().unwrap_or(0);
+        let usable = self.shards.iter().filter(|shard| !shard.is_excluded);
+        self.level = usable.clone().map(|shard| shard.topic_replicas).min().unwrap_or(0);
         loop {
-            let lowest = self.shards.iter().filter(|shard| shard.topic_replicas <= self.level).count();
+            let lowest = usable.clone().filter(|shard| shard.topic_replicas <= self.level).count();
             if self.extras < lowest {
                 return;
             }
@@ -75,7 +83,8 @@ impl<'a> BrokerLoad<'a> {
     }
 
     fn has_room(&self, slot: u32) -> bool {
-        self.shard(slot).topic_replicas < self.level + usize::from(self.extras > 0)
+        let shard = self.shard(slot);
+        !shard.is_excluded && shard.topic_replicas < self.level + usize::from(self.extras > 0)
     }
 
     fn add(&mut self, slot: u32, is_leader: bool) {
@@ -127,7 +136,7 @@ impl<'a> SlotAssigner<'a> {
 
     fn count_replicas(&mut self) {
         let image = self.image;
-        self.brokers = image.brokers().map(|broker| (broker.id, BrokerLoad::new(broker))).collect();
+        self.brokers = image.brokers().map(|broker| (broker.id, BrokerLoad::new(image, broker))).collect();
         if image.partition_count() <= COUNTED_PARTITIONS_MAX
             && image.brokers().any(|broker| broker.shards > 1)
         {

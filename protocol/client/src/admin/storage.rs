@@ -18,6 +18,8 @@ pub struct LogDir {
     pub path: String,
     /// It has failed or is missing. The broker then reports no replicas for it.
     pub is_offline: bool,
+    /// It gets no new replicas.
+    pub is_cordoned: bool,
     /// The size of the volume, if the broker reports it.
     pub total_bytes: Option<u64>,
     /// The free space on the volume, if the broker reports it.
@@ -103,12 +105,19 @@ impl<T: Transport> Client<T> {
                 broker,
                 path: result.log_dir.to_string(),
                 is_offline,
+                is_cordoned: result.is_cordoned,
                 total_bytes: u64::try_from(result.total_bytes).ok(),
                 usable_bytes: u64::try_from(result.usable_bytes).ok(),
                 replicas,
             });
         }
         Ok(dirs)
+    }
+
+    /// Whether all online directories of a broker are cordoned.
+    pub async fn is_cordoned(&self, broker: i32) -> Result<bool, ClientError> {
+        let dirs = self.describe_log_dirs(broker, Some(Vec::new())).await?;
+        Ok(!dirs.is_empty() && dirs.iter().all(|dir| dir.is_offline || dir.is_cordoned))
     }
 
     /// Deletes the records before the given offsets (-1 is the high watermark) and returns the new log start offsets.

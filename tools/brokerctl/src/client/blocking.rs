@@ -205,6 +205,7 @@ blocking! {
 
     fn describe_cluster() -> ClientResult<ClusterDescription>;
     fn features() -> ClientResult<Vec<Feature>>;
+    fn is_cordoned(broker: i32) -> ClientResult<bool>;
     fn upgrade_features(levels: &[(&str, i16)], validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
     fn damaged_replicas(broker: i32) -> ClientResult<Vec<DamagedReplica>>;

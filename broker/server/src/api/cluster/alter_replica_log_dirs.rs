@@ -68,6 +68,9 @@ async fn start(shard: &Rc<Shard>, topic: &str, partition: i32, path: &Path) -> R
         // kafka-reassign-partitions retries on this error until a new replica exists.
         return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
     }
-    shard.directory_of(&state).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+    let current = shard.directory_of(&state).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+    if target != current && shard.image().is_directory_cordoned(shard.broker_id(), target) {
+        return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    }
     shard.mesh.call(shard.owner(&id, &state), move |owner| moves::request(Rc::clone(owner), id, target)).await
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use broker_config::directories::normalize;
+use broker_config::directories::path_text;
 use broker_engine::data::host::AppendHost;
 use broker_engine::replication::metrics::behind;
 use coord::security::Operation;
@@ -43,12 +43,13 @@ pub async fn handle(call: Call) -> Answer {
     for (position, topic, partition) in call.shard.mesh.call_all(ask).await.into_iter().flatten() {
         by_directory[position].entry(topic).or_default().push(partition);
     }
-    let online = dirs.paths().zip(by_directory).map(|(path, by_topic)| {
+    let online = dirs.paths().zip(by_directory).enumerate().map(|(position, (path, by_topic))| {
         let topics = by_topic.into_iter().map(|(name, mut partitions)| {
             partitions.sort_unstable_by_key(|partition| partition.partition_index);
             DescribeLogDirsTopic { name: Cow::Owned(name), partitions, ..Default::default() }
         });
-        describe(path, topics.collect())
+        let is_cordoned = call.shard.image().is_directory_cordoned(call.shard.broker_id(), position);
+        DescribeLogDirsResult { is_cordoned, ..describe(path, topics.collect()) }
     });
     let results = online.chain(dirs.offline.iter().map(|path| offline(path))).collect();
     call.respond(&DescribeLogDirsResponse { results, ..Default::default() })
@@ -97,7 +98,7 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
 }
 
 fn log_dir(path: &Path) -> Cow<'static, str> {
-    Cow::Owned(normalize(path).display().to_string())
+    Cow::Owned(path_text(path))
 }
 
 fn offline(path: &Path) -> DescribeLogDirsResult<'static> {

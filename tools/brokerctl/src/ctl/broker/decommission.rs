@@ -65,7 +65,7 @@ pub fn run(
 
 /// What there is, what has to go, and who leaves.
 fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBroker), CtlError> {
-    let brokers = client.describe_cluster()?.brokers;
+    let mut brokers = client.describe_cluster()?.brokers;
     let leaving = brokers.iter().find(|broker| broker.id == id).cloned();
     let leaving = leaving.ok_or_else(|| CtlError::NotFound(format!("broker {id} does not exist")))?;
     // What is being moved counts by where it will be.
@@ -78,9 +78,13 @@ fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBr
             found.replicas.retain(|broker| !moving.removing.contains(broker));
         }
     }
+    // A cordoned broker is no more a target than a fenced one. If a broker cannot be asked, the controller still rejects the move.
+    for broker in brokers.iter_mut().filter(|broker| broker.id != id && !broker.is_fenced) {
+        broker.is_fenced = client.is_cordoned(broker.id).unwrap_or(false);
+    }
     let moves = plan(&topics, &brokers, id).map_err(|partition| {
         CtlError::Refused(format!(
-            "cannot move {partition} off broker {id}: every other live broker already has a replica; add a broker, or \
+            "cannot move {partition} off broker {id}: every other live broker already has a replica or is cordoned; add a broker, or \
              reduce the replication factor with 'brokerctl partition move {}:{} --to …'",
             partition.topic, partition.partition
         ))

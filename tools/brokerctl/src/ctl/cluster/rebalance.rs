@@ -43,11 +43,15 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     let lacks_room = after != balance(&before, &racks, Room::default());
     if lacks_room && before == after {
         return Err(CtlError::Refused(
-            "the cluster cannot be balanced further: no disk has room for the remaining moves".to_owned(),
+            "the cluster cannot be balanced further: no disk has room for the remaining moves, or those that do are cordoned".to_owned(),
         ));
     }
     if lacks_room && !global.json {
-        writeln!(out, "The plan leaves out moves for lack of disk space.").map_err(CtlError::stdout)?;
+        writeln!(
+            out,
+            "The plan leaves out moves for lack of disk space. Cordoned directories count as full."
+        )
+        .map_err(CtlError::stdout)?;
     }
     if !growing.is_empty() && !global.json {
         writeln!(out, "Left out while they have fewer replicas than they could: {}.", growing.join(", "))
@@ -112,7 +116,8 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
         directories.retain(|directory| !directory.is_offline);
         let used =
             directories.iter().flat_map(|directory| &directory.replicas).map(|replica| replica.bytes).sum();
-        let free: Option<u64> = directories.iter().map(|directory| directory.usable_bytes).sum();
+        let open = directories.iter().filter(|directory| !directory.is_cordoned);
+        let free: Option<u64> = open.map(|directory| directory.usable_bytes).sum();
         let total: Option<u64> = directories.iter().map(|directory| directory.total_bytes).sum();
         if let Some((total, free)) = total.zip(free) {
             room.set(*broker, used, free, RESERVE_BYTES.min(total / 10));

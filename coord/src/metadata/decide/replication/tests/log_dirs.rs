@@ -23,7 +23,7 @@ impl Cluster {
 
     fn restart(&mut self, id: BrokerId, online: &[Uuid], offline: &[Uuid]) {
         let (incarnation_id, endpoints) = (Uuid::from_u128(self.image.next_offset() as u128 + 1), Vec::new());
-        let log_dirs = LogDirs { online: online.into(), offline: offline.into() };
+        let log_dirs = LogDirs { online: online.into(), offline: offline.into(), ..LogDirs::default() };
         let command =
             RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: true, shards: 2, log_dirs };
         self.run(|view| register_replica_broker(view, command, true, true)).unwrap();
