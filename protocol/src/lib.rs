@@ -7,6 +7,7 @@
 //! - [`api`]: API keys and header versions;
 //! - [`error`]: Kafka's error codes;
 //! - [`client`]: what clients make of Metadata, and ask in the same way;
+//! - [`otlp`]: the metrics that clients push;
 //! - [`partitioner`]: which partition a key belongs to;
 //! - [`properties`]: Java's properties files; [`providers`]: references in their values; [`jaas`]: login configuration;
 //! - [`records`]: record batches, looked into, checked and built; [`compression`]: their codecs;
@@ -23,6 +24,7 @@ pub mod header;
 pub mod jaas;
 pub mod message_set;
 pub mod messages;
+pub mod otlp;
 pub mod partitioner;
 pub mod properties;
 pub mod providers;
