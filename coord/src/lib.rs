@@ -13,6 +13,7 @@
 //! | [`transaction`] | the transaction coordinator: transactional ids, their transactions, and the markers that end them |
 //! | [`security`] | who may do what: access control lists, the authorizer's rules, users |
 //! | [`znode`] | ZooKeeper's tree of znodes, its sessions and watches |
+//! | [`client_metrics`] | which metrics a client is asked for, and which of its pushes are admitted |
 //! | [`timers`] | deadlines, ordered |
 //! | `reserve` | memory beyond a full pool, for the principals that did not fill it |
 //! | `pattern` | regular expressions of names |
@@ -24,6 +25,7 @@
 //! every change has the same three steps. A function *decides* (reads the image, returns records and the reply to give once they are
 //! durable), the shell *records* them in the metadata log, and the image *replays* them. Loading after a restart is the last step alone.
 
+pub mod client_metrics;
 pub mod config;
 pub mod coordinator;
 pub mod error;

@@ -135,6 +135,14 @@ settings! {
     /// Maximum number of consumer groups with per-topic lag metrics. The groups with the highest lag are
     /// reported. 0 disables these metrics.
     group_metrics_max: u32 = 1_000;
+    /// Let clients push their own metrics (KIP-714). They do so only if a subscription matches them.
+    client_metrics_enable: bool = true;
+    /// Maximum number of client instances whose metrics this broker keeps.
+    client_metrics_max_instances: u32 = 10_000;
+    /// Memory for the metrics of clients. It is in addition to `memory`, and allocated as they arrive.
+    client_metrics_memory: ByteSize = ByteSize(32 << 20);
+    /// Maximum size of one push of client metrics, before and after decompression. (Kafka: `telemetry.max.bytes`)
+    telemetry_max_bytes as "telemetry.max.bytes": i32 = 1_048_576;
     /// CPU cores to run on, with one shard per core, such as "0-7" or "0,2,4". "all" uses every core available to
     /// the process, limited by the cgroup CPU quota and by `memory`.
     cores: Cores = Cores::All;

@@ -6,8 +6,10 @@
 //! - `guard`: access checks;
 //! - `console`: the JSON API; `files`: the web assets in `web/`;
 //! - `history`: samples throughput and latency;
+//! - `client_metrics`: decodes and keeps the metrics that clients push;
 //! - `state`: what the handlers share.
 
+mod client_metrics;
 mod console;
 mod files;
 mod guard;

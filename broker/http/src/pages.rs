@@ -20,7 +20,9 @@ use crate::{console, files};
 /// A shard that does not answer for so long is not well.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-const INDEX: &str = "/metrics\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
 
 /// Answers one request.
 pub async fn answer(admin: &Admin, mut request: Request) -> Response {
@@ -51,6 +53,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
     let answered = match path[..] {
         [""] => return Response::text(200, INDEX),
         ["metrics"] => timeout(PATIENCE, metrics(admin)).await,
+        ["metrics", "clients"] => return client_metrics(admin).await,
         ["health", "live"] => timeout(PATIENCE, live(admin)).await,
         ["health", "ready"] if admin.is_ready() => timeout(PATIENCE, ready(admin)).await,
         ["health", "ready"] => return Response::text(503, "not ready: starting or stopping\n"),
@@ -98,7 +101,14 @@ async fn metrics(admin: &Admin) -> Response {
     );
     let labels = [("version", env!("CARGO_PKG_VERSION"))];
     all.gauge("broker_build_info", "Always 1, with the broker version as a label.", &labels, 1.0);
-    Response::new(200, "text/plain; version=0.0.4; charset=utf-8", all.to_text())
+    Response::new(200, PROMETHEUS_TEXT, all.to_text())
+}
+
+async fn client_metrics(admin: &Admin) -> Response {
+    match admin.client_metrics.metrics_page().await {
+        Some(page) => Response::new(200, PROMETHEUS_TEXT, page),
+        None => Response::text(503, "client metrics are unavailable\n"),
+    }
 }
 
 /// A listener as the node's page and the ready file show it.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use broker_runtime::descriptors;
+use broker_server::client_metrics::{Jobs, Store};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -18,7 +19,7 @@ use tokio::task::{LocalSet, spawn_local};
 use crate::console::groups::lag;
 use crate::http::{Request, Response};
 use crate::state::Admin;
-use crate::{history, pages};
+use crate::{client_metrics, history, pages};
 
 const LOGGER: &str = "broker::admin::server";
 
@@ -35,7 +36,7 @@ const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
 const NICE: i32 = 10;
 
 /// Listens on the socket, and serves it on a new thread for the rest of the process's life.
-pub fn start(admin: Arc<Admin>, socket: StdListener) -> io::Result<()> {
+pub fn start(admin: Arc<Admin>, socket: StdListener, client_metrics_jobs: Jobs) -> io::Result<()> {
     let socket = Socket::from(socket);
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
@@ -50,6 +51,7 @@ pub fn start(admin: Arc<Admin>, socket: StdListener) -> io::Result<()> {
                 Ok(listener) => {
                     spawn_local(lag::run_sampler(Arc::clone(&admin)));
                     spawn_local(history::keep(Arc::clone(&admin)));
+                    spawn_local(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
                     accept_all(admin, listener).await;
                 }
                 Err(error) => broker_log::error!(%error, "cannot start the HTTP server"),

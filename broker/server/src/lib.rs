@@ -2,6 +2,7 @@
 //!
 //! - `security`: sessions, the authorizer, certificates and keys;
 //! - `net`: Kafka client connections;
+//! - `client_metrics`: the metrics that clients push;
 //! - `shard`: the state of one shard, which all handlers use;
 //! - `access`: authentication, quota enforcement and reloading of credentials;
 //! - `api`: the request handlers;
@@ -10,6 +11,7 @@
 
 pub mod access;
 pub mod api;
+pub mod client_metrics;
 pub mod hosts;
 pub mod net;
 pub mod security;

@@ -37,6 +37,7 @@ use broker_runtime::mesh::{MeshSeed, mesh};
 use broker_runtime::{self as runtime, Background, ExecutorOptions, Guard, Pulse, memory};
 use broker_server::access::{discovery, login, reload};
 use broker_server::api;
+use broker_server::client_metrics::Collector;
 use broker_server::hosts::replication;
 use broker_server::net::per_ip::PerIpLimits;
 use broker_server::net::table::recorder;
@@ -250,9 +251,10 @@ impl Broker {
         let mut kafka: Vec<_> = sockets.kafka.into_iter().map(Vec::into_iter).collect();
         let mut executors = Vec::new();
         let seeds = mesh(&info.pulses);
+        let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         // From the beginning: an operator can watch a long recovery.
-        let admin = Arc::new(Admin::new(Arc::clone(&info), seeds[0].outside()));
-        admin::server::start(Arc::clone(&admin), sockets.admin)
+        let admin = Arc::new(Admin::new(Arc::clone(&info), seeds[0].outside(), Arc::clone(&client_metrics)));
+        admin::server::start(Arc::clone(&admin), sockets.admin, client_metrics_jobs)
             .map_err(|error| Error::system("cannot serve HTTP", error))?;
         for seed in seeds {
             let id = seed.id();
@@ -260,6 +262,7 @@ impl Broker {
                 seed,
                 info: info.clone(),
                 token_keys: Arc::clone(&token_keys),
+                client_metrics: Arc::clone(&client_metrics),
                 neighbours: neighbours.clone(),
                 kafka: kafka.iter_mut().filter_map(Iterator::next).collect(),
                 internal: internal.next(),
@@ -422,6 +425,7 @@ struct ShardTask {
     seed: MeshSeed<Shard>,
     info: Arc<BrokerInfo>,
     token_keys: Arc<KeysInUse>,
+    client_metrics: Arc<Collector>,
     neighbours: Option<Neighbours>,
     /// One for each listener.
     kafka: Vec<TcpListener>,
@@ -467,6 +471,8 @@ impl ShardTask {
             id,
             broker: info.clone(),
             token_keys: self.token_keys,
+            client_metrics: self.client_metrics,
+            metrics_subscriptions: RefCell::default(),
             znode_relays: Default::default(),
             mesh: self.seed.plant(),
             cluster: Cluster::new(info.cluster.clone(), id, request_bytes_max, budget.clone(), pulse.clone()),

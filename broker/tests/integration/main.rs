@@ -6,6 +6,7 @@ mod harness;
 mod admin;
 mod auto_rebalance;
 mod brokerctl;
+mod client_metrics;
 mod clocks;
 mod cluster;
 mod console;

@@ -14,7 +14,7 @@ use clap::Parser;
 use protocol::ErrorCode;
 
 use crate::client::Client;
-use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::{RunningBroker, wait_until};
 use crate::transactions::producer::{Producer, Protocol, committed, ends, stable_offset, state_of};
 
@@ -174,4 +174,34 @@ fn the_format_version_is_raised_only_when_the_upgrade_is_finalized() {
     let broker = RunningBroker::start_in(broker.kill(), &["--set=offsets_retention_minutes=1000000000"]);
     assert_eq!(brokerctl(&broker, "cluster finalize", ""), "the cluster already has format version 2\n");
     everything_is_there(&broker);
+}
+
+#[test]
+fn metadata_that_older_releases_lack_is_rejected_until_the_upgrade_is_finalized() {
+    let flags = [
+        "--set=listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+        "--set=super.users=User:ANONYMOUS",
+    ];
+    let broker = start_on("release-0.2.0-killed.tar.gz", &flags);
+    let lines = [
+        "acl add User:bob --topic t --operation read --host 10.0.0.0/8",
+        "topic create new --config remote.copy.lag.ms=0",
+        "config set topic t max.decompressed.message.bytes=100",
+        "config set group g share.auto.offset.reset=earliest",
+        "config set client-metrics s metrics=*",
+        "config set broker 1 cordoned.log.dirs=*",
+    ];
+    for line in lines {
+        let (_, error) = try_brokerctl(&broker, line, "").expect_err(line);
+        assert!(error.contains("brokerctl cluster finalize"), "{line}: {error}");
+    }
+    brokerctl(
+        &broker,
+        "config set group g consumer.session.timeout.ms=50000 share.auto.offset.reset=latest",
+        "",
+    );
+    brokerctl(&broker, "cluster finalize", "");
+    for line in lines {
+        brokerctl(&broker, line, "");
+    }
 }

@@ -4,7 +4,7 @@
 //! - [`topic`]: the rows of all topic configs, and validation of what a client sets on a topic;
 //! - [`defaults`]: the operator's defaults for topics, by the broker-side names (`log.retention.hours`);
 //! - [`broker`]: the configs of brokers that can be changed at run time;
-//! - [`group`]: the configs of groups;
+//! - [`group`]: the configs of groups; [`client_metrics`]: those of client metrics subscriptions;
 //! - [`mod@format`]: which configs require format version 2;
 //! - [`resource`]: what configs belong to;
 //! - [`throttle`]: which replicas are throttled;
@@ -14,6 +14,7 @@
 //! A config of a topic either works or is refused when it is set: nothing is accepted and ignored.
 
 pub mod broker;
+pub mod client_metrics;
 pub mod defaults;
 pub mod definition;
 pub mod format;

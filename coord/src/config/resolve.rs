@@ -20,6 +20,8 @@ pub enum ConfigSource {
     Default,
     /// The level of a logger.
     BrokerLogger,
+    /// Set on a client metrics subscription.
+    ClientMetrics,
     /// Set on the group.
     Group,
 }
@@ -34,6 +36,7 @@ impl ConfigSource {
             ConfigSource::StaticBroker => 4,
             ConfigSource::Default => 5,
             ConfigSource::BrokerLogger => 6,
+            ConfigSource::ClientMetrics => 7,
             ConfigSource::Group => 8,
         }
     }

@@ -239,6 +239,14 @@ impl MetadataImage {
         self.resource_configs.iter().map(|((kind, name), configs)| (*kind, name.as_str(), configs))
     }
 
+    /// The names and configs of all client metrics subscriptions.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
+        let wanted = ConfigResourceType::ClientMetrics;
+        let following = self.resource_configs.range((wanted, String::new())..);
+        following
+            .map_while(move |((kind, name), configs)| (*kind == wanted).then_some((name.as_str(), configs)))
+    }
+
     /// Who may do what. The same pointer means that nothing has changed.
     pub fn security(&self) -> &Arc<SecurityImage> {
         &self.security

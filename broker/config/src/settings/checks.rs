@@ -20,6 +20,7 @@ impl Config {
             ("connection_in_flight_max", self.connection_in_flight_max > 0),
             ("connection_stall_timeout_ms", self.connection_stall_timeout_ms > 0),
             ("socket_request_max_bytes", self.socket_request_max_bytes >= 1024),
+            ("telemetry_max_bytes", self.telemetry_max_bytes > 0),
             ("num_partitions", self.num_partitions > 0),
             ("node_id", self.node_id >= 0),
             ("journal_file_bytes", self.journal_file_bytes.0 >= 1 << 20),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use broker_engine::node::BrokerInfo;
 use broker_runtime::mesh::Outside;
+use broker_server::client_metrics::Collector;
 use broker_server::shard::Shard;
 
 use lag_history::LagHistory;
@@ -20,6 +21,7 @@ pub struct Admin {
     pub(crate) broker: Arc<BrokerInfo>,
     /// Calls into the shards.
     pub(crate) shards: Outside<Shard>,
+    pub(crate) client_metrics: Arc<Collector>,
     pub(crate) topics: TopicCache,
     pub(crate) lag_history: LagHistory,
     /// The host names of this node, in lower case.
@@ -29,11 +31,12 @@ pub struct Admin {
 
 impl Admin {
     /// The state of a node that is not ready yet.
-    pub fn new(broker: Arc<BrokerInfo>, shards: Outside<Shard>) -> Admin {
+    pub fn new(broker: Arc<BrokerInfo>, shards: Outside<Shard>, client_metrics: Arc<Collector>) -> Admin {
         Admin {
             own_names: own_names(&broker),
             broker,
             shards,
+            client_metrics,
             topics: TopicCache::default(),
             lag_history: LagHistory::default(),
             is_ready: AtomicBool::new(false),

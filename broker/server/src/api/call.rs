@@ -66,7 +66,10 @@ pub struct Served {
 impl Served {
     /// Whether a node with these settings lets clients know of it.
     pub fn is_offered(&self, config: &Config) -> bool {
-        self.is_stable || config.unstable_api_versions_enable
+        match self.key {
+            ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => config.client_metrics_enable,
+            _ => self.is_stable || config.unstable_api_versions_enable,
+        }
     }
 
     /// Whether it needs no permission other than to describe.

@@ -5,7 +5,7 @@
 //! - `old_versions`: error codes for clients that predate them;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`, `repair`: the handlers.
+//! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`, `repair`, `telemetry`: the handlers.
 
 pub mod authorize;
 mod call;
@@ -23,6 +23,7 @@ mod records;
 mod repair;
 mod security;
 pub mod table;
+mod telemetry;
 mod topics;
 mod transactions;
 

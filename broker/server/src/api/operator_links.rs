@@ -11,7 +11,7 @@ use crate::access::discovery::NodeSecurity;
 use crate::api::operator;
 use crate::security::Session;
 use crate::shard::Shard;
-use crate::shard::peers::{ANSWER_BYTES_MAX, ANSWERED, HISTORY, KAFKA_REQUEST, SECURITY};
+use crate::shard::peers::{ANSWER_BYTES_MAX, ANSWERED, CLIENT_METRICS, HISTORY, KAFKA_REQUEST, SECURITY};
 
 const REFUSED: u8 = 1;
 
@@ -32,6 +32,10 @@ async fn answer(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
         Ok(KAFKA_REQUEST) => answer_here(&shard, Session::of_node(), frame).await,
         Ok(HISTORY) => to_json(&shard.broker.history.all()),
         Ok(SECURITY) => to_json(&NodeSecurity::of(&shard.broker, &shard.image())),
+        Ok(CLIENT_METRICS) => {
+            let report = shard.client_metrics.report(String::from_utf8_lossy(&frame).into_owned()).await;
+            report.map(|json| vec![json.into()]).ok_or_else(|| "the admin thread has ended".to_owned())
+        }
         _ => Err("unknown request type; this node may run an earlier version".to_owned()),
     };
     match answered {

@@ -144,6 +144,10 @@ served! {
     ConsumerGroupHeartbeat 0..=1 by groups::consumer_group_heartbeat on Broker needs [Group Read, Topic Describe];
     /// Consumer groups; classic ones have DescribeGroups.
     ConsumerGroupDescribe 0..=1 by groups::consumer_group_describe on Broker needs [Group Describe, Topic Describe];
+    /// KIP-714. This and the next are offered only with `client_metrics_enable`.
+    GetTelemetrySubscriptions 0..=0 by telemetry::get_telemetry_subscriptions on Broker needs [];
+    /// Gauges and sums in OpenTelemetry's format.
+    PushTelemetry 0..=0 by telemetry::push_telemetry on Broker needs [];
     /// Client metrics alone in 0.
     ListConfigResources 0..=1 by config::list_config_resources on Broker needs [Cluster DescribeConfigs];
     /// Admin clients fall back to Metadata without it.
@@ -193,7 +197,7 @@ mod tests {
     #[test]
     fn the_table_is_sorted_and_has_no_key_that_belongs_between_brokers() {
         assert!(SERVED.windows(2).all(|pair| (pair[0].key as i16) < (pair[1].key as i16)));
-        let internal = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 71, 72, 73, 82];
+        let internal = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
         for served in SERVED {
             assert!(served.min_version <= served.max_version);
             assert!(!internal.contains(&(served.key as i16)), "{}", served.key.name());

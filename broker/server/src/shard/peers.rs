@@ -10,6 +10,7 @@
 //! | 0 | Kafka's request without its length | Kafka's response with its length |
 //! | 1 | nothing | JSON: the points of [`broker_engine::metrics::history`] |
 //! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
+//! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
 //!
 //! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
 
@@ -26,6 +27,7 @@ use crate::shard::Shard;
 pub(crate) const KAFKA_REQUEST: u8 = 0;
 pub(crate) const HISTORY: u8 = 1;
 pub(crate) const SECURITY: u8 = 2;
+pub(crate) const CLIENT_METRICS: u8 = 3;
 
 pub(crate) const ANSWERED: u8 = 0;
 
@@ -42,6 +44,11 @@ pub async fn answer_there(shard: &Rc<Shard>, node: BrokerId, frame: Bytes) -> Re
 pub async fn history_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Vec<Point>, String> {
     let answer = ask(shard, node, HISTORY, &[]).await??;
     serde_json::from_slice(&answer).map_err(|error| error.to_string())
+}
+
+/// The report on the client instances that push to another node.
+pub async fn client_metrics_of(shard: &Rc<Shard>, node: BrokerId, id: &str) -> Result<Bytes, String> {
+    ask(shard, node, CLIENT_METRICS, id.as_bytes()).await?
 }
 
 /// The outer error is a failure of the link, the inner one the node's refusal.

@@ -21,12 +21,14 @@ use broker_runtime::mesh::{HasMesh, Mesh};
 use broker_runtime::placement::ShardId;
 use broker_runtime::{Background, Pulse, clock};
 use broker_transport::cluster::Cluster;
+use coord::client_metrics::Subscriptions;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 use storage::{StorageError, TopicIdPartition};
 use tokio::sync::watch;
 
 use super::Replication;
+use crate::client_metrics::Collector;
 use crate::net::{MovedConnection, Net};
 use crate::security::jwks::KeysInUse;
 use crate::shard::event::Event;
@@ -43,6 +45,10 @@ pub struct Shard {
     pub broker: Arc<BrokerInfo>,
     /// The keys that verify OAUTHBEARER tokens, shared by all shards.
     pub token_keys: Arc<KeysInUse>,
+    /// Takes the metrics that clients push; shared by all shards.
+    pub client_metrics: Arc<Collector>,
+    /// Which metrics clients are asked for.
+    pub metrics_subscriptions: RefCell<Subscriptions>,
     /// Calls to other shards.
     pub mesh: Mesh<Shard>,
     /// Memory for requests in flight.

@@ -1,11 +1,13 @@
-//! Changing configs of topics, brokers and groups (Kafka's `ConfigurationControlManager`, KIP-339, KIP-226).
+//! Changing configs of topics, brokers, groups and client metrics (Kafka's `ConfigurationControlManager`, KIP-339, KIP-226).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use storage::data_dir::FormatVersion;
 
 use super::{Decision, requires_format_2};
+use crate::client_metrics::{SUBSCRIPTIONS_MAX, Subscription};
 use crate::config::broker::CORDONED_LOG_DIRS;
+use crate::config::client_metrics::client_metrics_config;
 use crate::config::definition::{ConfigDefinition, ConfigType, list_elements};
 use crate::config::format::fits_format_1;
 use crate::config::{ConfigResourceType, broker, group, topic_config, validate_topic_configs};
@@ -15,6 +17,8 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::record::MetadataRecord;
 use crate::metadata::{cordon, names};
 use crate::types::BrokerId;
+
+const SUBSCRIPTION_NAME_BYTES_MAX: usize = 255;
 
 /// What an incremental change does to one config (KIP-339).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +69,7 @@ pub enum ConfigEdit {
 /// A change of one resource's configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterConfigs {
-    /// What kind of resource: a topic, a broker or a group.
+    /// What kind of resource: anything but a logger.
     pub resource_type: ConfigResourceType,
     /// Which.
     pub resource_name: String,
@@ -94,10 +98,11 @@ pub fn alter_configs(
         *appearances.entry((resource.resource_type, &resource.resource_name)).or_default() += 1;
     }
     let mut records = Vec::new();
+    let mut subscriptions = image.subscriptions().count();
     let mut reply = Vec::with_capacity(resources.len());
     for resource in resources {
         let outcome = match appearances[&(resource.resource_type, resource.resource_name.as_str())] {
-            1 => alter_one(image, resource, rules),
+            1 => alter_one(image, resource, rules, &mut subscriptions),
             _ => Err(CoordError::InvalidRequest("Each resource must appear at most once.".to_owned())),
         };
         reply.push(outcome.map(|changes| {
@@ -109,10 +114,12 @@ pub fn alter_configs(
     Decision { records, reply }
 }
 
+/// `subscriptions` counts those that exist and those that the request has added.
 fn alter_one(
     image: &MetadataImage,
     resource: &AlterConfigs,
     rules: &ConfigRules,
+    subscriptions: &mut usize,
 ) -> Result<Vec<MetadataRecord>, CoordError> {
     let name = resource.resource_name.as_str();
     let kind = resource.resource_type;
@@ -148,7 +155,27 @@ fn alter_one(
             check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }
-        ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => {
+        ConfigResourceType::ClientMetrics => {
+            if !(1..=SUBSCRIPTION_NAME_BYTES_MAX).contains(&name.len()) {
+                let text = format!("A subscription name must have 1 to {SUBSCRIPTION_NAME_BYTES_MAX} bytes.");
+                return Err(CoordError::InvalidRequest(text));
+            }
+            let current = image.resource_configs(kind, name);
+            let configs = edited(kind, current, &resource.edit)?;
+            Subscription::parse(&configs)?;
+            check_format(image, kind, &configs)?;
+            if current.is_empty() && !configs.is_empty() {
+                *subscriptions += 1;
+                if *subscriptions > SUBSCRIPTIONS_MAX {
+                    let text = format!(
+                        "A cluster can have at most {SUBSCRIPTIONS_MAX} client metrics subscriptions."
+                    );
+                    return Err(CoordError::PolicyViolation(text));
+                }
+            }
+            Ok(resource_changes(image, kind, name, &configs))
+        }
+        ConfigResourceType::BrokerLogger => {
             Err(CoordError::InvalidRequest(format!("Unknown resource type {}", kind.wire())))
         }
     }
@@ -215,7 +242,8 @@ fn definition_of(kind: ConfigResourceType, name: &str) -> Option<&'static Config
         ConfigResourceType::Topic => topic_config(name),
         ConfigResourceType::Broker => broker::dynamic_config(name),
         ConfigResourceType::Group => group::group_config(name),
-        ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => None,
+        ConfigResourceType::ClientMetrics => client_metrics_config(name),
+        ConfigResourceType::BrokerLogger => None,
     }
 }
 

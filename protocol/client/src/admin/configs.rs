@@ -21,6 +21,8 @@ pub enum ResourceKind {
     Broker,
     /// A group
     Group,
+    /// A client metrics subscription
+    ClientMetrics,
 }
 
 impl ResourceKind {
@@ -30,6 +32,7 @@ impl ResourceKind {
             ResourceKind::Topic => 2,
             ResourceKind::Broker => 4,
             ResourceKind::Group => 32,
+            ResourceKind::ClientMetrics => 16,
         }
     }
 
@@ -39,11 +42,12 @@ impl ResourceKind {
             ResourceKind::Topic => "topic",
             ResourceKind::Broker => "broker",
             ResourceKind::Group => "group",
+            ResourceKind::ClientMetrics => "client-metrics",
         }
     }
 }
 
-/// A topic, broker or group.
+/// A topic, broker, group or client metrics subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigResource {
     /// The resource type.
@@ -276,6 +280,7 @@ fn entry(config: &DescribeConfigsResourceResult<'_>, resource: &ConfigResource) 
         (ResourceKind::Broker, "") => 3,
         (ResourceKind::Broker, _) => 2,
         (ResourceKind::Group, _) => 8,
+        (ResourceKind::ClientMetrics, _) => 7,
     };
     let text = |value: &Option<std::borrow::Cow<'_, str>>| value.as_deref().map(str::to_owned);
     ConfigEntry {

@@ -1,4 +1,4 @@
-//! `brokerctl config get|set|unset`: configuration of topics, brokers and groups.
+//! `brokerctl config get|set|unset`: configuration of topics, brokers, groups and client metrics.
 
 use std::io::Write;
 
@@ -46,7 +46,7 @@ struct Whose {
     /// Resource type
     #[arg(value_enum)]
     kind: ResourceKind,
-    /// Topic name, broker id ('all' for the cluster-wide default) or group id
+    /// Topic name, broker id ('all' for the cluster-wide default), group id or subscription name
     name: String,
 }
 

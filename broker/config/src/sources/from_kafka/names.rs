@@ -147,7 +147,6 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "metrics.*",
             "kafka.metrics.*",
             "auto.include.jmx.reporter",
-            "telemetry.max.bytes",
             "confluent.*",
         ],
     },

@@ -1,4 +1,4 @@
-//! DescribeConfigs (key 32): the configs of topics, brokers, groups and loggers, with where each value comes from.
+//! DescribeConfigs (key 32): the configs of topics, brokers, groups, loggers and client metrics, with where each value comes from.
 //!
 //! A topic's come from `coord::config::TOPIC_CONFIGS`, a group's from `GROUP_CONFIGS`. A broker's are those of its settings that Kafka has too,
 //! under Kafka's names, and the defaults of topic configs. The empty broker name stands for all brokers: what was set for them at run
@@ -13,6 +13,7 @@ use broker_config::kafka_names::{self, ALL_BROKERS, BrokerSetting};
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::coordinators::groups::config::group_config as broker_group_config;
 use broker_log::subscriber as logging;
+use coord::config::client_metrics::CLIENT_METRICS_CONFIGS;
 use coord::config::group::{self, GROUP_CONFIGS};
 use coord::config::{
     ConfigDefinition, ConfigResourceType, ConfigSource, EffectiveConfig, TOPIC_CONFIGS, TopicDefaults,
@@ -137,13 +138,8 @@ impl Known<'_> {
             Some(ConfigResourceType::Broker) => self.broker(name, &wanted),
             Some(ConfigResourceType::Group) => self.group(name, &wanted),
             Some(ConfigResourceType::BrokerLogger) => self.loggers(name, &wanted),
-            other => {
-                let message = format!(
-                    "Unsupported resource type: {}",
-                    other.map_or("UNKNOWN", ConfigResourceType::name)
-                );
-                Err((ErrorCode::INVALID_REQUEST, Some(message)))
-            }
+            Some(ConfigResourceType::ClientMetrics) => self.subscription(name, &wanted),
+            None => Err((ErrorCode::INVALID_REQUEST, None)),
         };
         let (error, message, configs) = match outcome {
             Ok(configs) => (ErrorCode::NONE, None, configs),
@@ -201,6 +197,26 @@ impl Known<'_> {
             ..Default::default()
         };
         Ok(levels.map(config).collect())
+    }
+
+    /// One that does not exist has the defaults.
+    fn subscription<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
+        if name.is_empty() {
+            let message = "Client metrics subscription name must not be empty".to_owned();
+            return Err((ErrorCode::INVALID_REQUEST, Some(message)));
+        }
+        let set = self.image.resource_configs(ConfigResourceType::ClientMetrics, name);
+        let config = |definition: &'static ConfigDefinition| match set.get(definition.name) {
+            Some(value) => {
+                config_result(definition, definition.normalize(value), ConfigSource::ClientMetrics, wanted)
+            }
+            None => config_result(definition, definition.default.to_owned(), ConfigSource::Default, wanted),
+        };
+        Ok(CLIENT_METRICS_CONFIGS
+            .iter()
+            .filter(|definition| wanted.includes(definition.name))
+            .map(config)
+            .collect())
     }
 
     /// Any group has configs, whether or not it exists.
@@ -287,6 +303,15 @@ fn group_config<'a>(
         Some(value) => (definition.normalize(value), ConfigSource::Group),
         None => (group::default_of(definition, broker), ConfigSource::Default),
     };
+    config_result(definition, value, source, wanted)
+}
+
+fn config_result<'a>(
+    definition: &'static ConfigDefinition,
+    value: String,
+    source: ConfigSource,
+    wanted: &Wanted<'_>,
+) -> DescribeConfigsResourceResult<'a> {
     // As in Kafka, the value in force is the only one that is named.
     let synonym = wanted.synonyms.then(|| synonym_result(definition.name, value.clone(), source));
     DescribeConfigsResourceResult {

@@ -1,5 +1,4 @@
-//! ListConfigResources (key 74): what has configs (KIP-1142); version 0 asks for subscriptions to client metrics alone (KIP-714), of which there are
-//! none.
+//! ListConfigResources (key 74): what has configs (KIP-1142); version 0 asks for subscriptions to client metrics alone (KIP-714).
 
 use std::borrow::Cow;
 
@@ -43,7 +42,7 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-/// All topics and brokers, and the groups for which something was set.
+/// All topics, brokers and subscriptions, and the groups for which something was set.
 fn names(image: &MetadataImage, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
     match kind {
         ConfigResourceType::Topic => image.topics().map(|topic| Cow::Borrowed(&*topic.name)).collect(),
@@ -54,6 +53,6 @@ fn names(image: &MetadataImage, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
             let groups = image.configured_resources().filter(|(of, ..)| *of == kind);
             groups.map(|(_, name, _)| Cow::Borrowed(name)).collect()
         }
-        ConfigResourceType::ClientMetrics => Vec::new(),
+        ConfigResourceType::ClientMetrics => image.subscriptions().map(|(name, _)| name.into()).collect(),
     }
 }

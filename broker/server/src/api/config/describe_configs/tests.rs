@@ -212,7 +212,7 @@ fn what_cannot_be_described_is_refused_as_in_kafka() {
         resource(GROUP, "", None),
         resource(8, "7", None),
         resource(8, "", None),
-        resource(16, "subscription", None),
+        resource(16, "", None),
         resource(TOPIC, "t", None),
     ]);
     let outcomes = |request: &DescribeConfigsRequest<'_>, version| {
@@ -247,7 +247,7 @@ fn what_cannot_be_described_is_refused_as_in_kafka() {
                 (ErrorCode::INVALID_REQUEST, "Group name must not be empty"),
                 (ErrorCode::INVALID_REQUEST, "Unexpected broker id, expected 1 but received 7"),
                 (ErrorCode::INVALID_REQUEST, "Broker id must not be empty"),
-                (ErrorCode::INVALID_REQUEST, "Unsupported resource type: CLIENT_METRICS"),
+                (ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty"),
                 (ErrorCode::NONE, ""),
             ]
         );

@@ -1,0 +1,121 @@
+//! Clients push their metrics (KIP-714), and operators read them.
+
+use protocol::compression::{Compression, compress};
+use protocol::messages::{ApiVersionsRequest, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
+use protocol::{ApiKey, ErrorCode, uuid_text};
+
+use crate::client::Client;
+use crate::harness::brokerctl::{brokerctl, try_brokerctl};
+use crate::harness::{RunningBroker, sum_of, wait_until};
+
+/// OpenTelemetry's `MetricsData` with one gauge, whose name is short.
+fn gauge(name: &str, value: f64) -> Vec<u8> {
+    let field = |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
+    let point = [&[0x21][..], &value.to_le_bytes()].concat();
+    let metric = [field(1, name.as_bytes()), field(5, &field(1, &point))].concat();
+    field(1, &field(2, &field(2, &metric)))
+}
+
+/// A push of a new instance, with its current subscription id.
+fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
+    Client::new(broker).call(&GetTelemetrySubscriptionsRequest::default(), 0, |response| {
+        PushTelemetryRequest {
+            client_instance_id: response.client_instance_id,
+            subscription_id: response.subscription_id,
+            metrics: payload.into(),
+            ..Default::default()
+        }
+    })
+}
+
+/// Each push has a connection of its own, and so may reach any shard.
+fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
+    Client::new(broker).call(push, 0, |response| ErrorCode(response.error_code))
+}
+
+fn page(broker: &RunningBroker) -> String {
+    broker.http_get("/metrics/clients").1
+}
+
+#[test]
+fn only_subscribed_metrics_are_kept_and_they_expire() {
+    let broker = &RunningBroker::start(&[]);
+    let payload = [gauge("app.lag", 7.5), gauge("other", 1.0)].concat();
+    let unsubscribed = new_push(broker, &payload);
+    assert_eq!(send(broker, &unsubscribed), ErrorCode::NONE);
+    assert!(!page(broker).contains("client_instance_id"));
+
+    brokerctl(broker, "config set client-metrics s metrics=app. interval.ms=100", "");
+    assert_eq!(send(broker, &unsubscribed), ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
+    assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
+    assert_eq!(sum_of(&page(broker), "broker_client_metrics_dropped_series_total"), 1.0);
+    wait_until(|| sum_of(&page(broker), "broker_client_metrics_memory_bytes") == 0.0);
+
+    brokerctl(broker, "config set client-metrics s interval.ms=3600000", "");
+    let push = new_push(broker, &payload);
+    let last =
+        PushTelemetryRequest { terminating: true, metrics: gauge("app.lag", 2.0).into(), ..push.clone() };
+    assert_eq!(
+        [&push, &push, &last, &last].map(|push| send(broker, push)),
+        [ErrorCode::NONE, ErrorCode::THROTTLING_QUOTA_EXCEEDED, ErrorCode::NONE, ErrorCode::INVALID_REQUEST]
+    );
+    let (page, id) = (page(broker), uuid_text(push.client_instance_id));
+    let series: Vec<&str> = page.lines().filter(|line| line.starts_with("kafka_client_")).collect();
+    assert_eq!(
+        series,
+        [format!(r#"kafka_client_app_lag{{client_id="test",client_instance_id="{id}"}} 2.0"#)]
+    );
+}
+
+#[test]
+fn payloads_are_decompressed_within_the_size_limit() {
+    let broker = &RunningBroker::start(&["--set=telemetry_max_bytes=1000"]);
+    brokerctl(broker, "config set client-metrics s metrics=*", "");
+    for codec in Compression::ALL {
+        let push = |plain: &[u8]| {
+            let mut payload = Vec::new();
+            compress(codec, None, plain, &mut payload).unwrap();
+            send(
+                broker,
+                &PushTelemetryRequest { compression_type: codec.id() as i8, ..new_push(broker, &payload) },
+            )
+        };
+        assert_eq!(push(&gauge("one", 1.0)), ErrorCode::NONE);
+        // A response does not wait long for the decoder.
+        wait_until(|| push(&gauge("one", 1.0).repeat(100)) == ErrorCode::TELEMETRY_TOO_LARGE);
+        wait_until(|| push(&[gauge("one", 1.0), vec![0xff]].concat()) == ErrorCode::INVALID_RECORD);
+    }
+    assert_eq!(sum_of(&page(broker), "kafka_client_one"), 5.0);
+}
+
+#[test]
+fn instances_series_and_subscriptions_are_limited() {
+    let broker = &RunningBroker::start(&[
+        "--set=client_metrics_max_instances=2",
+        "--set=client_metrics_memory=1536KiB",
+    ]);
+    let subscribe =
+        |index| try_brokerctl(broker, &format!("config set client-metrics s{index} metrics=*"), "");
+    assert!((0..100).all(|index| subscribe(index).is_ok()));
+    assert!(subscribe(100).unwrap_err().1.contains("at most 100"));
+
+    let payload: Vec<u8> = (0..6000).flat_map(|index| gauge(&format!("m{index}"), 1.0)).collect();
+    let dropped_series = [(); 3].map(|()| {
+        assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
+        sum_of(&page(broker), "broker_client_metrics_dropped_series_total")
+    });
+    assert!(dropped_series[0] == 1000.0 && dropped_series[1] > 2000.0, "{dropped_series:?}");
+    let page = page(broker);
+    assert_eq!(sum_of(&page, "broker_client_instance_info"), 2.0);
+    assert_eq!(sum_of(&page, "broker_client_metrics_dropped_pushes_total"), 1.0);
+    assert!(page.len() < 1536 << 10);
+}
+
+#[test]
+fn the_requests_are_not_advertised_when_client_metrics_are_disabled() {
+    let broker = RunningBroker::start(&["--set=client_metrics_enable=false"]);
+    let keys = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(|key| key as i16);
+    Client::new(&broker).call(&ApiVersionsRequest::default(), 0, |response| {
+        assert!(response.api_keys.iter().all(|api| !keys.contains(&api.api_key)));
+    });
+}
