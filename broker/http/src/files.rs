@@ -31,6 +31,7 @@ static FILES: &[File] = files! {
     "api.js" "text/javascript; charset=utf-8",
     "app.js" "text/javascript; charset=utf-8",
     "chart.js" "text/javascript; charset=utf-8",
+    "clients.js" "text/javascript; charset=utf-8",
     "dom.js" "text/javascript; charset=utf-8",
     "format.js" "text/javascript; charset=utf-8",
     "groups.js" "text/javascript; charset=utf-8",

@@ -1,6 +1,7 @@
 // Which page is shown: the part of the address behind the #.
 
 import * as api from "./api.js";
+import * as clients from "./clients.js";
 import { h, note } from "./dom.js";
 import * as groups from "./groups.js";
 import * as overview from "./overview.js";
@@ -16,6 +17,7 @@ const PAGES = [
   { title: "Topics", path: "topics", show: (page) => (page.path.length > 1 ? topic.show(page) : topics.show(page)) },
   { title: "Consumer groups", path: "groups", show: groups.show },
   { title: "Transactions", path: "transactions", show: transactions.show },
+  { title: "Clients", path: "clients", show: clients.show },
   { title: "Quorum", path: "quorum", show: quorum.show },
   { title: "Znodes", path: "znodes", show: znodes.show },
   { title: "Security", path: "users", show: security.show },

@@ -68,7 +68,10 @@ export function note(text, isBad = false) {
 /** What `act` answers if there is another question. */
 export const STAY = Symbol("stay");
 
-/** A question in front of the page. `fields` are elements of a form; `act` does it, and may fail. */
+/**
+ * A question in front of the page. `fields` are elements of a form; `act` does it, and may fail.
+ * @param {{ title: string, fields?: unknown[], action: string, isDangerous?: boolean, act: (form: FormData) => unknown }} question
+ */
 export function ask({ title, fields = [], action, isDangerous = false, act }) {
   const problem = h("p", { class: "note bad hidden", role: "alert" });
   const submit = h("button", { class: isDangerous ? "main danger" : "main", type: "submit" }, action);

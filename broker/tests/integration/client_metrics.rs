@@ -3,9 +3,12 @@
 use protocol::compression::{Compression, compress};
 use protocol::messages::{ApiVersionsRequest, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
 use protocol::{ApiKey, ErrorCode, uuid_text};
+use serde_json::json;
 
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::http::{delete, get, http, post};
 use crate::harness::{RunningBroker, sum_of, wait_until};
 
 /// OpenTelemetry's `MetricsData` with one gauge, whose name is short.
@@ -118,4 +121,27 @@ fn the_requests_are_not_advertised_when_client_metrics_are_disabled() {
     Client::new(&broker).call(&ApiVersionsRequest::default(), 0, |response| {
         assert!(response.api_keys.iter().all(|api| !keys.contains(&api.api_key)));
     });
+}
+
+#[test]
+fn the_console_shows_the_clients_of_other_brokers() {
+    let cluster = RunningCluster::start(1, &[]);
+    let (pushed_to, console) = (cluster.node(1), &cluster.join(2, &[]));
+    let subscription = json!({ "name": "s", "configs": { "metrics": "*" } });
+    assert_eq!(post(console, "/v1/client-metrics/subscriptions", &subscription).0, 200);
+    assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([subscription]));
+    let invalid = json!({ "name": "s", "configs": { "match": "client_id=(" } });
+    assert_eq!(post(console, "/v1/client-metrics/subscriptions", &invalid).0, 400);
+
+    let payload = [gauge("a", 1.5), gauge("b", f64::NAN)].concat();
+    let push = new_push(console, &payload);
+    assert_eq!(send(pushed_to, &push), ErrorCode::NONE, "all brokers compute the same subscription id");
+    let id = uuid_text(push.client_instance_id);
+    wait_until(|| get(console, "/v1/client-metrics/instances?search=test")["items"][0]["id"] == id);
+    let instance = get(console, &format!("/v1/client-metrics/instances/{id}"));
+    assert_eq!(instance["broker"], 1);
+    assert_eq!([0, 1].map(|at| instance["series"][at]["value"].as_f64()), [Some(1.5), None]);
+    assert_eq!(http(console, "GET", "/v1/client-metrics/instances/unknown", &[], "").status, 404);
+    assert_eq!(delete(console, "/v1/client-metrics/subscription?name=s"), 200);
+    assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([]));
 }

@@ -182,6 +182,19 @@ const TESTS = {
     await dialog(page).getByRole("button", { name: "Delete" }).click();
     await page.getByText("No quotas.").waitFor();
   },
+  "a client metrics subscription is added, changed and deleted": async (page) => {
+    await go(page, "clients");
+    await button(page, "Add subscription");
+    await dialog(page).getByLabel("Name").fill(MARKUP);
+    await dialog(page).getByRole("button", { name: "Save" }).click();
+    await page.getByRole("button", { name: /^Edit subscription/ }).click();
+    await dialog(page).getByLabel(/^Push interval/).fill("30000");
+    await dialog(page).getByRole("button", { name: "Save" }).click();
+    await text(page, "30 s");
+    await page.getByRole("button", { name: /^Delete subscription/ }).click();
+    await dialog(page).getByRole("button", { name: "Delete" }).click();
+    await page.getByText("No subscriptions").waitFor();
+  },
   "a znode is created, shown as text, and deleted": async (page) => {
     const name = MARKUP.replaceAll("/", "");
     await go(page, "znodes");
@@ -208,7 +221,7 @@ const TESTS = {
 
 const PAGES = {
   overview: "", topics: "topics", records: "topics/letters", open: "topics/letters", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
-  groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", quorum: "quorum", users: "users", znodes: "znodes",
+  groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
 };
 
 /** No page is wider than its window. */

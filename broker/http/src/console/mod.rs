@@ -4,6 +4,7 @@
 //! - the other modules: the handlers of one resource each.
 
 mod acls;
+mod client_metrics;
 mod cluster;
 mod configs;
 pub(crate) mod groups;
@@ -96,6 +97,15 @@ async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response
         ("GET", ["acls"]) => acls::list(operator, request).await,
         ("POST", ["acls"]) => acls::create(operator, request).await,
         ("POST", ["acls", "delete"]) => acls::delete(operator, request).await,
+        ("GET", ["client-metrics", "subscriptions"]) => client_metrics::list_subscriptions(operator).await,
+        ("POST", ["client-metrics", "subscriptions"]) => {
+            client_metrics::set_subscription(operator, request).await
+        }
+        ("DELETE", ["client-metrics", "subscription"]) => {
+            client_metrics::delete_subscription(operator, request).await
+        }
+        ("GET", ["client-metrics", "instances"]) => client_metrics::list_instances(operator, request).await,
+        ("GET", ["client-metrics", "instances", id]) => client_metrics::describe_instance(operator, id).await,
         ("GET", ["znodes"]) => znodes::show(operator, request).await,
         ("POST", ["znodes"]) => znodes::set(operator, request).await,
         ("DELETE", ["znodes"]) => znodes::delete(operator, request).await,

@@ -13,6 +13,7 @@ use crate::harness::RunningBroker;
 use crate::harness::http::{JSON, get, http};
 use crate::znodes::{create, told};
 
+const SUBSCRIPTIONS: &str = "/v1/client-metrics/subscriptions";
 const RETENTION_MS: &str = "987654321";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -119,6 +120,17 @@ pub static ACTIONS: &[Action] = &[
         },
         zookeeper: None,
         took_effect: Some(|broker, name| shows(broker, "/v1/quotas?limit=500", name)),
+    },
+    Action {
+        name: "subscribe to client metrics",
+        needs_topic: false,
+        needs_broker: false,
+        kafka: subscribe,
+        http: |name| {
+            ("POST", SUBSCRIPTIONS.to_owned(), json!({ "name": name, "configs": { "metrics": "*" } }))
+        },
+        zookeeper: None,
+        took_effect: Some(|broker, name| shows(broker, SUBSCRIPTIONS, name)),
     },
     Action {
         name: "create a topic",
@@ -266,6 +278,22 @@ fn set_quota(kafka: &mut Kafka, user: &str) -> Option<i16> {
     };
     let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
     kafka.call(&request, 1, |response| response.entries[0].error_code)
+}
+
+fn subscribe(kafka: &mut Kafka, name: &str) -> Option<i16> {
+    use incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+    let resource = AlterConfigsResource {
+        resource_type: coord::config::ConfigResourceType::ClientMetrics.wire(),
+        resource_name: name.into(),
+        configs: vec![AlterableConfig {
+            name: "metrics".into(),
+            value: Some("*".into()),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    kafka.call(&request, 1, |response| response.responses[0].error_code)
 }
 
 fn set_retention_znode(session: &mut Zookeeper, topic: &str) -> Result<(), zookeeper::ErrorCode> {
