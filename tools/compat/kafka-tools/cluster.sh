@@ -99,8 +99,8 @@ through_controller() {
   local CLIENT_PROPERTIES=${ADMIN_PROPERTIES:-}
   main org.apache.kafka.tools.MetadataQuorumCommand --bootstrap-controller "$controller" describe --status >"$scratch/o"
   grep -qE '^LeaderId: +5$' "$scratch/o" || { cat "$scratch/o"; return 1; }
-  main kafka.admin.ConfigCommand --bootstrap-controller "$controller" --alter --entity-type brokers --entity-default --add-config log.retention.bytes=70000000000 >"$scratch/o"
-  main kafka.admin.ConfigCommand --bootstrap-server "$broker" --describe --entity-type brokers --entity-default >"$scratch/o"
+  main org.apache.kafka.tools.ConfigCommand --bootstrap-controller "$controller" --alter --entity-type brokers --entity-default --add-config log.retention.bytes=70000000000 >"$scratch/o"
+  main org.apache.kafka.tools.ConfigCommand --bootstrap-server "$broker" --describe --entity-type brokers --entity-default >"$scratch/o"
   has "$scratch/o" "log.retention.bytes=70000000000"
   main org.apache.kafka.tools.TopicCommand --bootstrap-server "$broker" --create --topic through-broker
   main org.apache.kafka.tools.TopicCommand --bootstrap-server "$controller" --list >"$scratch/o" 2>&1 || status=$?

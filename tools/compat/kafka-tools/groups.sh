@@ -31,7 +31,7 @@ group_describe() {
 group_alive() {
   connecting ConsoleConsumer
   timeout 120 "${JAVA[@]}" org.apache.kafka.tools.consumer.ConsoleConsumer "${CONNECTING[@]}" --bootstrap-server "$BOOTSTRAP" --topic "$topic" --group "$group" \
-    --consumer-property client.id=the-member >"$scratch/rest" 2>"$scratch/rest.err" &
+    --command-property client.id=the-member >"$scratch/rest" 2>"$scratch/rest.err" &
   local member=$!
   trap 'kill '$member' 2>/dev/null || true' EXIT
   rest_read() { [ "$(wc -l <"$scratch/rest")" = 100 ]; }
@@ -86,7 +86,7 @@ group_delete() {
 # The new protocol: the broker assigns.
 group_consumer() {
   group=$group-new
-  console_consumer --group "$group" --consumer-property group.protocol=consumer --from-beginning --max-messages 5100 >"$scratch/all"
+  console_consumer --group "$group" --command-property group.protocol=consumer --from-beginning --max-messages 5100 >"$scratch/all"
   sort "$scratch/all" | cmp - <(sort "$scratch/in" "$scratch/more")
   lag_is 0
   tool GroupsCommand --list >"$scratch/o"

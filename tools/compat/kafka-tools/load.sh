@@ -4,14 +4,14 @@ perf_topic() { topics --create --topic "$topic-perf" --partitions 3 --config ret
 perf_produce() {
   perf_topic
   main org.apache.kafka.tools.ProducerPerformance --topic "$topic-perf" --num-records 100000 --record-size 100 --throughput -1 \
-    --producer-props "bootstrap.servers=$BOOTSTRAP" acks=all compression.type=lz4 >"$scratch/perf"
+    --command-property "bootstrap.servers=$BOOTSTRAP" acks=all compression.type=lz4 >"$scratch/perf"
   has "$scratch/perf" "100000 records sent"
   topic=$topic-perf
   equals "$(offsets_of | awk -F: '{ sum += $3 } END { print sum }')" 100000 "records"
 }
 perf_consume() {
   topic=$topic-perf
-  tool ConsumerPerformance --topic "$topic" --messages 100000 --group "$topic-group" --timeout 60000 >"$scratch/o"
+  tool ConsumerPerformance --topic "$topic" --num-records 100000 --group "$topic-group" --timeout 60000 >"$scratch/o"
   equals "$(awk -F', *' 'NR > 1 && $5 + 0 > 0 { print $5 }' "$scratch/o" | tail -n 1)" 100000 "records consumed"
   group=$topic-group
   lag_is 0

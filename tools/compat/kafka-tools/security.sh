@@ -46,7 +46,7 @@ entries() {
 # The user of `passwords` logs in and may write, until the entry is taken away.
 rights() {
   sed "s/username=\"[^\"]*\"/username=\"$topic-user\"/; s/password=\"[^\"]*\"/password=\"first-secret\"/" "$CLIENT_PROPERTIES" >"$scratch/user.properties"
-  writes() { echo "$1" | CLIENT_PROPERTIES=$scratch/user.properties console_producer --producer-property max.block.ms=20000 >"$scratch/written" 2>&1 || true; }
+  writes() { echo "$1" | CLIENT_PROPERTIES=$scratch/user.properties console_producer --command-property max.block.ms=20000 >"$scratch/written" 2>&1 || true; }
   topic=$topic-acl
   topics --create --topic "$topic" --partitions 1
   writes refused

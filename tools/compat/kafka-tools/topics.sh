@@ -24,7 +24,7 @@ describe() {
 produce() {
   lines 1 5000 >"$scratch/in"
   # The producer chooses a partition by chance for each batch, and later cases need records in all of them.
-  console_producer --compression-codec zstd --producer-property batch.size=1024 <"$scratch/in"
+  console_producer --compression-codec zstd --command-property batch.size=1024 <"$scratch/in"
 }
 consume() {
   local p end
@@ -39,10 +39,10 @@ keyed() {
   printf 'h1:v1,h2:v2\tk%d\tvalue %d\n' 1 1 2 2 3 3 >"$scratch/in2"
   topics --create --topic "$topic-keyed" --partitions 1 --config retention.ms=-1
   topic=$topic-keyed
-  console_producer --property parse.key=true --property parse.headers=true --property null.marker=NULL --property enable.idempotence=true <"$scratch/in2"
-  printf 'NULL\tk4\tNULL\n' | console_producer --property parse.key=true --property parse.headers=true --property null.marker=NULL
-  console_consumer --partition 0 --offset 1 --max-messages 3 --property print.key=true --property print.headers=true \
-    --property print.offset=true --property print.partition=true >"$scratch/o"
+  console_producer --reader-property parse.key=true --reader-property parse.headers=true --reader-property null.marker=NULL --command-property enable.idempotence=true <"$scratch/in2"
+  printf 'NULL\tk4\tNULL\n' | console_producer --reader-property parse.key=true --reader-property parse.headers=true --reader-property null.marker=NULL
+  console_consumer --partition 0 --offset 1 --max-messages 3 --formatter-property print.key=true --formatter-property print.headers=true \
+    --formatter-property print.offset=true --formatter-property print.partition=true >"$scratch/o"
   printf 'Partition:0\tOffset:%d\th1:v1,h2:v2\tk%d\tvalue %d\n' 1 2 2 2 3 3 >"$scratch/wanted"
   printf 'Partition:0\tOffset:3\tNO_HEADERS\tk4\tnull\n' >>"$scratch/wanted"
   diff "$scratch/wanted" "$scratch/o"

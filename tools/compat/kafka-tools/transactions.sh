@@ -9,7 +9,7 @@ hold_transaction() {
   topics --create --topic "$topic-txn" >/dev/null
   connecting ProducerPerformance
   "${JAVA[@]}" org.apache.kafka.tools.ProducerPerformance "${CONNECTING[@]}" --topic "$topic-txn" --num-records 6000 --record-size 10 --throughput 20 \
-    --transactional-id "$topic-id" --transaction-duration-ms 600000 --producer-props "bootstrap.servers=$BOOTSTRAP" transaction.timeout.ms=600000 >/dev/null 2>&1 &
+    --transactional-id "$topic-id" --transaction-duration-ms 600000 --command-property "bootstrap.servers=$BOOTSTRAP" transaction.timeout.ms=600000 >/dev/null 2>&1 &
   holder=$!
   disown "$holder"
   at_exit 'kill -9 "$holder" 2>/dev/null'
