@@ -1,4 +1,4 @@
-# kafka-configs, kafka-topics --alter, kafka-delete-records, kafka-log-dirs, and those that tell about the cluster. Sourced by run.
+# kafka-configs, kafka-topics --alter, kafka-delete-records, kafka-log-dirs. Sourced by run.
 
 alter_partitions() {
   topics --alter --topic "$topic" --partitions 5
@@ -61,16 +61,36 @@ assert all(p["offsetLag"] == 0 and not p["isFuture"] for p in partitions), parti
 assert all(directory["error"] is None for broker in told["brokers"] for directory in broker["logDirs"]), told
 P
 }
-cluster() {
-  tool ClusterTool cluster-id >"$scratch/o" 2>&1 || main org.apache.kafka.tools.ClusterTool cluster-id --bootstrap-server "$BOOTSTRAP" ${CLIENT_PROPERTIES:+--config "$CLIENT_PROPERTIES"} >"$scratch/o"
-  grep -qE '^Cluster ID: [A-Za-z0-9_-]{22}$' "$scratch/o" || { cat "$scratch/o"; return 1; }
-  tool BrokerApiVersionsCommand >"$scratch/o"
-  has "$scratch/o" "Fetch(1): 0 to 18"
-  tool MetadataQuorumCommand describe --status >"$scratch/o"
-  has "$scratch/o" "LeaderId:"
-  has "$scratch/o" "HighWatermark:"
-  tool LeaderElectionCommand --election-type preferred --topic "$topic" --partition 0 >"$scratch/o"
-  has "$scratch/o" "Valid replica already elected for partitions $topic-0"
+# round_trip NAME=VALUE ENTITY...: sets, describes and deletes a config.
+round_trip() {
+  local config=$1; shift
+  prints "Completed updating" configs --alter "$@" --add-config "$config"
+  eventually 30 prints "$config" configs --describe "$@"
+  prints "Completed updating" configs --alter "$@" --delete-config "${config%%=*}"
+}
+other_entities() {
+  local broker type
+  broker=$(first_broker)
+  round_trip log.cleaner.threads=2 --broker "$broker"
+  round_trip max.decompressed.message.bytes=100000 --topic "$topic"
+  round_trip consumer.session.timeout.ms=50000 --group "$group"
+  round_trip interval.ms=60000 --client-metrics "$topic"
+  round_trip connection_creation_rate=100 --ip 192.0.2.1
+  round_trip request_percentage=9000 --client-defaults
+  prints "log.dirs=" configs --describe --all --broker "$broker"
+  prints "consumer.heartbeat.interval.ms=" configs --describe --all --group "$group"
+  prints "Completed updating" configs --alter --broker-logger "$broker" --add-config root=INFO
+  prints "root=INFO" configs --describe --broker-logger "$broker"
+  echo "segment.ms=7200000" >"$scratch/configs.properties"
+  configs --alter --topic "$topic" --add-config-file "$scratch/configs.properties"
+  eventually 30 prints "segment.ms=7200000" configs --describe --entity-type topics
+  for type in brokers groups client-metrics users clients ips; do configs --describe --entity-type $type; done
+}
+cordon() {
+  broker=$(first_broker)
+  configs --alter --broker "$broker" --add-config 'cordoned.log.dirs=*'
+  trap 'configs --alter --broker "$broker" --delete-config cordoned.log.dirs' EXIT
+  refused "cordoned" TopicCommand --create --topic "$topic-cordoned" --replica-assignment "$broker"
 }
 
 administration_cases() {
@@ -80,5 +100,6 @@ administration_cases() {
   test_case "kafka-configs changes the brokers' defaults" broker_config
   test_case "kafka-delete-records deletes up to an offset, and everything" delete_records
   test_case "kafka-log-dirs tells sizes" log_dirs
-  test_case "kafka-cluster, kafka-broker-api-versions, kafka-metadata-quorum, kafka-leader-election" cluster
+  test_case "kafka-configs handles every other entity type" other_entities
+  test_case "kafka-configs cordons a broker" cordon
 }

@@ -21,7 +21,7 @@ P
   echo "$scratch/controller-$1.properties"
 }
 add_controller() { quorum --command-config "$(controller_file "$1")" add-controller; }
-remove_controller() { quorum remove-controller --controller-id "$1" --controller-directory-id "$(directory_of "$1")"; }
+remove_controller() { quorum remove-controller --controller-id "$1" --controller-directory-id "$(directory_of "$1")" "${@:2}"; }
 
 added() {
   local directory
@@ -51,13 +51,13 @@ removed() {
   add_controller 3 >"$scratch/o"
   has "$scratch/o" "Added controller 3"
   refused "VoterNotFoundException" MetadataQuorumCommand remove-controller --controller-id 4 --controller-directory-id "$(directory_of 3)"
-  remove_controller 4 >"$scratch/o"
+  remove_controller 4 --unregister >"$scratch/o"
   has "$scratch/o" "KRaft controller 4 with directory id"
   eventually 30 status_is 4 Observer
   votes 3
 }
 
-reassign() { tool reassign.ReassignPartitionsCommand --reassignment-json-file "$scratch/moves.json" "$@"; }
+reassign() { reassignments --reassignment-json-file "$scratch/moves.json" "$@"; }
 throttled_move() {
   local moved=$topic-that-moves
   topics --create --topic "$moved" --replica-assignment 1:2:3,2:3:1
@@ -70,17 +70,28 @@ throttled_move() {
   has "$scratch/o" "leader.replication.throttled.rate=20000000"
   configs --describe --entity-type topics --entity-name "$moved" >"$scratch/o"
   has "$scratch/o" "follower.replication.throttled.replicas=0:4,1:4"
-  is_complete() { reassign --verify >"$scratch/o" && equals "$(grep -c "is completed" "$scratch/o")" 2; }
-  eventually 60 is_complete
-  has "$scratch/o" "Clearing broker-level throttles"
+  eventually 60 is_verified "$scratch/moves.json" 2
   configs --describe --entity-type brokers --entity-name 4 >"$scratch/o"
   lacks "$scratch/o" "throttled"
   configs --describe --entity-type topics --entity-name "$moved" >"$scratch/o"
   lacks "$scratch/o" "throttled"
   topics --delete --topic "$moved"
 }
+cancelled_move() {
+  topic=$topic-cancelled
+  topics --create --topic "$topic" --replica-assignment 1:2
+  tool ProducerPerformance --topic "$topic" --num-records 100 --record-size 100000 --throughput -1
+  printf '{"version":1,"partitions":[{"topic":"%s","partition":0,"replicas":[1,4]}]}' "$topic" >"$scratch/moves.json"
+  reassign --execute --throttle 1
+  prints "adding: 4" reassignments --list
+  prints "Successfully cancelled" reassign --cancel
+}
+unregistered() {
+  eventually 60 prints " fenced" kafka_cluster list-endpoints --include-fenced-brokers
+  prints "Broker 4 is no longer registered" kafka_cluster unregister --id 4
+}
 
-# Another cluster: node 5 is a controller only, and node 6 its broker.
+# Another cluster: node 5 is a controller only, node 6 its broker, and node 7 a controller that joins by itself.
 controller_up() {
   local voters
   voters=5@127.0.0.1:$(free_port)
@@ -92,6 +103,10 @@ controller_up() {
   broker_start 6 "$@" --set process_roles=broker --set "cluster_listen=127.0.0.1:$(free_port)"
   broker_wait 5
   broker_wait 6
+  BROKER_PORTS[6]=$(free_port)
+  broker_start 7 "$@" --set process_roles=controller --set "cluster_listen=127.0.0.1:$(free_port)" --set controller_quorum_auto_join_enable=true \
+    --set controller_quorum_voters= --set "controller_quorum_bootstrap_servers=${voters#*@}"
+  broker_wait 7
 }
 through_controller() {
   local controller=127.0.0.1:${BROKER_PORTS[4]} broker=127.0.0.1:${BROKER_PORTS[5]} status=0
@@ -102,6 +117,10 @@ through_controller() {
   main org.apache.kafka.tools.ConfigCommand --bootstrap-controller "$controller" --alter --entity-type brokers --entity-default --add-config log.retention.bytes=70000000000 >"$scratch/o"
   main org.apache.kafka.tools.ConfigCommand --bootstrap-server "$broker" --describe --entity-type brokers --entity-default >"$scratch/o"
   has "$scratch/o" "log.retention.bytes=70000000000"
+  prints "Cluster ID" main org.apache.kafka.tools.ClusterTool cluster-id --bootstrap-controller "$controller"
+  prints "controller" main org.apache.kafka.tools.ClusterTool list-endpoints --bootstrap-controller "$controller"
+  prints "was upgraded" main org.apache.kafka.tools.FeatureCommand --bootstrap-controller "$controller" upgrade --release-version 4.4
+  prints "No partition reassignments" main org.apache.kafka.tools.reassign.ReassignPartitionsCommand --bootstrap-controller "$controller" --list
   main org.apache.kafka.tools.TopicCommand --bootstrap-server "$broker" --create --topic through-broker
   main org.apache.kafka.tools.TopicCommand --bootstrap-server "$controller" --list >"$scratch/o" 2>&1 || status=$?
   [ $status != 0 ]
@@ -109,11 +128,18 @@ through_controller() {
   main org.apache.kafka.tools.MetadataQuorumCommand --bootstrap-controller "$broker" describe --status >"$scratch/o" 2>&1 || true
   has "$scratch/o" "we wanted an endpoint of type CONTROLLER"
 }
+controller_unregistered() {
+  local BOOTSTRAP=127.0.0.1:${BROKER_PORTS[5]} CLIENT_PROPERTIES=${ADMIN_PROPERTIES:-}
+  eventually 60 prints "KRaft controller 7" remove_controller 7
+  prints "Controller 7 is no longer registered" kafka_cluster unregister-controller --id 7
+  status_is 7 ""
+}
 
 cluster_cases() {
   [ "${#BROKER_PIDS[@]}" -ge 1 ] || return 0
   if [ "${#BROKER_PIDS[@]}" -ge 3 ]; then of_several_brokers; fi
   controller_up
+  test_case "kafka-cluster unregisters a controller that had joined by itself" controller_unregistered
   test_case "kafka-metadata-quorum and kafka-configs talk to a node that is a controller only" through_controller
 }
 of_several_brokers() {
@@ -122,4 +148,7 @@ of_several_brokers() {
   test_case "kafka-metadata-quorum takes the vote of another one" exchanged
   test_case "kafka-metadata-quorum gives it back" removed
   test_case "kafka-reassign-partitions holds a move to a rate, and takes that away" throttled_move
+  test_case "kafka-reassign-partitions lists and cancels a move" cancelled_move
+  broker_kill 4
+  test_case "kafka-cluster unregisters a broker" unregistered
 }

@@ -29,7 +29,7 @@ group_describe() {
 }
 # With a member: who it is, and what is refused meanwhile. It reads what was left, and leaves when it is told to end.
 group_alive() {
-  connecting ConsoleConsumer
+  connecting
   timeout 120 "${JAVA[@]}" org.apache.kafka.tools.consumer.ConsoleConsumer "${CONNECTING[@]}" --bootstrap-server "$BOOTSTRAP" --topic "$topic" --group "$group" \
     --command-property client.id=the-member >"$scratch/rest" 2>"$scratch/rest.err" &
   local member=$!
@@ -61,7 +61,10 @@ group_reset() {
   reset 51 --shift-by 10 --execute
   reset 5100 --to-datetime "$now" --execute
   reset 0 --to-datetime 2001-01-01T00:00:00.000 --execute
+  reset 0 --by-duration P1D --dry-run
   reset 5100 --to-latest --execute
+  reset 5100 --to-current --dry-run
+  prints "$topic" groups --reset-offsets --group "$group" --all-topics --to-earliest --export --dry-run
   printf '"%s",0,3\n"%s",2,4\n' "$topic" "$topic" >"$scratch/plan.csv"
   groups --reset-offsets --group "$group" --from-file "$scratch/plan.csv" --execute >"$scratch/o" 2>&1
   equals "$(awk -v g="$group" '$1 == g { print $3, $4 }' "$scratch/o" | sort | tr '\n' ' ')" "0 3 2 4 " "partitions and offsets of the plan"
@@ -91,6 +94,10 @@ group_consumer() {
   lag_is 0
   tool GroupsCommand --list >"$scratch/o"
   grep -qE "^$group +Consumer +consumer" "$scratch/o" || { cat "$scratch/o"; return 1; }
+  prints "$group" tool GroupsCommand --list --consumer
+  prints "$group" tool GroupsCommand --list --group-type consumer --protocol consumer
+  prints "$group" groups --list --state empty
+  prints "$group" groups --describe --all-groups --state --verbose
   groups --list --type consumer >"$scratch/o"
   has "$scratch/o" "$group"
   groups --delete --group "$group" >"$scratch/o"

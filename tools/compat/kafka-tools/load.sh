@@ -1,4 +1,4 @@
-# kafka-producer-perf-test, kafka-consumer-perf-test, kafka-verifiable-producer, kafka-verifiable-consumer. Sourced by run.
+# kafka-producer-perf-test, kafka-consumer-perf-test, kafka-verifiable-producer, kafka-verifiable-consumer, kafka-e2e-latency. Sourced by run.
 
 perf_topic() { topics --create --topic "$topic-perf" --partitions 3 --config retention.ms=-1; }
 perf_produce() {
@@ -39,6 +39,7 @@ last = {o["partition"]: o["offset"] for e in commits for o in e["offsets"]}
 assert sum(last.values()) == 1000, last
 P
 }
+latency() { prints "Percentiles: 50th" tool EndToEndLatency --topic "$topic-latency" --num-records 20 --producer-acks all --record-size 100 --record-key-size 8; }
 
 load_cases() {
   test_case "kafka-producer-perf-test writes 100,000 records" perf_produce
@@ -46,4 +47,5 @@ load_cases() {
   test_case "kafka-consumer-perf-test reads them in a group" perf_consume
   test_case "kafka-verifiable-producer writes 1,000 records, each acknowledged" verifiable_produce
   test_case "kafka-verifiable-consumer reads them and commits" verifiable_consume
+  test_case "kafka-e2e-latency measures round trips" latency
 }

@@ -1,4 +1,4 @@
-# kafka-acls, and kafka-configs for users and clients: passwords, quotas, and who may do what. Sourced by run.
+# kafka-acls, kafka-delegation-tokens, and kafka-configs for users and clients: passwords, quotas, and who may do what. Sourced by run.
 
 acls() { tool AclCommand "$@"; }
 of_user() { configs --entity-type users --entity-name "$topic-user" "$@"; }
@@ -30,12 +30,12 @@ quotas() {
 }
 entries() {
   acls --add --allow-principal "User:$topic-user" --producer --topic "$topic-acl" --transactional-id "$topic-" --resource-pattern-type prefixed >"$scratch/o"
-  acls --add --deny-principal "User:$topic-user" --deny-host 192.0.2.1 --operation Read --group "$topic-group" >"$scratch/o"
+  acls --add --deny-principal "User:$topic-user" --deny-host 192.0.2.0/24 --operation Read --group "$topic-group" >"$scratch/o"
   acls --list --principal "User:$topic-user" >"$scratch/o"
   has "$scratch/o" "resourceType=TOPIC, name=$topic-acl, patternType=PREFIXED"
   has "$scratch/o" "(principal=User:$topic-user, host=*, operation=WRITE, permissionType=ALLOW)"
   has "$scratch/o" "resourceType=TRANSACTIONAL_ID, name=$topic-, patternType=PREFIXED"
-  has "$scratch/o" "(principal=User:$topic-user, host=192.0.2.1, operation=READ, permissionType=DENY)"
+  has "$scratch/o" "(principal=User:$topic-user, host=192.0.2.0/24, operation=READ, permissionType=DENY)"
   acls --remove --force --allow-principal "User:$topic-user" --producer --topic "$topic-acl" --transactional-id "$topic-" --resource-pattern-type prefixed >"$scratch/o"
   acls --list --principal "User:$topic-user" >"$scratch/o"
   lacks "$scratch/o" "ALLOW"
@@ -61,6 +61,15 @@ rights() {
   equals "$(cat "$scratch/o")" taken "what was written"
   equals "$(offsets_of)" "$topic:0:1" "end of the topic"
 }
+delegation_tokens() {
+  local hmac
+  prints "Created delegation token" tool DelegationTokenCommand --create --max-life-time-period -1 --renewer-principal User:renewer
+  hmac=$(awk '$3 ~ /^User:/ { print $2 }' "$scratch/o")
+  eventually 30 prints "$hmac" tool DelegationTokenCommand --describe
+  prints "Completed renew operation" tool DelegationTokenCommand --renew --renew-time-period -1 --hmac "$hmac"
+  prints "Completed expire operation" tool DelegationTokenCommand --expire --expiry-time-period -1 --hmac "$hmac"
+  eventually 30 prints "Total number of tokens : 0" tool DelegationTokenCommand --describe
+}
 nobody_asked() {
   acls --list >"$scratch/o" 2>&1 || true
   has "$scratch/o" "SecurityDisabledException"
@@ -74,5 +83,6 @@ security_cases() {
     return
   fi
   test_case "kafka-acls adds, lists and removes entries" entries
+  [ -z "${SECURITY:-}" ] || test_case "kafka-delegation-tokens creates, describes, renews and expires a token" delegation_tokens
   [ "${SECURITY:-}" != scram ] || test_case "a user that kafka-configs has made may do what kafka-acls allows, and no more" rights
 }

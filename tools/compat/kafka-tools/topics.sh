@@ -20,6 +20,13 @@ describe() {
   has "$scratch/o" "ReplicationFactor: $REPLICATION_FACTOR"
   has "$scratch/o" "retention.ms=-1"
   equals "$(grep -c "Leader: " "$scratch/o")" 3 "leaders"
+  prints "Topic: $topic" topics --describe --topic-id "$(grep -oP 'TopicId: \K\S+' "$scratch/o")"
+  prints "Partition: 2" topics --describe --topic "$topic" --partition-size-limit-per-response 1
+  prints "Topic: $topic" topics --describe --topics-with-overrides --exclude-internal
+  for filter in under-replicated unavailable under-min-isr; do
+    topics --describe --topic "$topic" "--$filter-partitions" >"$scratch/o"
+    lacks "$scratch/o" "$topic"
+  done
 }
 produce() {
   lines 1 5000 >"$scratch/in"
@@ -52,6 +59,9 @@ offsets() {
   equals "$(offsets_of --time earliest)" "$topic:0:0"
   equals "$(offsets_of --time latest)" "$topic:0:4"
   equals "$(offsets_of --time max-timestamp)" "$topic:0:3"
+  equals "$(offsets_of --time earliest-local)" "$topic:0:0"
+  equals "$(offsets_of --time 1 --partitions 0)" "$topic:0:0"
+  equals "$(offsets_of --time latest-tiered 2>&1)$(offsets_of --time earliest-pending-upload 2>&1)" ""
 }
 delete() {
   topics --delete --topic "$topic"

@@ -7,7 +7,7 @@ column_of() { awk -F'\t' -v name="$1" 'NR == 1 { for (i = 1; i <= NF; i++) { gsu
 # A producer that opens a transaction in $topic-txn and does not end it.
 hold_transaction() {
   topics --create --topic "$topic-txn" >/dev/null
-  connecting ProducerPerformance
+  connecting
   "${JAVA[@]}" org.apache.kafka.tools.ProducerPerformance "${CONNECTING[@]}" --topic "$topic-txn" --num-records 6000 --record-size 10 --throughput 20 \
     --transactional-id "$topic-id" --transaction-duration-ms 600000 --command-property "bootstrap.servers=$BOOTSTRAP" transaction.timeout.ms=600000 >/dev/null 2>&1 &
   holder=$!

@@ -86,6 +86,8 @@ security_prepare() {
   mkdir -p "$folder"
   certificate "$folder" localhost DNS:localhost,IP:127.0.0.1
   SECURITY_ARGS=(--set "ssl_keystore_location=$folder/localhost.pem" --set "ssl_key_location=$folder/localhost.key" --set super_users=User:admin)
+  (umask 077; head -c 32 /dev/urandom | base64 >"$folder/token-key")
+  SECURITY_ARGS+=(--set "delegation_token_secret_key_file=$folder/token-key")
   case $SECURITY in
     scram)
       SECURITY_PROTOCOL=SASL_SSL
