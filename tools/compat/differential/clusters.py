@@ -31,6 +31,8 @@ SETTINGS = {
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
     "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.assignment.interval.ms": 0,
+    "telemetry.max.bytes": 1000,
     "group.min.session.timeout.ms": 100,
     # On a busy machine, nothing may expire unless a case asks for it.
     "group.consumer.session.timeout.ms": 600_000,
@@ -42,9 +44,9 @@ SETTINGS = {
 BROKER_SETTINGS = {"memory": "512M", "replica.slow.time.max.ms": 120_000}
 KAFKA_SETTINGS = {
     "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+    "metric.reporters": "DiscardingExporter",
     # These make Kafka act at once where it would act a moment later.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 100,
-    "group.consumer.assignment.interval.ms": 0,
     "group.consumer.assignor.offload.enable": "false",
     "replica.fetch.wait.max.ms": 100,
     "replica.fetch.backoff.ms": 50,
@@ -96,9 +98,9 @@ def launch_broker(node: Node) -> list[str]:
     return [os.environ["BROKER_BIN"], "--config", str(node.properties)]
 
 
-def launch_kafka(jars: Path, node: Node) -> list[str]:
+def launch_kafka(classpath: str, node: Node) -> list[str]:
     append_settings(node.properties, KAFKA_SETTINGS)
-    java = [*JAVA, "-cp", f"{jars}/*"]
+    java = [*JAVA, "-cp", classpath]
     script = '"$@" kafka.tools.StorageTool format --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --config "$0" && exec "$@" kafka.Kafka "$0"'
     return ["sh", "-c", script, str(node.properties), *java]
 

@@ -12,11 +12,11 @@ from pathlib import Path
 import clusters
 import compare
 import listed
-from cases import acls, classic, consumer, quotas, replicas, transactions
+from cases import acls, classic, client_metrics, cluster, consumer, quotas, replicas, transactions
 from compare import Difference
 from runner import Outcome, run_cases
 
-MODULES = (transactions, classic, consumer, acls, quotas, replicas)
+MODULES = (transactions, classic, consumer, acls, quotas, replicas, cluster, client_metrics)
 CASES = {f"{module.__name__.removeprefix('cases.')}/{name}": case for module in MODULES for name, case in module.CASES.items()}
 
 
@@ -37,7 +37,7 @@ def judge(name: str, kafka: Outcome, broker: Outcome, rows: list[listed.Row]) ->
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kafka-jars", type=Path, required=True)
+    parser.add_argument("--kafka-classpath", required=True)
     parser.add_argument("--verbose", action="store_true", help="also print the listed differences")
     parser.add_argument("patterns", nargs="*", metavar="CASE", help="run only these cases; * matches any text")
     arguments = parser.parse_args()
@@ -53,7 +53,7 @@ def main() -> int:
         clusters.running("this broker", Path(folder, "broker"), clusters.launch_broker) as ours,
     ):
         running = pool.submit(run_cases, ours, cases)
-        with clusters.running("Kafka", Path(folder, "kafka"), partial(clusters.launch_kafka, arguments.kafka_jars)) as theirs:
+        with clusters.running("Kafka", Path(folder, "kafka"), partial(clusters.launch_kafka, arguments.kafka_classpath)) as theirs:
             kafka = run_cases(theirs, cases)
         broker = running.result()
 

@@ -35,7 +35,7 @@ def fetch(topic: str, offset: int = 0, version: int = 12, partition: int = 0, to
     return Request("Fetch", version, {"topics": [{"topic": topic, "topic_id": topic_id, "partitions": partitions}]} | fields)
 
 
-def list_offsets(topic: str, timestamp: int = LATEST, version: int = 10, partition: int = 0, leader_epoch: int = -1, **fields: Any) -> Request:
+def list_offsets(topic: str, timestamp: int = LATEST, version: int = 11, partition: int = 0, leader_epoch: int = -1, **fields: Any) -> Request:
     topics = partition_list({topic: [partition]}, timestamp=timestamp, current_leader_epoch=leader_epoch)
     return Request("ListOffsets", version, {"replica_id": -1, "topics": topics, "timeout_ms": TIMEOUT_MS} | fields)
 
@@ -106,6 +106,16 @@ def describe_consumer_groups(*groups: str, version: int = 1, **fields: Any) -> R
 
 def delete_groups(*groups: str) -> Request:
     return Request("DeleteGroups", 2, {"groups_names": groups})
+
+
+def alter_configs(resource_type: int, name: str, values: Mapping[str, str | None], **fields: Any) -> Request:
+    """None removes a value."""
+    configs = [{"name": config, "config_operation": int(value is None), "value": value} for config, value in values.items()]
+    return Request("IncrementalAlterConfigs", 1, {"resources": [{"resource_type": resource_type, "resource_name": name, "configs": configs}]} | fields)
+
+
+def describe_configs(resource_type: int, name: str, keys: list[str] | None = None) -> Request:
+    return Request("DescribeConfigs", 4, {"resources": [{"resource_type": resource_type, "resource_name": name, "configuration_keys": keys}]})
 
 
 def upsert_user(name: str) -> Request:

@@ -49,6 +49,8 @@ class Normalizer:
             return "positive"
         if name == "producer_id" and value >= 0:
             return self.alias("producer", value)
+        if name in ("client_instance_id", "subscription_id") and value not in (NO_UUID, 0):
+            return self.alias(name, value)
         if name == "topic_id":
             names = (name.removeprefix(self.prefix) for name, topic_id in self.topic_ids.items() if topic_id == value)
             return "none" if value == NO_UUID else f"id of {next(names, 'another topic')}"

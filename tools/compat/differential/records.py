@@ -1,12 +1,13 @@
 """Builds record batches, and summarizes those that a fetch returns."""
 
+import gzip
 import struct
 import time
 from functools import reduce
 
 from codec import Message, unsigned_varint
 
-TRANSACTIONAL, CONTROL = 0x10, 0x20
+GZIP, TRANSACTIONAL, CONTROL = 0x01, 0x10, 0x20
 # Base offset, length, leader epoch, magic, CRC; then what the CRC covers: attributes, last offset delta, two timestamps, the producer, the count.
 PREFIX, HEADER = struct.Struct(">qiibI"), struct.Struct(">hiqqqhii")
 CRC32C_TABLE = [reduce(lambda crc, _: crc >> 1 ^ (0x82F63B78 if crc & 1 else 0), range(8), byte) for byte in range(256)]
@@ -24,7 +25,8 @@ def batch(producer_id: int = -1, epoch: int = -1, sequence: int = -1, *, attribu
     now_ms = int(time.time() * 1000)
     records = (b"\0\0" + varint(delta) + varint(-1) + varint(value_bytes) + bytes(value_bytes) + b"\0" for delta in range(count))
     covered = HEADER.pack(attributes, count - 1, now_ms, now_ms, producer_id, epoch, sequence, count)
-    covered += b"".join(varint(len(record)) + record for record in records)
+    payload = b"".join(varint(len(record)) + record for record in records)
+    covered += gzip.compress(payload) if attributes & GZIP else payload
     return PREFIX.pack(0, len(covered) + 9, -1, 2, crc32c(covered)) + covered
 
 

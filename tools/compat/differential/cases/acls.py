@@ -20,7 +20,7 @@ OPERATIONS = {
 }
 ANY, MATCH, LITERAL, PREFIXED = 1, 2, 3, 4
 DENY, ALLOW = 2, 3
-CONFIG_RESOURCE_TYPES = {"topic": 2, "broker": 4, "logger": 8, "group": 32}
+CONFIG_RESOURCE_TYPES = {"topic": 2, "broker": 4, "logger": 8, "client metrics": 16, "group": 32}
 UNKNOWN_ID = bytes(range(16))
 # Resource type, operation and permission type.
 Grant = tuple[int, int, int]
@@ -106,13 +106,15 @@ def cluster_requests(s: Session, topic: str) -> Iterator[Request]:
     yield messages.alter_quotas({"user": nobody}, {"producer_byte_rate": 1}, validate_only=True)
     yield Request("DescribeUserScramCredentials", 0, {"users": [{"name": nobody}]})
     yield Request("AlterUserScramCredentials", 0, {"deletions": [{"name": nobody, "mechanism": 1}]})
-    yield Request("DescribeLogDirs", 4, {"topics": []})
+    yield Request("DescribeLogDirs", 5, {"topics": []})
     yield from (Request("ElectLeaders", version, {"topic_partitions": [{"topic": topic, "partitions": [0]}]}) for version in (0, 2))
     yield Request("AlterPartitionReassignments", 1, {"topics": messages.partition_list({topic: [0]})})
     yield Request("ListPartitionReassignments", 0, {"topics": messages.topic_list({topic: [0]}, "partition_indexes")})
     yield Request("DescribeQuorum", 2, {"topics": [{"topic_name": "__cluster_metadata", "partitions": [{"partition_index": 0}]}]})
     yield Request("UpdateFeatures", 2, {"feature_updates": [{"feature": "group.version", "max_version_level": 1}], "validate_only": True})
     yield Request("UnregisterBroker", 0, {"broker_id": 999})
+    yield Request("UnregisterController", 0, {"controller_id": 999})
+    yield Request("GetTelemetrySubscriptions", 0, {})
     yield Request("ListConfigResources", 1, {"resource_types": [CONFIG_RESOURCE_TYPES["broker"]]})
 
 
@@ -149,7 +151,7 @@ def permissions(grants: list[Grant], s: Session) -> None:
     # Node 2 has to forward what is for the controller.
     for request in cluster_requests(s, topic):
         check("cluster", request, other_node=True, **{"ignore": "topics nodes"} if request.api == "DescribeQuorum" else {})
-    for kind, name in {"topic": topic, "broker": "1", "logger": "1", "group": s.name("group")}.items():
+    for kind, name in {"topic": topic, "broker": "1", "logger": "1", "client metrics": s.name("subscription"), "group": s.name("group")}.items():
         resource = {"resource_type": CONFIG_RESOURCE_TYPES[kind], "resource_name": name}
         check(kind, Request("DescribeConfigs", 4, {"resources": [resource | {"configuration_keys": ["none"]}]}))
         for api, version in (("AlterConfigs", 2), ("IncrementalAlterConfigs", 1)):

@@ -80,9 +80,10 @@ class Producer:
     def end(self, commit: bool) -> Request:
         return Request("EndTxn", self.protocol.end, self.identity() | {"committed": commit})
 
-    def write_marker(self, partitions: Partitions, commit: bool = False, coordinator_epoch: int = 0) -> Request:
+    def write_marker(self, partitions: Partitions, commit: bool = False, coordinator_epoch: int = 0, transaction_version: int | None = None) -> Request:
         marker = {"producer_id": self.producer_id, "producer_epoch": self.epoch, "transaction_result": commit, "coordinator_epoch": coordinator_epoch}
-        return Request("WriteTxnMarkers", 1, {"markers": [marker | {"topics": messages.topic_list(partitions, "partition_indexes")}]})
+        rest = {"topics": messages.topic_list(partitions, "partition_indexes"), "transaction_version": transaction_version}
+        return Request("WriteTxnMarkers", 1 if transaction_version is None else 2, {"markers": [marker | rest]})
 
     def describe(self) -> Request:
         return messages.describe_transactions(self.transactional_id)

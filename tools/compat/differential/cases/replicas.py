@@ -6,6 +6,7 @@ from client import Request
 from session import FOLLOWER, LEADER, Case, Session, first, has
 
 UNKNOWN_ID = bytes(range(16))
+TOPIC_CONFIGS = 2
 
 
 def filled_topic(s: Session) -> str:
@@ -51,8 +52,8 @@ def boundaries(s: Session) -> None:
             s.check(f"offset {offset} at the {node}", messages.fetch(topic, offset), other_node=other_node)
         for max_bytes in (0, 1):
             s.check(f"max_bytes {max_bytes} at the {node}", messages.fetch(topic, 1, max_bytes=max_bytes), other_node=other_node)
-    for timestamp in (-7, -5, -4, -3, -2, -1, 0, 2**63 - 1):
-        for version in (1, 10):
+    for timestamp in (-7, -6, -5, -4, -3, -2, -1, 0, 2**63 - 1):
+        for version in (1, 10, 11):
             s.check(f"timestamp {timestamp}", messages.list_offsets(topic, timestamp, version), ignore="offset" if timestamp == -3 else "")
     for epoch in (-1, 0, 1):
         s.check(f"epoch {epoch}", messages.offset_for_leader_epoch(topic, epoch))
@@ -81,4 +82,16 @@ def new_leader(s: Session) -> None:
         s.check("", messages.produce(topic, records.batch()), other_node=other_node)
 
 
-CASES: dict[str, Case] = {case.__name__: case for case in (roles, boundaries, new_leader)}
+def decompressed_size(s: Session) -> None:
+    topic, limit = s.create_topic(), "max.decompressed.message.bytes"
+    s.check("defaults", messages.describe_configs(TOPIC_CONFIGS, topic, [limit, "remote.copy.lag.ms", "remote.copy.lag.bytes"]))
+    for value in (0, 1, 2**31 - 1, 50):
+        s.check(f"limit {value}", messages.alter_configs(TOPIC_CONFIGS, topic, {limit: str(value)}))
+    s.await_metadata()
+    for codec, attributes in {"gzip": records.GZIP, "uncompressed": 0}.items():
+        for value_bytes in (44, 45):
+            batch = records.batch(attributes=attributes, count=2, value_bytes=value_bytes)
+            s.check(f"{codec}, {value_bytes} bytes", messages.produce(topic, batch), ignore="log_start_offset")
+
+
+CASES: dict[str, Case] = {case.__name__: case for case in (roles, boundaries, new_leader, decompressed_size)}

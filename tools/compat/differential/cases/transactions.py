@@ -312,6 +312,11 @@ def markers(s: Session) -> None:
         s.check("again", marker({topic: [0]}, coordinator_epoch=5))
         s.check("stale coordinator epoch", marker({topic: [0]}, coordinator_epoch=4))
         s.check("after", messages.describe_producers({topic: [0]}))
+        for level in (0, 2):
+            topic = s.create_topic(f"{label.split()[0]}-{level}")
+            producer = enter(s, "ongoing", PROTOCOLS["3.8"], s.scenario(f"{label}, transaction version {level}"), topic)
+            for step in ("", "again"):
+                s.check(step, producer.with_epoch(producer.epoch + delta).write_marker({topic: [0]}, coordinator_epoch=5, transaction_version=level))
     s.scenario("")
     s.check("missing partitions", producer.write_marker({topic: [1], s.name("unknown"): [0]}))
     s.check("unknown producer", replace(producer, producer_id=10**9).write_marker({topic: [0]}))
