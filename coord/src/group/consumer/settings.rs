@@ -85,6 +85,7 @@ mod tests {
         let own = GroupOverrides {
             consumer_session_timeout_ms: Some(1),
             consumer_heartbeat_interval_ms: Some(i32::MAX),
+            ..GroupOverrides::default()
         };
         let broker = GroupConfig::default();
         assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (45_000, 15_000));
