@@ -15,7 +15,8 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <version>4.4.0</version>
+      <!-- Only a plugin: the worker and its clients are 4.4.0. -->
+      <version>4.1.1</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -6,15 +6,15 @@ distributed() {
   local rest=http://127.0.0.1:$(free_port) store
   {
     printf '%s\n' "bootstrap.servers=$BOOTSTRAP" "group.id=$group" "listeners=$rest" plugin.discovery=service_load \
-      {key,value}.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+      {key,value}.converter=org.apache.kafka.connect.storage.StringConverter
     for store in config offset status; do printf '%s\n' "$store.storage.topic=$topic-$store" "$store.storage.replication.factor=$REPLICATION_FACTOR"; done
   } >"$scratch/worker.properties"
   prints "Created internal topic: $topic-offset" main org.apache.kafka.tools.ConnectInternalTopics create --worker-config "$scratch/worker.properties"
+  lines 1 100 >"$scratch/lines"
   during_case org.apache.kafka.connect.cli.ConnectDistributed "$scratch/worker.properties"
-  eventually 180 curl --silent --show-error --fail -X PUT -H 'Content-Type: application/json' "$rest/connectors/heartbeats/config" --data '{
-    "connector.class": "MirrorHeartbeatConnector", "source.cluster.alias": "a", "target.cluster.alias": "b",
-    "target.cluster.bootstrap.servers": "'"$BOOTSTRAP"'", "heartbeats.topic.replication.factor": '"$REPLICATION_FACTOR}"
-  eventually 120 has_records heartbeats 1
+  eventually 180 curl --silent --show-error --fail -X PUT -H 'Content-Type: application/json' "$rest/connectors/lines/config" \
+    --data "$(printf '{"connector.class": "FileStreamSource", "file": "%s", "topic": "%s"}' "$scratch/lines" "$topic-lines")"
+  eventually 120 has_records "$topic-lines" 100
 }
 
 # Both aliases name the same cluster.
@@ -23,7 +23,8 @@ mirrored() {
   lines 1 100 | console_producer
   printf '%s\n' clusters=a,b {a,b}".bootstrap.servers=$BOOTSTRAP" {a,b}.plugin.discovery=service_load 'a->b.enabled=true' "a->b.topics=$topic" \
     emit.heartbeats.enabled=false {,{checkpoints,offset-syncs}.topic.,{config,offset,status}.storage.}"replication.factor=$REPLICATION_FACTOR" >"$scratch/mirror.properties"
-  during_case org.apache.kafka.connect.mirror.MirrorMaker "$scratch/mirror.properties"
+  need_java "$COMPAT/kafka-tools/mirror-maker"
+  during_case -cp "$CLASSPATH_DIR/*" org.apache.kafka.connect.mirror.MirrorMaker "$scratch/mirror.properties"
   eventually 180 has_records "a.$topic" 100
   topic=a.$topic console_consumer --from-beginning --max-messages 100 | cmp - <(lines 1 100)
 }

@@ -43,7 +43,7 @@ main() {
     *) in_shared_jvm "$class" "${CONNECTING[@]}" "$@" ;;
   esac
 }
-# during_case CLASS ARGS...: starts a tool that does not end by itself, with its output in $scratch/running. One per case.
+# during_case [JVM OPTIONS] CLASS ARGS...: starts a tool that does not end by itself, with its output in $scratch/running. One per case.
 during_case() {
   "${JAVA[@]}" "$@" >"$scratch/running" 2>&1 </dev/null &
   trap "kill -9 $! 2>/dev/null || true" EXIT

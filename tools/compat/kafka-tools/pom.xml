@@ -20,8 +20,9 @@
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-mirror</artifactId>
-      <version>4.4.0</version>
+      <artifactId>connect-file</artifactId>
+      <!-- Only a plugin: the worker and its clients are 4.4.0. -->
+      <version>4.1.1</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
