@@ -202,6 +202,7 @@ final class Transactions extends Suite {
         for (TopicPartition partition : partitions) readCommitted(partition, List.of("committed", "committed"));
     }
 
+    @SuppressWarnings("removal") // Only this constructor commits offsets without a group member.
     private void withoutRecords() throws Exception {
         TopicPartition partition = partition("without-records");
         String group = PREFIX + "-txn-without-records";
