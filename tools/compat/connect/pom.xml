@@ -10,12 +10,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-runtime</artifactId>
-      <version>4.4.0</version>
+      <version>4.1.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <!-- Only a plugin: the worker and its clients are 4.4.0. -->
       <version>4.1.1</version>
     </dependency>
     <dependency>
