@@ -115,8 +115,7 @@ through_controller() {
   main org.apache.kafka.tools.MetadataQuorumCommand --bootstrap-controller "$controller" describe --status >"$scratch/o"
   grep -qE '^LeaderId: +5$' "$scratch/o" || { cat "$scratch/o"; return 1; }
   main org.apache.kafka.tools.ConfigCommand --bootstrap-controller "$controller" --alter --entity-type brokers --entity-default --add-config log.retention.bytes=70000000000 >"$scratch/o"
-  main org.apache.kafka.tools.ConfigCommand --bootstrap-server "$broker" --describe --entity-type brokers --entity-default >"$scratch/o"
-  has "$scratch/o" "log.retention.bytes=70000000000"
+  eventually 30 prints "log.retention.bytes=70000000000" main org.apache.kafka.tools.ConfigCommand --bootstrap-server "$broker" --describe --broker-defaults
   prints "Cluster ID" main org.apache.kafka.tools.ClusterTool cluster-id --bootstrap-controller "$controller"
   prints "controller" main org.apache.kafka.tools.ClusterTool list-endpoints --bootstrap-controller "$controller"
   prints "was upgraded" main org.apache.kafka.tools.FeatureCommand --bootstrap-controller "$controller" upgrade --release-version 4.4

@@ -46,7 +46,8 @@ main() {
 # during_case [JVM OPTIONS] CLASS ARGS...: starts a tool that does not end by itself, with its output in $scratch/running. One per case.
 during_case() {
   "${JAVA[@]}" "$@" >"$scratch/running" 2>&1 </dev/null &
-  trap "kill -9 $! 2>/dev/null || true" EXIT
+  # What a case prints is shown only if it fails.
+  trap "kill -9 $! 2>/dev/null || true; tail -n 15 '$scratch/running'" EXIT
 }
 # prints TEXT COMMAND...: the command succeeds, and its output, which is left in $scratch/o, has the text.
 prints() {

@@ -65,10 +65,10 @@ delegation_tokens() {
   local hmac
   prints "Created delegation token" tool DelegationTokenCommand --create --max-life-time-period -1 --renewer-principal User:renewer
   hmac=$(awk '$3 ~ /^User:/ { print $2 }' "$scratch/o")
-  eventually 30 prints "$hmac" tool DelegationTokenCommand --describe
+  eventually 30 prints "$hmac" tool DelegationTokenCommand --describe --owner-principal User:suite
   prints "Completed renew operation" tool DelegationTokenCommand --renew --renew-time-period -1 --hmac "$hmac"
   prints "Completed expire operation" tool DelegationTokenCommand --expire --expiry-time-period -1 --hmac "$hmac"
-  eventually 30 prints "Total number of tokens : 0" tool DelegationTokenCommand --describe
+  eventually 30 prints "Total number of tokens : 0" tool DelegationTokenCommand --describe --owner-principal User:suite
 }
 nobody_asked() {
   acls --list >"$scratch/o" 2>&1 || true

@@ -19,12 +19,14 @@ import org.apache.kafka.common.utils.internals.Exit;
 public final class ToolServer {
     private ToolServer() {}
 
-    public static void main(String[] arguments) throws IOException {
+    public static void main(String[] arguments) throws IOException, InterruptedException {
         Path folder = Path.of(arguments[0]);
+        MetadataBarrier barrier = new MetadataBarrier();
         try (ServerSocket listener = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             Files.writeString(folder.resolve("tool.port"), Integer.toString(listener.getLocalPort()));
             while (true) {
                 try (Socket caller = listener.accept()) {
+                    barrier.await();
                     caller.getOutputStream().write((run(folder) + "\n").getBytes(StandardCharsets.UTF_8));
                 }
             }
