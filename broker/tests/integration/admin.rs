@@ -276,7 +276,13 @@ fn configs_that_cannot_be_changed_are_refused_in_kafkas_words() {
             "50000",
             invalid_request("Default group resources are not allowed."),
         ),
-        (16, "m", "interval.ms", "1", invalid_request("Unknown resource type 16")),
+        (
+            16,
+            "m",
+            "interval.ms",
+            "1",
+            invalid_request("Invalid value 1 for interval.ms: it must be between 100 and 3600000"),
+        ),
         (3, "t", "retention.ms", "1", invalid_request("Unknown resource type 3")),
     ] {
         assert_eq!(set(&mut client, kind, name, config, value), expected, "{kind} {name} {config}");

@@ -131,7 +131,7 @@ fn the_console_shows_the_clients_of_other_brokers() {
     assert_eq!(post(console, "/v1/client-metrics/subscriptions", &subscription).0, 200);
     assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([subscription]));
     let invalid = json!({ "name": "s", "configs": { "match": "client_id=(" } });
-    assert_eq!(post(console, "/v1/client-metrics/subscriptions", &invalid).0, 400);
+    assert_eq!(post(console, "/v1/client-metrics/subscriptions", &invalid).0, 409);
 
     let payload = [gauge("a", 1.5), gauge("b", f64::NAN)].concat();
     let push = new_push(console, &payload);

@@ -32,7 +32,10 @@ fn a_browser_gets_the_page_and_others_get_the_list() {
         names.map(|name| http(&broker, "GET", &format!("/{name}"), &[], "").status).collect();
     assert!(found.len() >= 3 && found.iter().all(|status| *status == 200), "{found:?}");
     assert!(!text.contains("://"), "nothing is loaded from elsewhere");
-    assert_eq!(broker.http_get("/").1, "/metrics\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n");
+    assert_eq!(
+        broker.http_get("/").1,
+        "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n"
+    );
     let tag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag").to_owned();
     let again = http(&broker, "GET", "/", &["Accept: text/html", &format!("If-None-Match: {tag}")], "");
     assert_eq!((again.status, again.body.len()), (304, 0));
