@@ -422,6 +422,7 @@ fn cases() -> Vec<Case> {
             ..Default::default()
         };
         UnregisterBroker 0 [Cluster Alter "kafka-cluster"] unregister_broker::UnregisterBrokerRequest { broker_id: 99, ..Default::default() };
+        UnregisterController 0 [Cluster Alter "kafka-cluster"] unregister_controller::UnregisterControllerRequest { controller_id: 99, ..Default::default() };
         DescribeTransactions 0 [TransactionalId Describe "x"] describe_transactions::DescribeTransactionsRequest {
             transactional_ids: vec!["x".into()],
             ..Default::default()
