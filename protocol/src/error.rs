@@ -222,9 +222,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_run_from_minus_one_to_133_without_a_gap() {
+    fn codes_run_from_minus_one_to_136_without_a_gap() {
         let codes: Vec<i16> = ErrorCode::ALL.iter().map(|code| code.code()).collect();
-        assert_eq!(codes, (-1..=133).collect::<Vec<_>>());
+        assert_eq!(codes, (-1..=136).collect::<Vec<_>>());
     }
 
     #[test]
