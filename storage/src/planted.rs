@@ -4,7 +4,7 @@
 //! Only tests and the feature `planted-bugs` can switch one on; in everything else [`Planted`] is empty and every question to it is `false` at
 //! compile time.
 
-/// A rule that is left out. Those of replication come first, then those of transactions, znodes, repair and moves.
+/// A rule that is left out. Those of replication come first, then those of streams groups, transactions, znodes, repair and moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlantedBug {
     /// A follower acknowledges what it has not synced.
@@ -42,6 +42,10 @@ pub enum PlantedBug {
     FrameTooLarge,
     /// The shell lets a coordinator serve that has not loaded what its partition holds.
     LeadershipNotLoaded,
+    /// A streams group grants a task that its previous owner has not revoked yet.
+    TaskGrantedBeforeRevoked,
+    /// A streams group grants a task that another member of the same process holds.
+    TaskTwiceInProcess,
     /// Partitions are told how a transaction ends before that is safe.
     MarkerBeforePrepare,
     /// A transaction counts as complete when the first of its partitions knows.
@@ -108,7 +112,7 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 48] = [
+    pub const ALL: [PlantedBug; 50] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -126,6 +130,8 @@ impl PlantedBug {
         PlantedBug::AnsweredBeforeCommit,
         PlantedBug::FrameTooLarge,
         PlantedBug::LeadershipNotLoaded,
+        PlantedBug::TaskGrantedBeforeRevoked,
+        PlantedBug::TaskTwiceInProcess,
         PlantedBug::MarkerBeforePrepare,
         PlantedBug::CompleteBeforeMarkers,
         PlantedBug::AdmissionNotChecked,
@@ -161,7 +167,12 @@ impl PlantedBug {
 
     /// Whether it is a rule of replication.
     pub fn is_of_replication(self) -> bool {
-        self < PlantedBug::MarkerBeforePrepare
+        self < PlantedBug::TaskGrantedBeforeRevoked
+    }
+
+    /// Whether it is a rule of streams groups.
+    pub fn is_of_streams(self) -> bool {
+        matches!(self, PlantedBug::TaskGrantedBeforeRevoked | PlantedBug::TaskTwiceInProcess)
     }
 
     /// Whether it is a rule of znodes.

@@ -17,7 +17,9 @@ const ONE_SHARD: [&str; 4] = ["--cores", "0", "--set", "offsets.topic.num.partit
 
 /// A broker with [`TOPIC`] whose only coordinator has loaded.
 fn start(partitions: i32) -> RunningBroker {
-    let broker = RunningBroker::start(&ONE_SHARD);
+    let broker = RunningBroker::start(
+        &[&ONE_SHARD[..], &["--set", "group.consumer.assignment.interval.ms=0"]].concat(),
+    );
     brokerctl(&broker, &format!("topic create {TOPIC} --partitions {partitions}"), "");
     brokerctl(&broker, &format!("group reset first --topic {TOPIC} --to-earliest --execute"), "");
     broker

@@ -38,9 +38,15 @@ use uuid::Uuid;
 
 const TOPIC: &str = "t";
 const JOIN_VERSION: i16 = 9;
-/// Empty groups do not wait for more members, and sessions may be short.
-const QUICK: [&str; 4] =
-    ["--set", "group.initial.rebalance.delay.ms=0", "--set", "group.min.session.timeout.ms=100"];
+/// Groups do not wait for more members, and sessions may be short.
+const QUICK: [&str; 6] = [
+    "--set",
+    "group.consumer.assignment.interval.ms=0",
+    "--set",
+    "group.initial.rebalance.delay.ms=0",
+    "--set",
+    "group.min.session.timeout.ms=100",
+];
 
 fn start(cores: &str) -> RunningBroker {
     RunningBroker::start(&[&["--cores", cores], &QUICK[..]].concat())

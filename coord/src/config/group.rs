@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid, check_each};
 use crate::error::CoordError;
+use crate::group::streams::ASSIGNOR_NAME;
 use crate::group::{GroupConfig, bounded};
 
 /// The rows, sorted by name. Defaults are those of a broker without settings of its own; see [`default_of`].
@@ -149,6 +150,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "Minimum time between two assignments of a streams group.",
     ),
     row(
+        "streams.assignor.name",
+        ConfigType::String,
+        ASSIGNOR_NAME,
+        Valid::OneOf(&[ASSIGNOR_NAME]),
+        "The task assignor of a streams group.",
+    ),
+    row(
         "streams.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
@@ -168,6 +176,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "0",
         Valid::AtLeast(0),
         "Standby replicas for each stateful task of a streams group.",
+    ),
+    row(
+        "streams.rack.aware.assignment.tags",
+        ConfigType::List,
+        "",
+        Valid::Any,
+        "Client tags that members of a streams group should have. The assignor does not use them.",
     ),
     row(
         "streams.session.timeout.ms",

@@ -36,7 +36,7 @@ impl GroupCoordinator {
     pub(super) fn account_memory(&mut self) {
         self.memory.set(Pool::Offsets, self.groups.group_bytes() + self.offsets.bytes());
         self.memory.set(Pool::PendingOffsets, self.pending.bytes());
-        self.memory.set(Pool::Members, self.groups.member_bytes());
+        self.memory.set(Pool::Members, self.groups.member_bytes() + self.streams.bytes());
     }
 
     fn claimant<'a>(&'a self, group_id: &'a str) -> Claimant<'a> {
@@ -49,7 +49,7 @@ impl GroupCoordinator {
             Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
             Pool::PendingOffsets => (self.pending.group_bytes(group_id), 0),
             Pool::Offsets => {
-                let own = if self.groups.contains_key(group_id) { memory::group_bytes(group_id) } else { 0 };
+                let own = self.groups.get(group_id).map_or(0, |group| group.own_bytes(group_id));
                 (own + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
             }
         };
@@ -85,6 +85,17 @@ impl GroupCoordinator {
             && self.admits(Pool::Members, growth, group_id)
     }
 
+    /// Whether a streams group's topology may grow by this much. Like offsets, it outlives the members.
+    pub(super) fn admits_topology(&self, group_id: &str, bytes: usize) -> bool {
+        self.admits(Pool::Offsets, Growth::New(bytes), group_id)
+    }
+
+    /// Whether there is room for optional data of members. It never takes the second half of their pool.
+    pub(super) fn has_spare_member_memory(&self, bytes: usize) -> bool {
+        self.memory.shard.used_bytes(Pool::Members) + bytes
+            <= self.memory.shard.limit_bytes(Pool::Members) / 2
+    }
+
     /// Rejects a subscription that could never fit, before it is copied.
     pub(super) fn admits_subscription(&self, group_id: &str, bytes: usize) -> bool {
         bytes <= self.memory.shard.limit_bytes(Pool::Members)
@@ -106,7 +117,7 @@ impl GroupCoordinator {
                 let static_id = instance_id.and_then(|instance_id| group.static_member_id(instance_id));
                 group.member(static_id.map_or(&*request.member_id, |member_id| &**member_id))
             }
-            Some(Group::Consumer(_)) | None => None,
+            _ => None,
         };
         let growth = match known {
             Some(member) => Growth::Existing(protocol_bytes.saturating_sub(member.protocol_bytes())),

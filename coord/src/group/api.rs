@@ -1,10 +1,11 @@
 //! What goes into the coordinator and what comes out of it.
 
 use protocol::ErrorCode;
+use protocol::messages::create_topics::CreatableTopic;
 use protocol::messages::{
     ConsumerGroupHeartbeatResponse, DeleteGroupsResponse, HeartbeatResponse, JoinGroupResponse,
-    LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse,
-    TxnOffsetCommitResponse,
+    LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse, StreamsGroupHeartbeatResponse,
+    SyncGroupResponse, TxnOffsetCommitResponse,
 };
 
 use super::record::GroupRecord;
@@ -34,6 +35,9 @@ pub enum GroupReply {
     DeleteGroups(DeleteGroupsResponse<'static>),
     /// To ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse<'static>),
+    /// To StreamsGroupHeartbeat, with the internal topics to create on behalf of the client. The result of that goes to
+    /// [`end_topic_creation`](super::GroupCoordinator::end_topic_creation).
+    StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse<'static>, Vec<CreatableTopic<'static>>),
 }
 
 impl GroupReply {
@@ -81,6 +85,10 @@ impl GroupReply {
                 });
                 GroupReply::DeleteGroups(reply)
             }
+            GroupReply::StreamsGroupHeartbeat(..) => GroupReply::StreamsGroupHeartbeat(
+                StreamsGroupHeartbeatResponse { error_code, ..Default::default() },
+                Vec::new(),
+            ),
             GroupReply::ConsumerGroupHeartbeat(_) => {
                 GroupReply::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
                     error_code,

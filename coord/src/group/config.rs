@@ -130,6 +130,11 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
+    /// Sets the default of a config of [`BOUNDED`], for tests and simulations.
+    pub fn set_default(&mut self, name: &str, value: i32) {
+        self.bounded[super::bounded::position(name).expect("a name of the table")].default = value;
+    }
+
     /// `offsets.retention.minutes` in ms.
     pub fn offsets_retention_ms(&self) -> i64 {
         i64::from(self.offsets_retention_minutes) * 60_000

@@ -16,6 +16,7 @@ use super::ids::IdGenerator;
 use super::memory::{GroupMemory, MemoryShare};
 use super::offsets::{Cleanup, Offsets, PendingOffsets};
 use super::record::GroupRecord;
+use super::streams::TransientTable;
 use super::table::GroupTable;
 use super::timers::Timer;
 use crate::coordinator::{Coordinator, do_due};
@@ -40,6 +41,7 @@ pub struct GroupCoordinator {
     pub(super) pending: PendingOffsets,
     pub(super) cleanup: Cleanup,
     pub(super) consumer: ConsumerContext,
+    pub(super) streams: TransientTable,
     pub(super) timers: Timers<Timer>,
     pub(super) ids: IdGenerator,
     /// The time of the latest call.
@@ -61,6 +63,7 @@ impl GroupCoordinator {
             pending: PendingOffsets::default(),
             cleanup: Cleanup::default(),
             consumer: ConsumerContext::default(),
+            streams: TransientTable::default(),
             timers: Timers::default(),
             ids: IdGenerator::new(seed),
             now: Now::default(),
@@ -121,6 +124,11 @@ impl GroupCoordinator {
             Timer::ClassicSync(group_id) => {
                 self.classic_operation(&group_id, |operation, _| operation.sync_over())
             }
+            Timer::StreamsSession(group_id, member_id) => self.streams_session_expired(&group_id, &member_id),
+            Timer::StreamsRebalance(group_id, member_id) => {
+                self.streams_rebalance_expired(&group_id, &member_id)
+            }
+            Timer::AssignmentInterval(_) => Output::default(),
             timer => self.consumer_group_timer(timer),
         }
     }
@@ -190,25 +198,29 @@ impl GroupCoordinator {
         }
     }
 
-    /// Puts a classic group without members in the place of a consumer group without members, whose tombstones go to `records`.
-    pub(super) fn replace_empty_consumer_group(
+    /// Puts a classic group without members in the place of a consumer or streams group without members, whose tombstones go to `records`.
+    pub(super) fn replace_empty_group(
         &mut self,
         group_id: &Rc<str>,
         records: &mut Vec<GroupRecord<'static>>,
     ) {
-        if let Some((_, Group::Consumer(group))) = self.groups.remove(group_id) {
-            group.tombstones(group_id, records);
+        self.group_tombstones(group_id, records);
+        if let Some((_, group)) = self.groups.remove(group_id) {
             let mut classic = ClassicGroup::new(group_id.clone());
             classic.replaces = Some(group);
             self.groups.insert(group_id.clone(), Group::Classic(Box::new(classic)));
         }
     }
 
-    /// Puts the consumer group back whose tombstones could not be appended; whoever waits in its successor is told.
-    fn restore_consumer_group(&mut self, record: &GroupRecord<'_>, code: ErrorCode) -> Output {
-        let GroupRecord::ConsumerGroupMetadata(key, None) = record else { return Output::default() };
+    /// Puts the group back whose tombstones could not be appended; whoever waits in its successor is told.
+    fn restore_replaced_group(&mut self, record: &GroupRecord<'_>, code: ErrorCode) -> Output {
+        let group_id = match record {
+            GroupRecord::ConsumerGroupMetadata(key, None) => &*key.group_id,
+            GroupRecord::StreamsGroupMetadata(key, None) => &*key.group_id,
+            _ => return Output::default(),
+        };
         let mut former = None;
-        let output = self.classic_operation(&key.group_id, |operation, _| {
+        let output = self.classic_operation(group_id, |operation, _| {
             former = operation.group.replaces.take();
             if former.is_some() {
                 operation.fail_waiting_joins(code);
@@ -216,9 +228,9 @@ impl GroupCoordinator {
             }
         });
         if let Some(former) = former {
-            let group_id: Rc<str> = (&*key.group_id).into();
+            let group_id: Rc<str> = group_id.into();
             self.remove_classic_group(&group_id);
-            self.groups.insert(group_id, Group::Consumer(former));
+            self.groups.insert(group_id, former);
             self.account_memory();
         }
         output
@@ -229,6 +241,7 @@ impl GroupCoordinator {
         match self.groups.get(group_id) {
             Some(Group::Classic(_)) => records.push(group_metadata_tombstone(group_id)),
             Some(Group::Consumer(group)) => group.tombstones(group_id, records),
+            Some(Group::Streams(group)) => group.tombstones(group_id, records),
             None => {}
         }
     }
@@ -246,10 +259,8 @@ impl Coordinator for GroupCoordinator {
             GroupRecord::GroupMetadata(key, Some(value)) => {
                 let group = match self.groups.remove(&key.group) {
                     Some((group_id, Group::Classic(group))) => (group_id, group),
-                    // A consumer group that has become a classic one.
-                    Some((group_id, Group::Consumer(_))) => {
-                        (group_id.clone(), Box::new(ClassicGroup::new(group_id)))
-                    }
+                    // A group of another type has become a classic one.
+                    Some((group_id, _)) => (group_id.clone(), Box::new(ClassicGroup::new(group_id))),
                     None => {
                         let group_id: Rc<str> = (&*key.group).into();
                         (group_id.clone(), Box::new(ClassicGroup::new(group_id)))
@@ -278,6 +289,12 @@ impl Coordinator for GroupCoordinator {
             | GroupRecord::ConsumerGroupTargetAssignmentMember(..)
             | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
             | GroupRecord::ConsumerGroupRegularExpression(..) => self.replay_consumer_group(record),
+            GroupRecord::StreamsGroupMetadata(..)
+            | GroupRecord::StreamsGroupMemberMetadata(..)
+            | GroupRecord::StreamsGroupTargetAssignmentMetadata(..)
+            | GroupRecord::StreamsGroupTargetAssignmentMember(..)
+            | GroupRecord::StreamsGroupCurrentMemberAssignment(..)
+            | GroupRecord::StreamsGroupTopology(..) => self.replay_streams_group(record),
         }
         self.account_memory();
     }
@@ -298,6 +315,7 @@ impl Coordinator for GroupCoordinator {
         let mut output = Output::default();
         for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.drop_group_without_content(&group_id);
+            self.start_streams_timers(&group_id);
             if let Some(Group::Classic(group)) = self.groups.get(&group_id) {
                 let member_ids: Vec<Rc<str>> =
                     group.members().map(|member| member.member_id.clone()).collect();
@@ -340,13 +358,14 @@ impl Coordinator for GroupCoordinator {
                     }
                 }));
             }
-            refused.extend(self.restore_consumer_group(record, code));
+            refused.extend(self.restore_replaced_group(record, code));
         }
         for timer in [Timer::OffsetExpiry, Timer::DeletedTopics] {
             if self.timers.deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now.monotonic) {
                 self.timers.schedule(timer, now.monotonic + REFUSED_REST_MS);
             }
         }
+        self.streams_append_refused(&output.records);
         refused.extend(self.consumer_append_refused(&output.records, code));
         refused
     }

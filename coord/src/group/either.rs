@@ -1,9 +1,10 @@
-//! A group of either protocol.
+//! A group of any type.
 
 use protocol::ErrorCode;
 
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
+use super::streams::StreamsGroup;
 
 /// The protocol of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub enum GroupType {
     Classic,
     /// The consumer protocol of KIP-848.
     Consumer,
+    /// The streams protocol of KIP-1071.
+    Streams,
 }
 
 impl GroupType {
@@ -20,6 +23,7 @@ impl GroupType {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
+            GroupType::Streams => "streams",
         }
     }
 }
@@ -31,6 +35,8 @@ pub enum Group {
     Classic(Box<ClassicGroup>),
     /// A group of the consumer protocol.
     Consumer(Box<ConsumerGroup>),
+    /// A group of the streams protocol.
+    Streams(Box<StreamsGroup>),
 }
 
 impl Group {
@@ -39,6 +45,7 @@ impl Group {
         match self {
             Group::Classic(_) => GroupType::Classic,
             Group::Consumer(_) => GroupType::Consumer,
+            Group::Streams(_) => GroupType::Streams,
         }
     }
 
@@ -47,6 +54,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.state().name(),
             Group::Consumer(group) => group.state().name(),
+            Group::Streams(group) => group.state_name(),
         }
     }
 
@@ -55,6 +63,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.protocol_type().unwrap_or_default(),
             Group::Consumer(_) => "consumer",
+            Group::Streams(_) => "streams",
         }
     }
 
@@ -63,7 +72,14 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_empty(),
             Group::Consumer(group) => group.is_empty(),
+            Group::Streams(group) => group.is_empty(),
         }
+    }
+
+    /// The estimated size of what remains when it is empty, without offsets.
+    pub(super) fn own_bytes(&self, group_id: &str) -> usize {
+        let topology_bytes = if let Group::Streams(group) = self { group.topology_bytes() } else { 0 };
+        super::memory::group_bytes(group_id) + topology_bytes
     }
 
     /// The estimated size of its members.
@@ -71,6 +87,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.member_bytes(),
             Group::Consumer(group) => group.member_bytes(group_id),
+            Group::Streams(group) => group.member_bytes(group_id),
         }
     }
 
@@ -79,6 +96,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_subscribed_to_topic(topic),
             Group::Consumer(group) => group.is_subscribed_to(topic),
+            Group::Streams(group) => group.is_subscribed_to(topic),
         }
     }
 
@@ -86,7 +104,7 @@ impl Group {
     pub(super) fn validate_offset_delete(&self) -> Result<(), ErrorCode> {
         match self {
             Group::Classic(group) => group.validate_offset_delete(),
-            Group::Consumer(_) => Ok(()),
+            Group::Consumer(_) | Group::Streams(_) => Ok(()),
         }
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn assignment_bytes(partitions: usize) -> usize {
 /// A part of the state with a limit of its own, so that old offsets cannot keep consumers from joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pool {
-    /// Groups and their committed offsets.
+    /// Groups, their topologies and their committed offsets.
     Offsets,
     /// Offsets of open transactions.
     PendingOffsets,

@@ -1,4 +1,4 @@
-//! The group coordinator: consumer groups of both protocols and their committed offsets.
+//! The group coordinator: groups of all types and their committed offsets.
 //!
 //! | module | owns |
 //! |---|---|
@@ -6,9 +6,11 @@
 //! | [`config`], [`bounded`] | Kafka's `group.*` and `offsets.*` configs |
 //! | [`record`] | the records of `__consumer_offsets`, in Kafka's formats |
 //! | [`coordinator`] | [`GroupCoordinator`]: one partition of `__consumer_offsets`; replay, timers, dispatch |
-//! | [`either`] | [`Group`]: a name belongs to one group, classic or consumer |
+//! | [`either`] | [`Group`]: a name belongs to one group, of any type |
 //! | [`classic`] | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumer`] | the consumer protocol of KIP-848 |
+//! | [`streams`] | the streams protocol of KIP-1071 |
+//! | `assignment_interval` | the minimum time between two target assignments |
 //! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
 //! | [`memory`], `admission`, `table` | memory limits: sizes and pools, the checks of requests, the groups with their sizes |
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
@@ -21,6 +23,7 @@
 
 mod admission;
 pub mod api;
+mod assignment_interval;
 pub mod bounded;
 pub mod classic;
 pub mod config;
@@ -34,6 +37,7 @@ pub mod memory;
 pub mod offsets;
 pub mod queries;
 pub mod record;
+pub mod streams;
 mod table;
 pub mod timers;
 

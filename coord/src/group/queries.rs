@@ -47,7 +47,7 @@ impl GroupCoordinator {
     fn describe_group(&self, api_version: i16, group_id: &str) -> DescribedGroup<'static> {
         let problem = match self.groups.get(group_id) {
             Some(Group::Classic(group)) => return describe(group),
-            Some(Group::Consumer(_)) => format!("Group {group_id} is not a classic group."),
+            Some(_) => format!("Group {group_id} is not a classic group."),
             None => format!("Group {group_id} not found."),
         };
         let mut described = DescribedGroup {

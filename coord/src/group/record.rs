@@ -16,6 +16,13 @@ use protocol::messages::group_log::{
     ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue, GroupMetadataKey,
     GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
 };
+use protocol::messages::streams_log::{
+    StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
+    StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
+    StreamsGroupMetadataValue, StreamsGroupTargetAssignmentMemberKey,
+    StreamsGroupTargetAssignmentMemberValue, StreamsGroupTargetAssignmentMetadataKey,
+    StreamsGroupTargetAssignmentMetadataValue, StreamsGroupTopologyKey, StreamsGroupTopologyValue,
+};
 use protocol::{DecodeError, Decoder, EncodeError, Encoder, Message};
 use thiserror::Error;
 
@@ -53,7 +60,7 @@ macro_rules! group_records {
         #[derive(Debug, Clone, PartialEq)]
         pub enum GroupRecord<'a> {
             $($(#[$doc])* $variant($key<'a>, Option<$value<'a>>),)*
-            /// A kind that this version does not know: share groups, streams groups, what comes later. It changes nothing here.
+            /// A kind that this version does not know: share groups, what comes later. It changes nothing here.
             Unknown {
                 /// The key's bytes.
                 key: Cow<'a, [u8]>,
@@ -121,6 +128,24 @@ group_records! {
     8 => ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue) writes 8, |_| 0;
     /// The topics that a regular expression of a consumer group stands for.
     16 => ConsumerGroupRegularExpression(ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue) writes 16, |_| 0;
+    /// A streams group: its epoch.
+    17 => StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue)
+        writes 17, |_| 0;
+    /// A member of a streams group.
+    19 => StreamsGroupMemberMetadata(StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue)
+        writes 19, |_| 0;
+    /// The epoch of a streams group's target assignment.
+    20 => StreamsGroupTargetAssignmentMetadata(StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue)
+        writes 20, |_| 0;
+    /// The target assignment of one member of a streams group.
+    21 => StreamsGroupTargetAssignmentMember(StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue)
+        writes 21, |_| 0;
+    /// The tasks that one member of a streams group holds.
+    22 => StreamsGroupCurrentMemberAssignment(StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue)
+        writes 22, |_| 0;
+    /// The topology of a streams group.
+    23 => StreamsGroupTopology(StreamsGroupTopologyKey, StreamsGroupTopologyValue)
+        writes 23, |_| 0;
 }
 
 fn encode_versioned<'a, M: Message<'a>>(message: &M, version: i16) -> Result<Bytes, EncodeError> {

@@ -5,7 +5,6 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use super::either::Group;
-use super::memory::group_bytes;
 
 /// Reads like a map; every change goes through a method that keeps the sizes current.
 #[derive(Debug, Default)]
@@ -36,14 +35,14 @@ impl GroupTable {
 
     pub fn insert(&mut self, group_id: Rc<str>, group: Group) {
         self.remove(&group_id);
-        self.group_bytes += group_bytes(&group_id);
+        self.group_bytes += group.own_bytes(&group_id);
         self.member_bytes += group.member_bytes(&group_id);
         self.groups.insert(group_id, group);
     }
 
     pub fn remove(&mut self, group_id: &str) -> Option<(Rc<str>, Group)> {
         let (group_id, group) = self.groups.remove_entry(group_id)?;
-        self.group_bytes -= group_bytes(&group_id);
+        self.group_bytes -= group.own_bytes(&group_id);
         self.member_bytes -= group.member_bytes(&group_id);
         Some((group_id, group))
     }
@@ -52,7 +51,9 @@ impl GroupTable {
     pub fn update<R>(&mut self, group_id: &str, change: impl FnOnce(&mut Group) -> R) -> Option<R> {
         let group = self.groups.get_mut(group_id)?;
         self.member_bytes -= group.member_bytes(group_id);
+        self.group_bytes -= group.own_bytes(group_id);
         let result = change(group);
+        self.group_bytes += group.own_bytes(group_id);
         self.member_bytes += group.member_bytes(group_id);
         Some(result)
     }

@@ -25,4 +25,10 @@ pub enum Timer {
     ConsumerSync(Rc<str>, Rc<str>),
     /// A consumer group has become a classic one, which is to rebalance.
     ConsumerDowngraded(Rc<str>),
+    /// A streams group's session with a member.
+    StreamsSession(Rc<str>, Rc<str>),
+    /// A streams group waits for a member to revoke tasks.
+    StreamsRebalance(Rc<str>, Rc<str>),
+    /// A group gets no new target assignment while this runs.
+    AssignmentInterval(Rc<str>),
 }

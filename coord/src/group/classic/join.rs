@@ -50,13 +50,24 @@ impl GroupCoordinator {
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.join_consumer_group(context, request);
             }
-            Some(Group::Consumer(_)) => self.replace_empty_consumer_group(&group_id, &mut records),
+            Some(Group::Consumer(_)) => self.replace_empty_group(&group_id, &mut records),
+            Some(Group::Streams(group)) if !group.is_empty() => {
+                let reply = join_error(
+                    context.api_version,
+                    &request.member_id,
+                    ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+                );
+                return Output::reply(context.token, GroupReply::JoinGroup(reply));
+            }
+            Some(Group::Streams(_)) if request.member_id.is_empty() => {
+                self.replace_empty_group(&group_id, &mut records)
+            }
             Some(Group::Classic(_)) => {}
             None if request.member_id.is_empty() => {
                 let group = Group::Classic(Box::new(ClassicGroup::new(group_id.clone())));
                 self.groups.insert(group_id.clone(), group);
             }
-            None => {
+            None | Some(Group::Streams(_)) => {
                 let code = ErrorCode::UNKNOWN_MEMBER_ID;
                 let reply = join_error(context.api_version, &request.member_id, code);
                 return Output::reply(context.token, GroupReply::JoinGroup(reply));

@@ -33,7 +33,9 @@ impl GroupCoordinator {
                 error_code: ErrorCode::INVALID_GROUP_ID.code(),
                 ..LeaveGroupResponse::default()
             },
-            None => leave_response(members.iter().map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID))),
+            None | Some(Group::Streams(_)) => {
+                leave_response(members.iter().map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID)))
+            }
             Some(Group::Consumer(_)) => {
                 let members = members.to_vec();
                 return self.leave_consumer_group(context, &request.group_id, &members);

@@ -8,7 +8,7 @@ use storage::clock::WallClockMs;
 
 use super::member::{ClassicMember, ClassicProtocol, Waiting};
 use super::state::ClassicGroupState;
-use crate::group::consumer::ConsumerGroup;
+use crate::group::either::Group;
 use crate::group::memory;
 
 /// `protocol_type` of groups of consumers.
@@ -59,8 +59,8 @@ pub struct ClassicGroup {
     subscribed_topics: Option<BTreeSet<String>>,
     /// A static member that takes over from its former self as soon as that is recorded.
     pub(super) replacement: Option<Box<ClassicMember>>,
-    /// The consumer group that this group takes the place of, until the tombstones of that one are recorded.
-    pub(in crate::group) replaces: Option<Box<ConsumerGroup>>,
+    /// The consumer or streams group that this group takes the place of, until the tombstones of that one are recorded.
+    pub(in crate::group) replaces: Option<Group>,
     /// Whether the log holds a record of the group.
     pub(in crate::group) recorded: bool,
 }

@@ -209,7 +209,7 @@ impl ConsumerGroup {
             GroupRecord::ConsumerGroupRegularExpression(key, None) => {
                 self.set_resolved(&key.regular_expression, None);
             }
-            GroupRecord::OffsetCommit(..) | GroupRecord::GroupMetadata(..) | GroupRecord::Unknown { .. } => {}
+            _ => {}
         }
         true
     }

@@ -134,18 +134,23 @@ pub(super) struct Heartbeat {
     pub assigned_before: Partitions,
     /// Whether the member has made a step.
     pub moved: bool,
+    /// Whether a new target assignment was computed.
+    pub has_assigned: bool,
+    /// The time until a delayed target assignment.
+    pub delay_ms: Option<i32>,
     /// The member's rebalance time-out, in ms.
     pub rebalance_timeout_ms: i32,
 }
 
 /// Decides on the heartbeat of the member `member_id` (which is the request's, or a new one if the request has none).
-/// `check_topics` says that topics may have changed since the group has last looked.
+/// `check_topics` says that topics may have changed since the group has last looked. `delay_ms` is the rest of the assignment interval.
 pub(super) fn decide(
     mut draft: Draft<'_>,
     member_id: &str,
     client: (&str, &str),
     request: &ConsumerGroupHeartbeatRequest<'_>,
     check_topics: bool,
+    delay_ms: Option<i32>,
 ) -> Result<Heartbeat, Refusal> {
     let owned = owned_partitions(request);
     let joins = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
@@ -167,12 +172,24 @@ pub(super) fn decide(
     if subscriptions_changed || check_topics {
         draft.update_epoch(subscriptions_changed);
     }
-    draft.update_targets();
+    let needs_assignment = draft.group().group_epoch > draft.group().assignment_epoch;
+    // A member must not keep partitions of topics from which it has unsubscribed.
+    let unsubscribes = (names_changed
+        && !before.subscribed_topic_names.is_subset(&after.subscribed_topic_names))
+        || (before.subscribed_topic_regex.is_some()
+            && before.subscribed_topic_regex != after.subscribed_topic_regex);
+    let delay_ms =
+        delay_ms.filter(|_| needs_assignment && !unsubscribes && draft.group().assignment_epoch > 0);
+    if delay_ms.is_none() {
+        draft.update_targets();
+    }
     let current = draft.reconcile(member_id, owned.as_ref())?;
     Ok(Heartbeat {
         size: draft.size_after_member_change(),
         records: draft.into_records(),
         moved: current != after.current,
+        has_assigned: needs_assignment && delay_ms.is_none(),
+        delay_ms,
         current,
         assigned_before: before.current.assigned,
         rebalance_timeout_ms: after.rebalance_timeout_ms,
@@ -315,7 +332,7 @@ pub(super) fn response(
     ConsumerGroupHeartbeatResponse {
         member_id: Some(member_id.to_owned().into()),
         member_epoch: heartbeat.current.member_epoch,
-        heartbeat_interval_ms,
+        heartbeat_interval_ms: heartbeat.delay_ms.unwrap_or(i32::MAX).min(heartbeat_interval_ms),
         assignment,
         ..ConsumerGroupHeartbeatResponse::default()
     }

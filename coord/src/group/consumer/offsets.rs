@@ -31,7 +31,7 @@ impl ConsumerGroup {
         check_commit_epoch(member, member_epoch, topics, partitions)
     }
 
-    /// The same for a commit in a transaction. A producer may leave out who has consumed, and knows member epochs only as generations.
+    /// The same for a commit in a transaction. A producer may leave out who has consumed.
     pub(in crate::group) fn validate_txn_offset_commit<'p>(
         &self,
         member_id: &str,
@@ -46,7 +46,6 @@ impl ConsumerGroup {
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         check_commit_epoch(member, member_epoch, topics, partitions)
-            .map_err(|_| ErrorCode::ILLEGAL_GENERATION)
     }
 
     /// Whether this member may fetch offsets in this epoch; no member and an epoch below 0 is somebody outside, who may.

@@ -13,6 +13,12 @@ pub struct Refusal {
     pub message: String,
 }
 
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Refusal::new(code, code.message())
+    }
+}
+
 impl Refusal {
     /// A refusal with this code.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
@@ -20,12 +26,12 @@ impl Refusal {
     }
 
     /// The request contradicts itself or leaves out what it needs.
-    pub(super) fn invalid_request(message: impl Into<String>) -> Self {
+    pub(in crate::group) fn invalid_request(message: impl Into<String>) -> Self {
         Refusal::new(ErrorCode::INVALID_REQUEST, message)
     }
 
     /// The group has no such member.
-    pub(super) fn unknown_member(group_id: &str, member_id: &str) -> Self {
+    pub(in crate::group) fn unknown_member(group_id: &str, member_id: &str) -> Self {
         Refusal::new(
             ErrorCode::UNKNOWN_MEMBER_ID,
             format!("Member {member_id} is not a member of group {group_id}."),
@@ -33,12 +39,12 @@ impl Refusal {
     }
 
     /// The group has no static member with this instance id.
-    pub(super) fn unknown_instance(instance_id: &str) -> Self {
+    pub(in crate::group) fn unknown_instance(instance_id: &str) -> Self {
         Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, format!("Instance id {instance_id} is unknown."))
     }
 
     /// Another member has the instance id now.
-    pub(super) fn fenced_instance(member_id: &str, instance_id: &str, by: &str) -> Self {
+    pub(in crate::group) fn fenced_instance(member_id: &str, instance_id: &str, by: &str) -> Self {
         let message =
             format!("Static member {member_id} with instance id {instance_id} was fenced by member {by}.");
         Refusal::new(ErrorCode::FENCED_INSTANCE_ID, message)

@@ -99,7 +99,7 @@ impl GroupCoordinator {
         };
         let describe = |group_id: &Cow<'_, str>| match self.groups.get(group_id.as_ref()) {
             Some(Group::Consumer(group)) => group.describe(&self.environment(), group_id),
-            Some(Group::Classic(_)) => failed(group_id, format!("Group {group_id} is not a consumer group.")),
+            Some(_) => failed(group_id, format!("Group {group_id} is not a consumer group.")),
             None => failed(group_id, format!("Group {group_id} not found.")),
         };
         group_ids.iter().map(describe).collect()
@@ -119,7 +119,7 @@ impl GroupCoordinator {
     pub(super) fn consumer_group(&self, group_id: &str) -> Result<&ConsumerGroup, Refusal> {
         let message = match self.groups.get(group_id) {
             Some(Group::Consumer(group)) => return Ok(group),
-            Some(Group::Classic(_)) => format!("Group {group_id} is not a consumer group."),
+            Some(_) => format!("Group {group_id} is not a consumer group."),
             None => format!("Consumer group {group_id} not found."),
         };
         Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
@@ -158,7 +158,8 @@ impl GroupCoordinator {
         let is_upgrade = !records.is_empty() && !group.is_empty();
         let draft = Draft::new(&env, group_id, group);
         let client = (context.client_id, context.client_host);
-        let heartbeat = heartbeat::decide(draft, &member_id, client, request, check_topics)?;
+        let delay_ms = self.assignment_delay_ms(group_id).filter(|_| !is_upgrade);
+        let heartbeat = heartbeat::decide(draft, &member_id, client, request, check_topics, delay_ms)?;
         self.check_memory(group_id, heartbeat.size)?;
         self.cancel_timers_of_replaced(group_id, request.instance_id.as_deref(), &member_id);
 
@@ -178,6 +179,9 @@ impl GroupCoordinator {
             }));
         }
         self.topics_checked(group_id);
+        if heartbeat.has_assigned {
+            self.start_assignment_interval(group_id, "consumer.assignment.interval.ms");
+        }
         self.schedule_after_heartbeat(group_id, &member_id, &heartbeat);
         records.extend(heartbeat.records);
         output.records.append(&mut records);
@@ -231,9 +235,7 @@ impl GroupCoordinator {
                 let (records, group) = migration::upgrade(env, group_id, classic)?;
                 Ok((records, Cow::Owned(group)))
             }
-            Some(Group::Classic(_)) | None => {
-                self.consumer_group(group_id).map(|group| (Vec::new(), Cow::Borrowed(group)))
-            }
+            _ => self.consumer_group(group_id).map(|group| (Vec::new(), Cow::Borrowed(group))),
         }
     }
 
@@ -257,7 +259,7 @@ impl GroupCoordinator {
     }
 
     pub(in crate::group) fn group_overrides(&self, group_id: &str) -> GroupOverrides {
-        self.consumer.overrides.get(group_id).copied().unwrap_or_default()
+        self.consumer.overrides.get(group_id).cloned().unwrap_or_default()
     }
 
     /// A member leaves: for good, or (a static one) for a while.
@@ -335,9 +337,13 @@ impl GroupCoordinator {
             }
             self.remove_classic_group(group_id);
         }
+        if matches!(self.groups.get(group_id), Some(Group::Streams(_))) && !record.is_tombstone() {
+            // Compaction has removed its tombstone.
+            self.groups.remove(group_id);
+        }
         let still_exists = self.groups.update(group_id, |group| match group {
             Group::Consumer(group) => group.replay(record),
-            Group::Classic(_) => true,
+            _ => true,
         });
         match still_exists {
             Some(true) => {}
@@ -412,11 +418,7 @@ impl GroupCoordinator {
                 }
                 (group_id, member_id, "did not revoke its partitions in time")
             }
-            Timer::OffsetExpiry
-            | Timer::DeletedTopics
-            | Timer::ClassicSession(..)
-            | Timer::ClassicJoin(..)
-            | Timer::ClassicSync(..) => return Output::default(),
+            _ => return Output::default(),
         };
         if !self.consumer_group(&group_id).is_ok_and(|group| group.members.contains_key(&member_id)) {
             return Output::default();
@@ -461,8 +463,6 @@ fn group_id<'a>(record: &'a GroupRecord<'_>) -> Option<&'a str> {
         GroupRecord::ConsumerGroupTargetAssignmentMember(key, _) => &key.group_id,
         GroupRecord::ConsumerGroupCurrentMemberAssignment(key, _) => &key.group_id,
         GroupRecord::ConsumerGroupRegularExpression(key, _) => &key.group_id,
-        GroupRecord::OffsetCommit(..) | GroupRecord::GroupMetadata(..) | GroupRecord::Unknown { .. } => {
-            return None;
-        }
+        _ => return None,
     })
 }

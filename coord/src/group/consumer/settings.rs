@@ -1,6 +1,7 @@
 //! The configs of single groups (`kafka-configs --entity-type groups`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::group::bounded::{self, BOUNDED};
 
@@ -12,7 +13,7 @@ pub const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
 pub const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
 
 /// What is set for one group; `None` is the broker's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GroupOverrides {
     /// `consumer.session.timeout.ms`
     pub consumer_session_timeout_ms: Option<i32>,
@@ -20,6 +21,8 @@ pub struct GroupOverrides {
     pub consumer_heartbeat_interval_ms: Option<i32>,
     /// The configs of [`BOUNDED`].
     pub bounded: [Option<i32>; BOUNDED.len()],
+    /// `streams.rack.aware.assignment.tags`
+    pub streams_rack_aware_tags: Option<Arc<str>>,
 }
 
 impl GroupOverrides {
@@ -30,6 +33,9 @@ impl GroupOverrides {
             consumer_session_timeout_ms: number(CONSUMER_SESSION_TIMEOUT_MS),
             consumer_heartbeat_interval_ms: number(CONSUMER_HEARTBEAT_INTERVAL_MS),
             bounded: BOUNDED.map(|row| number(row.name)),
+            streams_rack_aware_tags: configs
+                .get("streams.rack.aware.assignment.tags")
+                .map(|tags| tags.as_str().into()),
         }
     }
 
@@ -85,7 +91,7 @@ mod tests {
         let own = GroupOverrides {
             consumer_session_timeout_ms: Some(1),
             consumer_heartbeat_interval_ms: Some(i32::MAX),
-            ..GroupOverrides::default()
+            ..Default::default()
         };
         let broker = GroupConfig::default();
         assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (45_000, 15_000));

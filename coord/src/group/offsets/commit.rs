@@ -25,7 +25,7 @@ const KNOWS_GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 const RECORDS_RESERVED_MAX: usize = 1_024;
 
 impl GroupCoordinator {
-    /// OffsetCommit, versions 2-9. That the topics exist is for the caller to check, who may also fill in their ids: offsets remember
+    /// OffsetCommit, versions 2-10. That the topics exist is for the caller to check, who may also fill in their ids: offsets remember
     /// them, so that a later topic of the same name does not inherit them.
     pub fn offset_commit(
         &mut self,
@@ -78,14 +78,14 @@ impl GroupCoordinator {
         let member_id = &*request.member_id;
         let instance = request.group_instance_id.as_deref();
         let generation_or_epoch = request.generation_id_or_member_epoch;
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
+        });
         match self.groups.get(&*request.group_id) {
             Some(Group::Classic(group)) => {
                 group.validate_offset_commit(member_id, instance, generation_or_epoch)
             }
             Some(Group::Consumer(group)) => {
-                let partitions = request.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
-                });
                 let verdict = group.validate_offset_commit(
                     member_id,
                     generation_or_epoch,
@@ -100,6 +100,12 @@ impl GroupCoordinator {
                     code => code,
                 })
             }
+            Some(Group::Streams(group)) => group.validate_offset_commit(
+                member_id,
+                generation_or_epoch,
+                api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM,
+                partitions,
+            ),
             // Somebody who only keeps offsets here, or an administrator: the group comes to be with the record.
             None if generation_or_epoch < 0 => Ok(()),
             None if api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
@@ -174,7 +180,7 @@ impl GroupCoordinator {
     }
 
     /// Whoever commits offsets under a name that no group has founds one.
-    pub(super) fn found_group(&mut self, group_id: &str) {
+    pub(in crate::group) fn found_group(&mut self, group_id: &str) {
         if !self.groups.contains_key(group_id) {
             let group_id: Rc<str> = group_id.into();
             self.groups.insert(group_id.clone(), Group::Classic(Box::new(ClassicGroup::new(group_id))));

@@ -52,7 +52,7 @@ impl RetentionSince {
     fn of(group: &Group) -> Self {
         match group {
             Group::Classic(group) => Self::of_classic(group),
-            Group::Consumer(_) => RetentionSince::Commit,
+            Group::Consumer(_) | Group::Streams(_) => RetentionSince::Commit,
         }
     }
 

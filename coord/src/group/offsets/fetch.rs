@@ -24,9 +24,13 @@ impl GroupCoordinator {
         require_stable: bool,
     ) -> OffsetFetchResponseGroup<'static> {
         let group_id = request.group_id.to_string().into();
-        if let Some(Group::Consumer(group)) = self.groups.get(&*request.group_id)
-            && let Err(code) = group.validate_offset_fetch(request.member_id.as_deref(), request.member_epoch)
-        {
+        let (member_id, epoch) = (request.member_id.as_deref(), request.member_epoch);
+        let verdict = match self.groups.get(&*request.group_id) {
+            Some(Group::Consumer(group)) => group.validate_offset_fetch(member_id, epoch),
+            Some(Group::Streams(group)) => group.validate_offset_fetch(member_id, epoch),
+            Some(Group::Classic(_)) | None => Ok(()),
+        };
+        if let Err(code) = verdict {
             return fetch_error(&request.group_id, code);
         }
         let committed = self.offsets.group(&request.group_id);

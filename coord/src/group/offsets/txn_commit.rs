@@ -19,9 +19,11 @@ use crate::transaction::Producer;
 
 /// Since this version producers say which member of the group they are (KIP-447).
 const NAMES_MEMBER_FROM: i16 = 3;
+/// Since this version producers know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
+const KNOWS_MEMBER_EPOCHS_FROM: i16 = 6;
 
 impl GroupCoordinator {
-    /// TxnOffsetCommit, versions 0-5. That the topics exist, and that the transaction's coordinator knows of the group's partition, is for the caller to
+    /// TxnOffsetCommit, versions 0-6. That the topics exist, and that the transaction's coordinator knows of the group's partition, is for the caller to
     /// check.
     pub fn txn_offset_commit(
         &mut self,
@@ -29,7 +31,14 @@ impl GroupCoordinator {
         request: &TxnOffsetCommitRequest<'_>,
     ) -> Output {
         self.begin_request(context);
-        let verdict = self.validate_txn_commit(context.api_version, request);
+        let verdict = self.validate_txn_commit(context.api_version, request).map_err(|code| match code {
+            ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND
+                if context.api_version < KNOWS_MEMBER_EPOCHS_FROM =>
+            {
+                ErrorCode::ILLEGAL_GENERATION
+            }
+            code => code,
+        });
         let mut records = Vec::new();
         let mut claim = CommitClaim::new(true);
         let topics = request.topics.iter().map(|topic| {
@@ -56,27 +65,33 @@ impl GroupCoordinator {
     ) -> Result<(), ErrorCode> {
         let (member_id, generation_or_epoch) = (&*request.member_id, request.generation_id);
         let instance = request.group_instance_id.as_deref();
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
+        });
         match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
             Some(_) if api_version < NAMES_MEMBER_FROM => Ok(()),
             Some(Group::Classic(group)) => {
                 group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)
             }
-            Some(Group::Consumer(group)) => {
-                let partitions = request.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
-                });
-                group.validate_txn_offset_commit(
-                    member_id,
-                    instance,
-                    generation_or_epoch,
-                    self.topics(),
-                    partitions,
-                )
+            Some(Group::Consumer(group)) => group.validate_txn_offset_commit(
+                member_id,
+                instance,
+                generation_or_epoch,
+                self.topics(),
+                partitions,
+            ),
+            Some(Group::Streams(_))
+                if generation_or_epoch == -1 && member_id.is_empty() && instance.is_none() =>
+            {
+                Ok(())
+            }
+            Some(Group::Streams(group)) => {
+                group.validate_offset_commit(member_id, generation_or_epoch, true, partitions)
             }
             // Somebody who only keeps offsets here.
             None if generation_or_epoch < 0 => Ok(()),
-            None => Err(ErrorCode::ILLEGAL_GENERATION),
+            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         }
     }
 
@@ -107,7 +122,7 @@ fn respond<'a>(
     let partitions = topic.partitions.iter().map(|partition| {
         let outcome = commit(&PartitionCommit {
             topic: &topic.name,
-            topic_id: uuid::Uuid::nil(),
+            topic_id: topic.topic_id,
             partition: partition.partition_index,
             offset: partition.committed_offset,
             leader_epoch: partition.committed_leader_epoch,
@@ -121,6 +136,7 @@ fn respond<'a>(
     });
     TxnOffsetCommitResponseTopic {
         name: topic.name.to_string().into(),
+        topic_id: topic.topic_id,
         partitions: partitions.collect(),
         ..TxnOffsetCommitResponseTopic::default()
     }

@@ -10,7 +10,7 @@ use super::Groups;
 use crate::replication::Host;
 
 /// Protocols with the states that their groups can be in.
-const GROUP_STATES: [(&str, &str); 8] = [
+const GROUP_STATES: [(&str, &str); 13] = [
     ("classic", "empty"),
     ("classic", "preparingrebalance"),
     ("classic", "completingrebalance"),
@@ -19,6 +19,11 @@ const GROUP_STATES: [(&str, &str); 8] = [
     ("consumer", "assigning"),
     ("consumer", "reconciling"),
     ("consumer", "stable"),
+    ("streams", "empty"),
+    ("streams", "notready"),
+    ("streams", "assigning"),
+    ("streams", "reconciling"),
+    ("streams", "stable"),
 ];
 
 /// The counters of one shard.
@@ -28,7 +33,7 @@ pub struct GroupMetrics {
     pub offset_commits: Counter,
     /// Offsets that expired, were deleted, or went with their group or topic.
     pub offsets_removed: Counter,
-    /// Generations of classic groups, and epochs of consumer groups, that were written.
+    /// Generations of classic groups, and epochs of other groups, that were written.
     pub generations: Counter,
 }
 
@@ -39,18 +44,12 @@ impl GroupMetrics {
             match record {
                 GroupRecord::OffsetCommit(_, Some(_)) => self.offset_commits.increment(),
                 GroupRecord::OffsetCommit(_, None) => self.offsets_removed.increment(),
-                GroupRecord::GroupMetadata(_, Some(_)) | GroupRecord::ConsumerGroupMetadata(_, Some(_)) => {
+                GroupRecord::GroupMetadata(_, Some(_))
+                | GroupRecord::ConsumerGroupMetadata(_, Some(_))
+                | GroupRecord::StreamsGroupMetadata(_, Some(_)) => {
                     self.generations.increment();
                 }
-                GroupRecord::GroupMetadata(_, None)
-                | GroupRecord::ConsumerGroupMetadata(_, None)
-                | GroupRecord::ConsumerGroupPartitionMetadata(..)
-                | GroupRecord::ConsumerGroupMemberMetadata(..)
-                | GroupRecord::ConsumerGroupTargetAssignmentMetadata(..)
-                | GroupRecord::ConsumerGroupTargetAssignmentMember(..)
-                | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
-                | GroupRecord::ConsumerGroupRegularExpression(..)
-                | GroupRecord::Unknown { .. } => {}
+                _ => {}
             }
         }
     }
@@ -104,7 +103,7 @@ impl<H: Host> Groups<H> {
             ),
             (
                 "group_generation_total",
-                "Classic group generations and consumer group epochs written.",
+                "Classic group generations and epochs of other groups written.",
                 &metrics.generations,
             ),
             (

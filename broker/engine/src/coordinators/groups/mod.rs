@@ -82,6 +82,20 @@ pub fn topics_deleted<H: CoordinatorHost<GroupCoordinator>>(host: &Rc<H>, topics
     }
 }
 
+/// Tells the coordinator of a streams group how the creation of its internal topics has ended.
+pub fn end_topic_creation<H: CoordinatorHost<GroupCoordinator>>(
+    host: &Rc<H>,
+    partition: i32,
+    group_id: String,
+    error: Option<String>,
+) {
+    if let Ok(partition) = host.coordinators().partition(partition)
+        && let Ok(coordinator) = partition.state.borrow_mut().active()
+    {
+        coordinator.end_topic_creation(&group_id, error.as_deref(), host.now());
+    }
+}
+
 /// Says what has been loaded.
 pub fn log_loaded<H: CoordinatorHost<GroupCoordinator>>(
     shard: usize,

@@ -315,7 +315,7 @@ fn only_members_in_their_epoch_commit_and_fetch_offsets() {
     let txn_commit =
         |member_id, epoch| group.validate_txn_offset_commit(member_id, None, epoch, &topics, partitions());
     assert_eq!(txn_commit("a", 1), Ok(()));
-    assert_eq!(txn_commit("a", 2), Err(ErrorCode::ILLEGAL_GENERATION));
+    assert_eq!(txn_commit("a", 2), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(txn_commit("b", 1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
     assert_eq!(group.validate_offset_fetch(Some("a"), 1), Ok(()));
     assert_eq!(group.validate_offset_fetch(Some("a"), 2), Err(ErrorCode::STALE_MEMBER_EPOCH));
@@ -347,9 +347,9 @@ fn a_group_is_described_with_its_members_and_their_partitions() {
 fn a_group_may_have_its_own_session_time_out_and_heartbeat_interval() {
     let mut shell = shell(1);
     let own = super::super::GroupOverrides {
-        bounded: Default::default(),
         consumer_session_timeout_ms: Some(50_000),
         consumer_heartbeat_interval_ms: Some(7_000),
+        ..Default::default()
     };
     shell.coordinator.set_group_overrides(Rc::new([(GROUP.to_owned(), own)].into()));
     assert_eq!(shell.join("a", &["foo"]).heartbeat_interval_ms, 7_000);
@@ -414,4 +414,24 @@ fn a_description_includes_partitions_pending_revocation_and_the_epoch_of_an_empt
     shell.beat("a", -1, None);
     shell.beat("b", -1, None);
     assert_eq!((describe(&shell).group_epoch, describe(&shell).assignment_epoch), (4, 4));
+}
+
+#[test]
+fn joins_within_the_assignment_interval_share_one_assignment() {
+    let mut shell = Shell::new(GroupConfig::default(), &[("t", 3)]);
+    shell.coordinator.set_config(Rc::default());
+    assert_eq!(assigned(&shell.join("a", &["t"])), Some(shell.partitions("t", 0..3)));
+    for (member, remaining_ms) in [("b", 600), ("c", 200)] {
+        shell.advance(400);
+        let response = shell.join(member, &["t"]);
+        assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, remaining_ms));
+        assert_eq!(shell.group().state().name(), "Assigning");
+    }
+    shell.advance(200);
+    let response = shell.beat("b", 1, None);
+    assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (3, 5_000));
+
+    let unsubscribe =
+        ConsumerGroupHeartbeatRequest { subscribed_topic_names: Some(Vec::new()), ..heartbeat("a", 1) };
+    assert_eq!(assigned(&shell.send(1, &unsubscribe)), Some(Partitions::default()));
 }

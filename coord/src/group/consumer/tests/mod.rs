@@ -49,7 +49,9 @@ struct Shell {
 }
 
 impl Shell {
-    fn new(config: GroupConfig, topics: &[(&str, usize)]) -> Self {
+    /// Assignments are not delayed.
+    fn new(mut config: GroupConfig, topics: &[(&str, usize)]) -> Self {
+        config.set_default("consumer.assignment.interval.ms", 0);
         let config = Rc::new(config);
         let mut shell = Shell {
             coordinator: GroupCoordinator::new(config.clone(), 1),

@@ -1,0 +1,66 @@
+//! Tasks and sets of them.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The most tasks in one group. It bounds the time to assign them and the size of the resulting batch.
+pub(super) const MAX_TASKS: usize = 20_000;
+/// The estimated size of a task in a set or map.
+pub(super) const TASK_BYTES: usize = 96;
+
+/// The work of one subtopology on one partition of each of its inputs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct TaskId {
+    pub subtopology: Rc<str>,
+    pub partition: i32,
+}
+
+pub(super) type TaskSet = BTreeSet<TaskId>;
+
+/// Tasks by role. Warm-up tasks are never assigned.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Tasks {
+    pub active: TaskSet,
+    pub standby: TaskSet,
+}
+
+impl Tasks {
+    pub fn iter(&self) -> impl Iterator<Item = &TaskId> {
+        self.active.iter().chain(&self.standby)
+    }
+
+    /// Whether it has the task in either role.
+    pub fn contains(&self, task: &TaskId) -> bool {
+        self.active.contains(task) || self.standby.contains(task)
+    }
+
+    /// Whether `other` has each of these tasks in the same role, or as an active one.
+    pub fn is_covered_by(&self, other: &Tasks) -> bool {
+        self.active.is_subset(&other.active) && self.standby.iter().all(|task| other.contains(task))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.iter().map(|task| TASK_BYTES + task.subtopology.len()).sum()
+    }
+}
+
+/// The tasks of one entry of a message or record.
+pub(super) fn tasks_of<'a>(
+    subtopology: &str,
+    partitions: &'a [i32],
+) -> impl Iterator<Item = TaskId> + use<'a> {
+    let subtopology: Rc<str> = subtopology.into();
+    partitions.iter().map(move |&partition| TaskId { subtopology: subtopology.clone(), partition })
+}
+
+/// The entries of a message or record, one for each subtopology.
+pub(super) fn by_subtopology<T>(tasks: &TaskSet, entry: impl Fn(Cow<'static, str>, Vec<i32>) -> T) -> Vec<T> {
+    let tasks: Vec<&TaskId> = tasks.iter().collect();
+    tasks
+        .chunk_by(|a, b| a.subtopology == b.subtopology)
+        .map(|chunk| {
+            entry(chunk[0].subtopology.to_string().into(), chunk.iter().map(|task| task.partition).collect())
+        })
+        .collect()
+}
