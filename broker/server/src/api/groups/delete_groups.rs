@@ -48,5 +48,8 @@ pub async fn handle(call: Call) -> Answer {
     for rows in join_all(deletions.collect::<Vec<_>>()).await {
         results.extend(rows?);
     }
+    for result in results.iter_mut().filter(|result| result.error_code != 0) {
+        result.error_message = Some(ErrorCode(result.error_code).message().into());
+    }
     call.respond(&DeleteGroupsResponse { results, ..Default::default() })
 }

@@ -14,4 +14,6 @@ pub(crate) mod offset_fetch;
 pub(crate) mod streams_group_describe;
 pub(crate) mod streams_group_heartbeat;
 pub(crate) mod streams_group_topology_description_update;
+mod streams_topics;
 pub(crate) mod sync_group;
+pub(crate) mod topic_ids;

@@ -15,7 +15,10 @@ use protocol::messages::offset_commit::{
 
 use crate::api::call::{Answer, Call, Refusal};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::groups::topic_ids::{TopicNames, check_commit};
 use crate::api::merge::merge_by_name;
+
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
@@ -24,13 +27,15 @@ pub async fn handle(call: Call) -> Answer {
         return call.respond(&failed(&request, refused));
     }
     let image = call.shard.image();
-    let may_read = |topic: &str| call.check(Operation::Read, ResourceType::Topic, topic);
+    let names = TopicNames::resolve(&image, request.topics.iter().map(|topic| topic.topic_id));
+    let request = with_names(request, &names);
+    let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
     let are_known = |topic: &OffsetCommitRequestTopic<'_>| {
         may_read(&topic.name).is_ok()
             && topic.partitions.iter().all(|row| partitions::exists(&image, &topic.name, row.partition_index))
     };
     if request.topics.iter().all(are_known) {
-        let response = commit(&call, &request, CoordinatorRequest::of(&call)).await?;
+        let response = commit(&call, &request, CoordinatorRequest::of(&call), names).await?;
         return call.respond(&response);
     }
     let (known, refused) = split(&image, &request, may_read);
@@ -39,7 +44,7 @@ pub async fn handle(call: Call) -> Answer {
     // As in Kafka, a request that is empty from the start does reach the group.
     if !known.topics.is_empty() {
         let submitted = CoordinatorRequest::changed(&call, &known)?;
-        merge(&mut response, commit(&call, &known, submitted).await?);
+        merge(&mut response, commit(&call, &known, submitted, names).await?);
     }
     call.respond(&response)
 }
@@ -48,19 +53,27 @@ async fn commit(
     call: &Call,
     request: &OffsetCommitRequest<'_>,
     submitted: CoordinatorRequest,
+    names: TopicNames,
 ) -> Result<OffsetCommitResponse<'static>, Refusal> {
     let commit = coordinate::submit::<GroupCoordinator, _>(
         call,
         &request.group_id,
         Patience::None,
         submitted,
-        |coordinator, context, request| coordinator.offset_commit(context, &request.decode()),
+        move |coordinator, context, request| {
+            coordinator.offset_commit(context, &with_names(request.decode(), &names))
+        },
     );
     match commit.await {
         Ok(GroupReply::OffsetCommit(response)) => Ok(response),
         Ok(other) => Err(coordinate::mismatch(call, &other)),
         Err(error) => Ok(failed(request, error)),
     }
+}
+
+fn with_names<'a>(mut request: OffsetCommitRequest<'a>, names: &TopicNames) -> OffsetCommitRequest<'a> {
+    request.topics.iter_mut().for_each(|topic| names.fill(topic.topic_id, &mut topic.name));
+    request
 }
 
 /// The request without partitions that do not exist or may not be read, and the refusal of those.
@@ -73,11 +86,7 @@ fn split<'a>(
     let mut refused = Vec::new();
     for topic in &request.topics {
         if let Err(error) = may_read(&topic.name) {
-            refused.push(topic_error(
-                &topic.name,
-                topic.partitions.iter().map(|row| row.partition_index),
-                error,
-            ));
+            refused.push(topic_error(topic, topic.partitions.iter().map(|row| row.partition_index), error));
             continue;
         }
         let exists = |row: &OffsetCommitRequestPartition<'_>| {
@@ -89,7 +98,7 @@ fn split<'a>(
         }
         if !have_not.is_empty() {
             let indexes = have_not.iter().map(|row| row.partition_index);
-            refused.push(topic_error(&topic.name, indexes, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            refused.push(topic_error(topic, indexes, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
     (known, refused)
@@ -100,12 +109,12 @@ fn failed(request: &OffsetCommitRequest<'_>, error: ErrorCode) -> OffsetCommitRe
     let topics = request
         .topics
         .iter()
-        .map(|topic| topic_error(&topic.name, topic.partitions.iter().map(|row| row.partition_index), error));
+        .map(|topic| topic_error(topic, topic.partitions.iter().map(|row| row.partition_index), error));
     OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }
 
 fn topic_error(
-    name: &str,
+    topic: &OffsetCommitRequestTopic<'_>,
     partitions: impl Iterator<Item = i32>,
     error: ErrorCode,
 ) -> OffsetCommitResponseTopic<'static> {
@@ -115,7 +124,8 @@ fn topic_error(
         ..Default::default()
     };
     OffsetCommitResponseTopic {
-        name: name.to_owned().into(),
+        name: topic.name.to_string().into(),
+        topic_id: topic.topic_id,
         partitions: partitions.map(row).collect(),
         ..Default::default()
     }

@@ -12,11 +12,13 @@ use protocol::messages::offset_fetch::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
+use super::topic_ids::TopicNames;
 use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
 
 /// From this version on there may be several groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 /// Before this version there was no error for the whole request.
 const FIRST_VERSION_WITH_ERROR: i16 = 2;
 /// From this version on clients know that an offset may be `UNSTABLE_OFFSET_COMMIT`: to be asked for again.
@@ -30,8 +32,11 @@ pub async fn handle(call: Call) -> Answer {
     let request = in_groups(call.decode()?, call.version);
     let version = call.version;
     let submitted = CoordinatorRequest::of(&call);
+    let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
+    let topic_names = TopicNames::resolve(&call.shard.image(), topics.map(|topic| topic.topic_id));
+    let request = with_names(request, &topic_names);
     let look = move |coordinator: &GroupCoordinator, places: &[usize]| {
-        let request = in_groups(submitted.decode(), version);
+        let request = with_names(in_groups(submitted.decode(), version), &topic_names);
         let fetch = |place: &usize| coordinator.offset_fetch(&request.groups[*place], request.require_stable);
         places.iter().map(fetch).collect()
     };
@@ -56,25 +61,47 @@ fn only_described<'a>(
     asked: &OffsetFetchRequestGroup<'a>,
     mut found: OffsetFetchResponseGroup<'a>,
 ) -> OffsetFetchResponseGroup<'a> {
+    let has_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let is_refused = |topic: &OffsetFetchResponseTopics<'_>| {
         !call.shows(Operation::Describe, ResourceType::Topic, &topic.name)
     };
     if asked.topics.is_none() {
         found.topics.retain(|topic| !is_refused(topic));
+        if has_ids {
+            let image = call.shard.image();
+            found.topics.retain_mut(|topic| {
+                topic.topic_id = image.topic(&topic.name).map(|known| known.id).unwrap_or_default();
+                !topic.topic_id.is_nil()
+            });
+        }
         return found;
     }
-    for topic in found.topics.iter_mut().filter(|topic| is_refused(topic)) {
+    for topic in &mut found.topics {
+        let error = if has_ids && topic.name.is_empty() {
+            ErrorCode::UNKNOWN_TOPIC_ID
+        } else if is_refused(topic) {
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        } else {
+            continue;
+        };
         for row in &mut topic.partitions {
             *row = OffsetFetchResponsePartitions {
                 partition_index: row.partition_index,
                 committed_offset: INVALID_OFFSET,
                 metadata: Some("".into()),
-                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
+                error_code: error.code(),
                 ..Default::default()
             };
         }
     }
     found
+}
+
+fn with_names<'a>(mut request: OffsetFetchRequest<'a>, names: &TopicNames) -> OffsetFetchRequest<'a> {
+    for topic in request.groups.iter_mut().flat_map(|group| group.topics.iter_mut().flatten()) {
+        names.fill(topic.topic_id, &mut topic.name);
+    }
+    request
 }
 
 /// The request in the form that it has since version 8.
@@ -162,6 +189,7 @@ fn failed_topic<'a>(
     };
     OffsetFetchResponseTopics {
         name: topic.name.clone(),
+        topic_id: topic.topic_id,
         partitions: topic.partition_indexes.iter().map(row).collect(),
         ..Default::default()
     }

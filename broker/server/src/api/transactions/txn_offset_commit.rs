@@ -24,6 +24,7 @@ use protocol::messages::txn_offset_commit::{
 
 use crate::api::call::{Answer, Call, Refusal};
 use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::groups::topic_ids::{TopicNames, check_commit};
 use crate::api::merge::merge_by_name;
 use crate::shard::Shard;
 
@@ -32,6 +33,7 @@ const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 5;
 /// Before this version producers take COORDINATOR_LOAD_IN_PROGRESS for an unknown error (KAFKA-7296).
 const FIRST_VERSION_WITH_LOADING: i16 = 2;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
@@ -43,11 +45,13 @@ pub async fn handle(call: Call) -> Answer {
         let topics = failed(&request, refused);
         return call.respond(&TxnOffsetCommitResponse { topics, ..Default::default() });
     }
-    let may_read = |topic: &str| call.check(Operation::Read, ResourceType::Topic, topic);
+    let names = TopicNames::resolve(&call.shard.image(), request.topics.iter().map(|topic| topic.topic_id));
+    let request = with_names(request, &names);
+    let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
     let (known, topics) = split(&call.shard.image(), &request, may_read);
     let mut response = TxnOffsetCommitResponse { topics, ..Default::default() };
     if !known.topics.is_empty() || request.topics.is_empty() {
-        let answer = match commit(&call, &known).await? {
+        let answer = match commit(&call, &known, names).await? {
             Ok(answer) => answer.topics,
             Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) if call.version < FIRST_VERSION_WITH_LOADING => {
                 failed(&known, ErrorCode::COORDINATOR_NOT_AVAILABLE)
@@ -68,6 +72,7 @@ pub async fn handle(call: Call) -> Answer {
 async fn commit(
     call: &Call,
     known: &TxnOffsetCommitRequest<'_>,
+    names: TopicNames,
 ) -> Result<Result<TxnOffsetCommitResponse<'static>, ErrorCode>, Refusal> {
     let home = match home_of::<_, GroupCoordinator>(&*call.shard, &known.group_id) {
         Ok(home) => home,
@@ -83,8 +88,9 @@ async fn commit(
     let reply = call.shard.mesh.call(home.owner, move |shard: &Rc<Shard>| {
         let here = Rc::clone(shard);
         let decision = move |coordinator: &mut GroupCoordinator, now, token| {
-            let commit =
-                |context: &RequestContext<'_>| coordinator.txn_offset_commit(context, &submitted.decode());
+            let commit = |context: &RequestContext<'_>| {
+                coordinator.txn_offset_commit(context, &with_names(submitted.decode(), &names))
+            };
             submitted.decided_by(&here, now, token, commit)
         };
         offsets::commit(Rc::clone(shard), home.partition, client, move |why| refusal(why, version), decision)
@@ -109,6 +115,11 @@ fn refusal(why: NotAdmitted, version: i16) -> ErrorCode {
     }
 }
 
+fn with_names<'a>(mut request: TxnOffsetCommitRequest<'a>, names: &TopicNames) -> TxnOffsetCommitRequest<'a> {
+    request.topics.iter_mut().for_each(|topic| names.fill(topic.topic_id, &mut topic.name));
+    request
+}
+
 /// The request without partitions that do not exist or may not be read, and the refusal of those.
 fn split<'a>(
     image: &MetadataImage,
@@ -119,7 +130,7 @@ fn split<'a>(
     let mut refused = Vec::new();
     for topic in &request.topics {
         if let Err(error) = may_read(&topic.name) {
-            refused.push(topic_error(&topic.name, &topic.partitions, error));
+            refused.push(topic_error(topic, &topic.partitions, error));
             continue;
         }
         let exists = |row: &TxnOffsetCommitRequestPartition<'_>| {
@@ -130,7 +141,7 @@ fn split<'a>(
             known.topics.push(TxnOffsetCommitRequestTopic { partitions: have, ..topic.clone() });
         }
         if !have_not.is_empty() {
-            refused.push(topic_error(&topic.name, &have_not, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            refused.push(topic_error(topic, &have_not, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
     (known, refused)
@@ -141,11 +152,11 @@ fn failed(
     request: &TxnOffsetCommitRequest<'_>,
     error: ErrorCode,
 ) -> Vec<TxnOffsetCommitResponseTopic<'static>> {
-    request.topics.iter().map(|topic| topic_error(&topic.name, &topic.partitions, error)).collect()
+    request.topics.iter().map(|topic| topic_error(topic, &topic.partitions, error)).collect()
 }
 
 fn topic_error(
-    name: &str,
+    topic: &TxnOffsetCommitRequestTopic<'_>,
     partitions: &[TxnOffsetCommitRequestPartition<'_>],
     error: ErrorCode,
 ) -> TxnOffsetCommitResponseTopic<'static> {
@@ -155,7 +166,8 @@ fn topic_error(
         ..Default::default()
     };
     TxnOffsetCommitResponseTopic {
-        name: name.to_owned().into(),
+        name: topic.name.to_string().into(),
+        topic_id: topic.topic_id,
         partitions: partitions.iter().map(row).collect(),
         ..Default::default()
     }

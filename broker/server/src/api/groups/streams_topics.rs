@@ -1,0 +1,71 @@
+//! Creates the internal topics of a streams group with a CreateTopics request in the client's name, so that its ACLs and quotas apply.
+
+use std::error::Error;
+use std::rc::Rc;
+
+use broker_engine::coordinators::groups::end_topic_creation;
+use broker_engine::coordinators::home::home_of;
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::group::GroupCoordinator;
+use protocol::ErrorCode;
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
+
+use crate::api::call::Call;
+use crate::api::operator;
+use crate::security::Session;
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::coordinators::groups";
+const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// Creates the topics in a task that outlives the heartbeat, and reports the result to the group's coordinator.
+pub(super) fn spawn_creation(call: &Call, group_id: &str, topics: Vec<CreatableTopic<'static>>) {
+    let (shard, session) = (Rc::clone(&call.shard), Session::clone(&call.session));
+    let (client_id, group_id) = (call.client_id().into_owned(), group_id.to_owned());
+    broker_runtime::spawn(async move {
+        let error = create(&shard, session, &client_id, topics).await.err().map(|error| error.to_string());
+        if let Some(error) = &error {
+            broker_log::warn!(
+                group = group_id,
+                error,
+                "cannot create the internal topics of a streams group"
+            );
+        }
+        let Ok(home) = home_of::<_, GroupCoordinator>(&*shard, &group_id) else { return };
+        let report = move |shard: &Rc<Shard>| {
+            end_topic_creation(shard, home.partition, group_id, error);
+            std::future::ready(())
+        };
+        shard.mesh.call(home.owner, report).await;
+    });
+}
+
+async fn create(
+    shard: &Rc<Shard>,
+    session: Session,
+    client_id: &str,
+    topics: Vec<CreatableTopic<'static>>,
+) -> Result<(), Box<dyn Error>> {
+    let request = CreateTopicsRequest { topics, ..Default::default() };
+    let frame = Bytes::from(encode_request(0, Some(client_id), &request, CREATE_TOPICS_VERSION)?.concat());
+    let response = operator::answer(shard, session, frame.slice(LENGTH_BYTES..))
+        .await
+        .map_err(|refusal| refusal.to_string())?
+        .concat();
+    let (_, response) =
+        decode_response::<CreateTopicsResponse<'_>>(&response[LENGTH_BYTES..], CREATE_TOPICS_VERSION)?;
+    for topic in &response.topics {
+        let code = ErrorCode(topic.error_code);
+        if !matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
+            return Err(format!(
+                "{}: {}",
+                topic.name,
+                topic.error_message.as_deref().unwrap_or(code.message())
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
