@@ -26,7 +26,7 @@ async function list({ main, query, signal }) {
     rows.replaceChildren(...[silent(found.silent_brokers), table([
       { title: "Group", cell: (row) => h("a", { href: link(["groups"], { id: row.id }) }, row.id ? name(row.id) : "(empty group ID)") },
       { title: "State", cell: (row) => state(row.state) },
-      { title: "Protocol", cell: (row) => [row.type, row.protocol_type && row.protocol_type !== "consumer" ? [" (", name(row.protocol_type), ")"] : null] },
+      { title: "Protocol", cell: (row) => [row.type, row.protocol_type && !["consumer", row.type].includes(row.protocol_type) ? [" (", name(row.protocol_type), ")"] : null] },
       { title: "Coordinator", number: true, cell: (row) => String(row.coordinator) },
       { title: "Lag", number: true, cell: (row) => number(row.lag) },
     ], found.items, "No groups found."), pager(found, LIMIT, (from) => load({ from }))].filter(Boolean));
@@ -64,7 +64,11 @@ async function group({ main, signal, isReadOnly }, id) {
         { title: "Client ID", cell: (row) => name(row.client_id) },
         { title: "Host", cell: (row) => name(row.host) },
         { title: "Member or instance ID", cell: (row) => h("span", { class: "mono quiet" }, name(row.instance_id ?? row.id)) },
-        { title: "Assignment", cell: (row) => [partitions(row.has), row.will_have ? h("div", { class: "warn" }, "Target assignment: ", partitions(row.will_have)) : null] },
+        { title: "Assignment", cell: (row) => [
+          partitions(row.has),
+          row.will_have ? h("div", { class: "warn" }, "Target assignment: ", partitions(row.will_have)) : null,
+          Object.keys(row.standby).length ? h("div", { class: "quiet" }, "Standby: ", partitions(row.standby)) : null,
+        ] },
       ], found.members, "No active members.")),
       h("section", { class: "card" }, h("h2", null, "Offsets"), table([
         { title: "Topic : partition", cell: (row) => [h("a", { href: link(["topics", row.topic], { partition: row.partition, from: "offset", at: row.committed }) }, name(row.topic)), ` : ${row.partition}`] },

@@ -11,6 +11,7 @@ use protocol::messages::{
 };
 use protocol::wire::{Decoder, Message};
 
+use super::streams::{self, describe_streams_group};
 use crate::fan_out::{BrokerResult, fan_out};
 use crate::{
     Client, ClientError, Connection, CoordinatorType, Partial, Stream, TopicPartition, Transport, check,
@@ -44,7 +45,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// The group id.
     pub id: String,
-    /// The group type: `classic` or `consumer`.
+    /// The group type: `classic`, `consumer` or `streams`.
     pub kind: &'static str,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
@@ -89,6 +90,8 @@ pub struct GroupMember {
     pub assignment: BTreeMap<String, Vec<i32>>,
     /// The target assignment, in a consumer group.
     pub target: Option<BTreeMap<String, Vec<i32>>>,
+    /// The input partitions of its standby tasks, in a streams group.
+    pub standby: BTreeMap<String, Vec<i32>>,
 }
 
 impl GroupMember {
@@ -169,7 +172,7 @@ impl<T: Transport> Client<T> {
             .collect())
     }
 
-    /// Describes a group of either type.
+    /// Describes a group of any type.
     ///
     /// # Errors
     /// [`ClientError::NoSuchGroup`].
@@ -183,12 +186,19 @@ impl<T: Transport> Client<T> {
     /// Like [`Client::describe_group`], but `None` if the group does not exist.
     pub async fn find_group(&self, group: &str) -> Result<Option<GroupDescription>, ClientError> {
         let described = self.with_coordinator(CoordinatorType::Group, group, async |connection| {
-            match describe_consumer_group(connection, group).await? {
-                Some(description) => Ok(Some(description)),
-                None => describe_classic_group(connection, group).await,
+            let mut found = describe_consumer_group(connection, group).await?;
+            if found.is_none() {
+                found = describe_classic_group(connection, group).await?;
             }
+            if found.is_none() {
+                found = describe_streams_group(connection, group).await?;
+            }
+            Ok(found)
         });
-        let Some(description) = described.await? else { return Ok(None) };
+        let Some(mut description) = described.await? else { return Ok(None) };
+        if description.kind == streams::KIND {
+            self.retain_existing_partitions(&mut description.members).await?;
+        }
         let coordinator = self.coordinator(CoordinatorType::Group, group).await?;
         Ok(Some(GroupDescription { coordinator, ..description }))
     }
@@ -255,6 +265,7 @@ async fn describe_consumer_group(
             subscription: topics.chain(regex.map(|regex| format!("/{regex}/"))).collect(),
             assignment: consumer_assignment(&member.assignment),
             target: Some(consumer_assignment(&member.target_assignment)),
+            standby: BTreeMap::new(),
         }
     });
     Ok(Some(GroupDescription {
@@ -299,6 +310,7 @@ async fn describe_classic_group(
         subscription: if is_consumer { classic_subscription(&member.member_metadata) } else { Vec::new() },
         assignment: if is_consumer { classic_assignment(&member.member_assignment) } else { BTreeMap::new() },
         target: None,
+        standby: BTreeMap::new(),
     });
     Ok(Some(GroupDescription {
         id: group.to_owned(),
@@ -330,7 +342,9 @@ pub(super) fn classic_assignment(bytes: &[u8]) -> BTreeMap<String, Vec<i32>> {
     sorted_assignment(topics.map(|topic| (&*topic.topic, &topic.partitions[..])))
 }
 
-fn sorted_assignment<'a>(topics: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeMap<String, Vec<i32>> {
+pub(super) fn sorted_assignment<'a>(
+    topics: impl Iterator<Item = (&'a str, &'a [i32])>,
+) -> BTreeMap<String, Vec<i32>> {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partitions) in topics {
         assignment.entry(topic.to_owned()).or_default().extend(partitions);

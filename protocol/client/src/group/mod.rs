@@ -5,6 +5,7 @@ mod describe;
 mod member;
 mod offsets;
 mod reset;
+mod streams;
 
 pub use classic::{ClassicMember, Subscription};
 pub use describe::{GroupDescription, GroupListing, GroupMember};

@@ -73,6 +73,7 @@ fn offsets_are_reset_only_if_the_group_is_known_to_have_no_members() {
     ] {
         let cluster = Cluster::new(&[1]);
         cluster.versions.borrow_mut().insert(ApiKey::ConsumerGroupDescribe as i16, None);
+        cluster.on(ApiKey::ListGroups, |_, call| call.reply(&ListGroupsResponse::default()));
         cluster.on(ApiKey::DescribeGroups, move |_, call| {
             let member = DescribedGroupMember {
                 client_id: "app".into(),

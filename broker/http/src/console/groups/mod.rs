@@ -94,6 +94,7 @@ fn member_json(member: &GroupMember) -> Value {
         "host": member.client_host,
         "has": member.assignment,
         "will_have": member.pending_assignment(),
+        "standby": member.standby,
     })
 }
 

@@ -54,6 +54,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     (ApiKey::OffsetCommit, 9),
     (ApiKey::OffsetFetch, 8),
     (ApiKey::Produce, 12),
+    // Only sent to a node that has listed a streams group.
+    (ApiKey::StreamsGroupDescribe, 1),
     (ApiKey::WriteTxnMarkers, 1),
 ];
 

@@ -20,7 +20,7 @@ pub struct ListArgs {
     /// Reconciling, Dead
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
-    /// Comma-separated group types to list: classic, consumer
+    /// Comma-separated group types to list: classic, consumer, streams
     #[arg(long = "type", value_delimiter = ',', value_name = "TYPE")]
     kind: Vec<String>,
 }
@@ -148,7 +148,7 @@ impl Report {
             json!({
                 "id": member.id, "instance_id": member.instance_id, "client_id": member.client_id,
                 "host": member.host(), "epoch": member.epoch, "subscription": member.subscription,
-                "assignment": member.assignment, "target": member.target,
+                "assignment": member.assignment, "target": member.target, "standby": member.standby,
             })
         };
         json!({
@@ -215,6 +215,9 @@ impl Report {
             if let Some(target) = member.pending_assignment() {
                 assignment = format!("{assignment} (target {})", assignment_text(target));
             }
+            if !member.standby.is_empty() {
+                assignment = format!("{assignment} (standby {})", assignment_text(&member.standby));
+            }
             vec![
                 member.id.clone(),
                 cell(name),
@@ -256,6 +259,7 @@ mod tests {
             subscription: vec!["t".to_owned()],
             assignment: BTreeMap::from([("t".to_owned(), vec![0, 1])]),
             target: Some(BTreeMap::from([("t".to_owned(), vec![0])])),
+            standby: BTreeMap::new(),
         };
         let group = GroupDescription {
             id: "g".to_owned(),
