@@ -33,7 +33,7 @@ fn start() -> (RunningBroker, Operator) {
 }
 
 /// The same with further settings.
-fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
+pub fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
     start_by(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
 }
 
@@ -88,7 +88,7 @@ fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
 }
 
 /// A right of everybody who has not logged in.
-fn entry((resource_type, operation, name): &Needed) -> AclBinding {
+pub fn entry((resource_type, operation, name): &Needed) -> AclBinding {
     AclBinding {
         resource_type: *resource_type,
         resource_name: (*name).to_owned(),
@@ -101,7 +101,7 @@ fn entry((resource_type, operation, name): &Needed) -> AclBinding {
 }
 
 /// The topic `t`, made by somebody who may do that for a moment.
-fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
+pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
     let right = [entry(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
     operator.add_acls(&right).expect("added");
     let topic = create_topics::CreatableTopic {
@@ -431,6 +431,18 @@ fn cases() -> Vec<Case> {
             group_id: "g".into(),
             member_epoch: 5,
             subscribed_topic_names: Some(vec!["t".into()]),
+            ..Default::default()
+        };
+        StreamsGroupHeartbeat 1 [Group Read "g", Topic Describe "t"] StreamsGroupHeartbeatRequest {
+            member_epoch: 5,
+            ..crate::streams_groups::join("m", &[])
+        };
+        StreamsGroupDescribe 1 [Group Describe "g"] StreamsGroupDescribeRequest {
+            group_ids: vec!["g".into()],
+            ..Default::default()
+        };
+        StreamsGroupTopologyDescriptionUpdate 0 [Group Read "g"] StreamsGroupTopologyDescriptionUpdateRequest {
+            group_id: "g".into(),
             ..Default::default()
         };
         ConsumerGroupDescribe 0 [Group Describe "g"] consumer_group_describe::ConsumerGroupDescribeRequest {

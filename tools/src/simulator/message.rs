@@ -8,6 +8,7 @@ use coord::transaction::Producer;
 use coord::types::{BrokerId, LeaderEpoch};
 use coord::znode::Delivery;
 use protocol::ErrorCode;
+use protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use storage::{AbortedTransaction, Offset, TopicIdPartition};
 
 use super::shard::StoredBatch;
@@ -122,6 +123,8 @@ pub enum Request {
     CommitOffset(OffsetOf, i64, Option<(String, i32)>),
     /// A member of a group is there.
     GroupHeartbeat(GroupHeartbeat),
+    /// A heartbeat to the streams group in this partition of `__consumer_offsets`.
+    StreamsHeartbeat(TopicIdPartition, Box<StreamsGroupHeartbeatRequest<'static>>),
     /// A member of a classic group wants something.
     Classic(ClassicRequest),
     /// The offset that a group has committed.
@@ -315,6 +318,8 @@ pub enum Response {
     GroupHeartbeat(Result<(i32, Option<Vec<TopicIdPartition>>), ErrorCode>, LeaderEpoch),
     /// What a member of a classic group is told, and the leader epoch of the coordinator that says so.
     Classic(Result<ClassicAnswer, ErrorCode>, LeaderEpoch),
+    /// The response to a streams heartbeat, and the leader epoch of its coordinator.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse<'static>>, LeaderEpoch),
     /// Whoever was asked does not coordinate the group, or does so no more.
     NotCoordinator,
     /// The committed offset, -1 for none, and the leader epoch of the coordinator that says so.

@@ -11,7 +11,7 @@
 //! | `network`, `message` | connections between brokers, and what goes over them |
 //! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
 //! | `faults`, `data_loss` | what goes wrong, and when |
-//! | `oracle`, `history`, `cleaning`, `sharing`, `transactions`, `znodes`, `checks` | what must hold |
+//! | `oracle`, `history`, `cleaning`, `sharing`, `streams`, `transactions`, `znodes`, `checks` | what must hold |
 //! | `trace`, `random` | what is told of a run; chance |
 //! | [`cli`] | the command line |
 
@@ -32,6 +32,7 @@ mod run;
 mod settings;
 mod shard;
 mod sharing;
+mod streams;
 mod trace;
 mod transactions;
 mod world;

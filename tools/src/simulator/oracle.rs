@@ -16,6 +16,7 @@ use super::history::{Acknowledged, History};
 use super::message::TRANSACTIONS_TOPIC;
 use super::shard::{Content, StoredBatch};
 use super::sharing::Sharing;
+use super::streams::RunningTasks;
 use super::transactions::{TransactionId, Transactions};
 use super::znodes::ZnodeHistory;
 
@@ -43,6 +44,8 @@ pub struct Oracle {
     compacts: bool,
     /// What is known of transactions.
     pub transactions: Transactions,
+    /// What the members of the streams group run.
+    pub streams: RunningTasks,
     /// What is known of the tree of znodes.
     pub znodes: ZnodeHistory,
     /// The virtual time.
@@ -67,6 +70,7 @@ impl Oracle {
             groups: BTreeMap::new(),
             compacts,
             transactions: Transactions::default(),
+            streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
             now_us: 0,
             due: BTreeMap::new(),

@@ -7,7 +7,7 @@ use coord::planted::Planted;
 /// The clients that run in addition to producers, consumers and the admin client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// Consumer groups with several members.
+    /// Consumer groups and a streams group, with several members.
     Groups,
     /// Transactional consume-transform-produce clients and a read_committed consumer.
     Transactions,
@@ -25,7 +25,7 @@ impl Workload {
     #[cfg(feature = "planted-bugs")]
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
-            _ if bug.is_of_replication() || bug.is_of_repair() => Workload::Groups,
+            _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
             _ if bug.is_of_znodes() => Workload::Znodes,
             _ => Workload::Transactions,
         }
@@ -109,6 +109,8 @@ pub const SNAPSHOT_BYTES: u64 = 6 << 10;
 pub const HEALING_US: u64 = 60_000_000;
 /// `group.consumer.session.timeout.ms`, and the session time-out of classic members.
 pub const GROUP_SESSION_MS: i32 = 1_500;
+/// The minimum time between two assignments of a group.
+pub const ASSIGNMENT_INTERVAL_MS: i32 = 100;
 /// `group.initial.rebalance.delay.ms`
 pub const INITIAL_REBALANCE_DELAY_MS: i32 = 200;
 /// Within this time classic members have to join again. Longer than a session, so that nobody is passed over who may still be an owner.

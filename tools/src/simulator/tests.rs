@@ -43,6 +43,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "assignments",
         "positions validated",
         "classic assignments",
+        "assignments with standby tasks",
         "offsets committed by owners",
         "reads from disk",
         "journal bypasses seen",
@@ -111,6 +112,11 @@ mod planted {
     #[test]
     fn each_rule_of_znodes_that_is_left_out_is_noticed() {
         notice(|bug| Workload::that_meets(bug) == Workload::Znodes);
+    }
+
+    #[test]
+    fn each_rule_of_streams_groups_that_is_left_out_is_noticed() {
+        notice(PlantedBug::is_of_streams);
     }
 
     fn notice(is_meant: impl Fn(PlantedBug) -> bool) {

@@ -7,7 +7,8 @@ use broker_engine::controller::ControllerHost;
 use coord::types::BrokerId;
 
 use super::client::{
-    Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Sharer, Transactor,
+    Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Sharer,
+    StreamThread, Transactor,
 };
 use super::faults::{Fault, Profile};
 use super::message::{Address, LinkMessage, Message, OffsetSpec};
@@ -17,6 +18,7 @@ use super::process::{Clock, Env, Input, Out, Process};
 use super::random::Random;
 use super::settings::{self, Settings, Workload};
 use super::shard::{Conditions, Logs};
+use super::streams::PROCESSES;
 use super::trace::Trace;
 
 /// Something that happens at a moment.
@@ -184,6 +186,8 @@ impl World {
             Workload::Groups => {
                 self.clients.extend((0..3).map(|number| Client::Sharer(Sharer::new(number))));
                 self.clients.extend((0..3).map(|number| Client::Classic(ClassicMember::new(number))));
+                self.clients
+                    .extend((0..PROCESSES.len()).map(|number| Client::Streams(StreamThread::new(number))));
             }
             Workload::Znodes => {
                 self.clients.extend([500, 1_000, 2_000, 3_000].map(|ms| Client::Keeper(Keeper::new(ms))));

@@ -13,6 +13,7 @@ mod producer;
 mod reader;
 mod share;
 mod sharer;
+mod stream_thread;
 mod transactor;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub use member::Member;
 pub use producer::{Producer, first_sequence, sequence_after};
 pub use reader::Reader;
 pub use sharer::Sharer;
+pub use stream_thread::StreamThread;
 pub use transactor::Transactor;
 
 /// What a client works with during one call.
@@ -154,6 +156,8 @@ pub enum Client {
     Sharer(Sharer),
     /// The same by the classic protocol.
     Classic(ClassicMember),
+    /// Runs the tasks of a streams group.
+    Streams(StreamThread),
     /// Copies records exactly once.
     Transactor(Transactor),
     /// Reads what was committed, from anywhere.
@@ -172,6 +176,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.turn(env),
             Client::Member(member) => member.turn(env),
             Client::Sharer(sharer) => sharer.turn(env),
+            Client::Streams(thread) => thread.turn(env),
             Client::Classic(member) => member.turn(env),
             Client::Transactor(transactor) => transactor.turn(env),
             Client::Reader(reader) => reader.turn(env),
@@ -187,6 +192,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.response(number, &response, env),
             Client::Member(member) => member.response(number, &response, env),
             Client::Sharer(sharer) => sharer.response(number, &response, env),
+            Client::Streams(thread) => thread.response(number, &response, env),
             Client::Classic(member) => member.response(number, &response, env),
             Client::Transactor(transactor) => transactor.response(number, &response, env),
             Client::Reader(reader) => reader.response(number, &response, env),
@@ -202,6 +208,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.unfinished(oracle),
             Client::Member(member) => member.unfinished(),
             Client::Sharer(sharer) => sharer.unfinished(oracle),
+            Client::Streams(thread) => thread.unfinished(oracle),
             Client::Classic(member) => member.unfinished(oracle),
             Client::Transactor(transactor) => transactor.unfinished(),
             Client::Reader(reader) => reader.unfinished(oracle),

@@ -21,8 +21,8 @@ use crate::simulator::shard::{ClientRequest, Shard};
 
 /// Version of OffsetCommit that these clients send.
 const COMMIT_VERSION: i16 = 9;
-/// Version of ConsumerGroupHeartbeat that these clients send.
-const HEARTBEAT_VERSION: i16 = 1;
+/// Version of ConsumerGroupHeartbeat and StreamsGroupHeartbeat that these clients send.
+pub(super) const HEARTBEAT_VERSION: i16 = 1;
 /// Longer than a session: who is heard gives up what it is told to in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
@@ -66,6 +66,7 @@ fn response(reply: GroupReply, epoch: LeaderEpoch) -> Response {
         GroupReply::ConsumerGroupHeartbeat(reply) => {
             Response::GroupHeartbeat(heartbeat_answer(&reply), epoch)
         }
+        GroupReply::StreamsGroupHeartbeat(reply, _) => Response::StreamsHeartbeat(Box::new(reply), epoch),
         reply => Response::Classic(classic_answer(reply), epoch),
     }
 }

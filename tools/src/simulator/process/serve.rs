@@ -47,6 +47,7 @@ impl Process {
             // Nobody coordinates before the logs are open.
             Request::CommitOffset(..)
             | Request::GroupHeartbeat(_)
+            | Request::StreamsHeartbeat(..)
             | Request::Classic(_)
             | Request::FetchOffset(_)
             | Request::FetchStableOffset(_)
@@ -61,6 +62,16 @@ impl Process {
             }
             Request::GroupHeartbeat(heartbeat) => {
                 groups::heartbeat(env.shard.shard(), (from, number), heartbeat);
+                None
+            }
+            Request::StreamsHeartbeat(home, request) => {
+                groups::ask_coordinator(
+                    env.shard.shard(),
+                    home,
+                    (from, number),
+                    groups::HEARTBEAT_VERSION,
+                    move |core, context| core.streams_group_heartbeat(context, &request),
+                );
                 None
             }
             Request::Classic(request) => {

@@ -24,13 +24,19 @@ const TURN_US: u64 = 20;
 
 /// What groups are like here.
 pub(super) fn group_config(planted: Planted) -> GroupConfig {
-    GroupConfig {
+    let mut config = GroupConfig {
         group_consumer_session_timeout_ms: settings::GROUP_SESSION_MS,
         group_min_session_timeout_ms: settings::GROUP_SESSION_MS,
         group_initial_rebalance_delay_ms: settings::INITIAL_REBALANCE_DELAY_MS,
         planted,
         ..GroupConfig::default()
-    }
+    };
+    config.set_default("consumer.assignment.interval.ms", settings::ASSIGNMENT_INTERVAL_MS);
+    config.set_default("streams.assignment.interval.ms", settings::ASSIGNMENT_INTERVAL_MS);
+    config.set_default("streams.initial.rebalance.delay.ms", settings::INITIAL_REBALANCE_DELAY_MS);
+    config.set_default("streams.session.timeout.ms", settings::GROUP_SESSION_MS);
+    config.set_default("streams.num.standby.replicas", 1);
+    config
 }
 
 impl Shard {

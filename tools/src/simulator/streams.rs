@@ -1,0 +1,44 @@
+//! The simulated streams application, and the invariants of its task assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The application id.
+pub const GROUP: &str = "streams";
+/// Each subtopology reads one of these topics, is named after it, and uses it as its changelog, like a source table.
+pub const TOPICS: [&str; 2] = ["t0", "t1"];
+/// The process of each member.
+pub const PROCESSES: [&str; 3] = ["p0", "p0", "p1"];
+
+/// Subtopology and partition.
+pub type Task = (String, i32);
+
+/// The tasks of one member.
+#[derive(Debug, Clone, Default)]
+pub struct Tasks {
+    /// Those that it processes.
+    pub active: BTreeSet<Task>,
+    /// Those whose state it replicates.
+    pub standby: BTreeSet<Task>,
+}
+
+/// The tasks that each member runs. That an active task has one owner is checked like the ownership of its partition.
+#[derive(Debug, Default)]
+pub struct RunningTasks(BTreeMap<usize, Tasks>);
+
+impl RunningTasks {
+    /// Replaces a member's tasks. Returns a task that its process then runs twice, which is a violation.
+    pub fn set(&mut self, member: usize, tasks: Tasks) -> Option<Task> {
+        self.0.insert(member, tasks);
+        let siblings = self.0.iter().filter(|(other, _)| PROCESSES[**other] == PROCESSES[member]);
+        let mut seen = BTreeSet::new();
+        siblings
+            .flat_map(|(_, tasks)| tasks.active.iter().chain(&tasks.standby))
+            .find(|task| !seen.insert(*task))
+            .cloned()
+    }
+
+    /// How many tasks have a standby.
+    pub fn standby_count(&self) -> usize {
+        self.0.values().flat_map(|tasks| &tasks.standby).collect::<BTreeSet<_>>().len()
+    }
+}
