@@ -20,6 +20,8 @@ from cluster import Cluster
 from patience import wait_until
 
 NODES, PATIENCE_SECONDS = 3, 120
+# The tasks of a killed Streams instance move when its session expires.
+STREAMS_SETTINGS = ("session.timeout.ms=6000", "min.session.timeout.ms=6000", "heartbeat.interval.ms=500", "min.heartbeat.interval.ms=500")
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
@@ -81,7 +83,8 @@ def main() -> int:
     parser.add_argument("suite", nargs=argparse.REMAINDER, help="a command in tools/compat, and its arguments")
     options = parser.parse_args()
     report = Report("under-kills")
-    cluster = Cluster(NODES, "--set", f"default_replication_factor={NODES}", "--set", f"offsets_topic_replication_factor={NODES}", "--set", "min.insync.replicas=2")
+    cluster = Cluster(NODES, "--set", f"default_replication_factor={NODES}", "--set", f"offsets_topic_replication_factor={NODES}", "--set", "min.insync.replicas=2",
+                      *(word for setting in STREAMS_SETTINGS for word in ("--set", f"group.streams.{setting}")))
     cluster.start()
     if END_TXN not in announced(cluster.brokers[1].bootstrap):
         print("skipped: this broker has no transactions")
