@@ -10,6 +10,7 @@
 //! | [`replica`] | the replication of one partition: leader and follower, without the log and without the network |
 //! | [`coordinator`] | what a coordinator is to whoever hosts it: groups are the first of them |
 //! | [`group`] | the group coordinator: consumer groups, classic and KIP-848, and committed offsets |
+//! | [`share`] | share partitions: locks, acknowledgements and retries of a queue's records |
 //! | [`transaction`] | the transaction coordinator: transactional ids, their transactions, and the markers that end them |
 //! | [`security`] | who may do what: access control lists, the authorizer's rules, users |
 //! | [`znode`] | ZooKeeper's tree of znodes, its sessions and watches |
@@ -38,6 +39,7 @@ pub mod recovery;
 pub mod replica;
 mod reserve;
 pub mod security;
+pub mod share;
 pub mod timers;
 pub mod transaction;
 pub mod types;

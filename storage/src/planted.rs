@@ -4,7 +4,7 @@
 //! Only tests and the feature `planted-bugs` can switch one on; in everything else [`Planted`] is empty and every question to it is `false` at
 //! compile time.
 
-/// A rule that is left out. Those of replication come first, then those of streams groups, transactions, znodes, repair and moves.
+/// A rule that is left out. Those of replication come first, then those of streams and share groups, transactions, znodes, repair and moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlantedBug {
     /// A follower acknowledges what it has not synced.
@@ -46,6 +46,16 @@ pub enum PlantedBug {
     TaskGrantedBeforeRevoked,
     /// A streams group grants a task that another member of the same process holds.
     TaskTwiceInProcess,
+    /// An acknowledgement is confirmed before it is durable.
+    ShareAckBeforeDurable,
+    /// The coordinator accepts the writes of a replaced leader.
+    ShareWriterNotFenced,
+    /// A new leader takes records that were locked for finished.
+    ShareHoleTakenForGap,
+    /// An update lacks the earlier ones, which compaction removes.
+    ShareUpdateNotCumulative,
+    /// A record is archived although its dead letter is not durable.
+    ArchivedBeforeDeadLetter,
     /// Partitions are told how a transaction ends before that is safe.
     MarkerBeforePrepare,
     /// A transaction counts as complete when the first of its partitions knows.
@@ -112,7 +122,7 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 50] = [
+    pub const ALL: [PlantedBug; 55] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -132,6 +142,11 @@ impl PlantedBug {
         PlantedBug::LeadershipNotLoaded,
         PlantedBug::TaskGrantedBeforeRevoked,
         PlantedBug::TaskTwiceInProcess,
+        PlantedBug::ShareAckBeforeDurable,
+        PlantedBug::ShareWriterNotFenced,
+        PlantedBug::ShareHoleTakenForGap,
+        PlantedBug::ShareUpdateNotCumulative,
+        PlantedBug::ArchivedBeforeDeadLetter,
         PlantedBug::MarkerBeforePrepare,
         PlantedBug::CompleteBeforeMarkers,
         PlantedBug::AdmissionNotChecked,
@@ -173,6 +188,11 @@ impl PlantedBug {
     /// Whether it is a rule of streams groups.
     pub fn is_of_streams(self) -> bool {
         matches!(self, PlantedBug::TaskGrantedBeforeRevoked | PlantedBug::TaskTwiceInProcess)
+    }
+
+    /// Whether it is a rule of share groups.
+    pub fn is_of_queues(self) -> bool {
+        (PlantedBug::ShareAckBeforeDurable..PlantedBug::MarkerBeforePrepare).contains(&self)
     }
 
     /// Whether it is a rule of znodes.

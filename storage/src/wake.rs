@@ -118,12 +118,13 @@ impl WakeList {
 
 /// Lets any number of tasks wait for the next notification.
 #[derive(Debug, Default)]
-pub(crate) struct Notify {
+pub struct Notify {
     generation: Cell<u64>,
     wakers: RefCell<Vec<Waker>>,
 }
 
 impl Notify {
+    /// Wakes all tasks that wait.
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get() + 1);
         for waker in self.wakers.take() {

@@ -226,6 +226,7 @@ pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig) -> String
 /// INVALID_CONFIG, in Kafka's words.
 pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
     check_each(configs, "group", group_config)?;
+    crate::share::config::validate(configs, broker)?;
     let number = |name: &str, default: i32| {
         configs.get(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default)
     };

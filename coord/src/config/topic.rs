@@ -92,6 +92,16 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
              finish within this time to see every deletion.",
     },
     ConfigDefinition {
+        name: crate::share::config::DEAD_LETTERS_ENABLED,
+        kind: ConfigType::Boolean,
+        default: "false",
+        valid: Valid::Any,
+        importance: Medium,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "Whether share groups may write dead letters to the topic.",
+    },
+    ConfigDefinition {
         name: "file.delete.delay.ms",
         kind: ConfigType::Long,
         default: "60000",

@@ -34,7 +34,7 @@ impl CommitClaim<'_> {
 impl GroupCoordinator {
     /// Publishes this coordinator's sizes to the others of its shard.
     pub(super) fn account_memory(&mut self) {
-        self.memory.set(Pool::Offsets, self.groups.group_bytes() + self.offsets.bytes());
+        self.memory.set(Pool::Offsets, self.groups.group_bytes() + self.offsets.bytes() + self.share.bytes);
         self.memory.set(Pool::PendingOffsets, self.pending.bytes());
         self.memory.set(Pool::Members, self.groups.member_bytes() + self.streams.bytes());
     }
@@ -56,7 +56,7 @@ impl GroupCoordinator {
         Holding { bytes, promised_bytes }
     }
 
-    fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
+    pub(super) fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
         let claimant = Claimant { is_permanent: pool == Pool::Offsets, ..self.claimant(group_id) };
         self.memory.shard.admits(
             pool,

@@ -1,15 +1,19 @@
 //! What goes into the coordinator and what comes out of it.
 
+use std::collections::BTreeSet;
+
 use protocol::ErrorCode;
 use protocol::messages::create_topics::CreatableTopic;
 use protocol::messages::{
     ConsumerGroupHeartbeatResponse, DeleteGroupsResponse, HeartbeatResponse, JoinGroupResponse,
-    LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse, StreamsGroupHeartbeatResponse,
-    SyncGroupResponse, TxnOffsetCommitResponse,
+    LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatResponse, SyncGroupResponse, TxnOffsetCommitResponse,
 };
 
+use super::consumer::refusal::Refusal;
 use super::record::GroupRecord;
 pub use crate::coordinator::{Now, ReplyToken, RequestContext};
+use crate::share::state::ShareState;
 
 /// What a call to the group coordinator wants done.
 pub type Output = crate::coordinator::Output<GroupRecord<'static>, GroupReply>;
@@ -35,6 +39,12 @@ pub enum GroupReply {
     DeleteGroups(DeleteGroupsResponse<'static>),
     /// To ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse<'static>),
+    /// To ShareGroupHeartbeat.
+    ShareGroupHeartbeat(ShareGroupHeartbeatResponse<'static>),
+    /// To a reset or a deletion of a share group's offsets: the ids of the topics that it has changed.
+    ShareOffsets(Result<BTreeSet<uuid::Uuid>, Refusal>),
+    /// To the leader of a share partition.
+    ShareState(Result<ShareState, ErrorCode>),
     /// To StreamsGroupHeartbeat, with the internal topics to create on behalf of the client. The result of that goes to
     /// [`end_topic_creation`](super::GroupCoordinator::end_topic_creation).
     StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse<'static>, Vec<CreatableTopic<'static>>),
@@ -85,6 +95,14 @@ impl GroupReply {
                 });
                 GroupReply::DeleteGroups(reply)
             }
+            GroupReply::ShareGroupHeartbeat(_) => {
+                GroupReply::ShareGroupHeartbeat(ShareGroupHeartbeatResponse {
+                    error_code,
+                    ..Default::default()
+                })
+            }
+            GroupReply::ShareOffsets(_) => GroupReply::ShareOffsets(Err(code.into())),
+            GroupReply::ShareState(_) => GroupReply::ShareState(Err(code)),
             GroupReply::StreamsGroupHeartbeat(..) => GroupReply::StreamsGroupHeartbeat(
                 StreamsGroupHeartbeatResponse { error_code, ..Default::default() },
                 Vec::new(),

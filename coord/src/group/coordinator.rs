@@ -16,6 +16,7 @@ use super::ids::IdGenerator;
 use super::memory::{GroupMemory, MemoryShare};
 use super::offsets::{Cleanup, Offsets, PendingOffsets};
 use super::record::GroupRecord;
+use super::share::ShareStates;
 use super::streams::TransientTable;
 use super::table::GroupTable;
 use super::timers::Timer;
@@ -41,6 +42,7 @@ pub struct GroupCoordinator {
     pub(super) pending: PendingOffsets,
     pub(super) cleanup: Cleanup,
     pub(super) consumer: ConsumerContext,
+    pub(super) share: ShareStates,
     pub(super) streams: TransientTable,
     pub(super) timers: Timers<Timer>,
     pub(super) ids: IdGenerator,
@@ -63,6 +65,7 @@ impl GroupCoordinator {
             pending: PendingOffsets::default(),
             cleanup: Cleanup::default(),
             consumer: ConsumerContext::default(),
+            share: ShareStates::default(),
             streams: TransientTable::default(),
             timers: Timers::default(),
             ids: IdGenerator::new(seed),
@@ -123,6 +126,9 @@ impl GroupCoordinator {
             }
             Timer::ClassicSync(group_id) => {
                 self.classic_operation(&group_id, |operation, _| operation.sync_over())
+            }
+            Timer::ShareSession(group_id, member_id) => {
+                self.remove_share_member(&group_id, &member_id, "session timed out")
             }
             Timer::StreamsSession(group_id, member_id) => self.streams_session_expired(&group_id, &member_id),
             Timer::StreamsRebalance(group_id, member_id) => {
@@ -241,6 +247,7 @@ impl GroupCoordinator {
         match self.groups.get(group_id) {
             Some(Group::Classic(_)) => records.push(group_metadata_tombstone(group_id)),
             Some(Group::Consumer(group)) => group.tombstones(group_id, records),
+            Some(Group::Share(_)) => self.share_group_tombstones(group_id, records),
             Some(Group::Streams(group)) => group.tombstones(group_id, records),
             None => {}
         }
@@ -289,6 +296,11 @@ impl Coordinator for GroupCoordinator {
             | GroupRecord::ConsumerGroupTargetAssignmentMember(..)
             | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
             | GroupRecord::ConsumerGroupRegularExpression(..) => self.replay_consumer_group(record),
+            GroupRecord::ShareGroupMetadata(..)
+            | GroupRecord::ShareGroupMemberMetadata(..)
+            | GroupRecord::ShareGroupCurrentMemberAssignment(..) => self.replay_share_group(record),
+            GroupRecord::ShareSnapshot(key, value) => self.share.replay_snapshot(key, value.as_ref()),
+            GroupRecord::ShareUpdate(key, value) => self.share.replay_update(key, value.as_ref()),
             GroupRecord::StreamsGroupMetadata(..)
             | GroupRecord::StreamsGroupMemberMetadata(..)
             | GroupRecord::StreamsGroupTargetAssignmentMetadata(..)
@@ -315,6 +327,7 @@ impl Coordinator for GroupCoordinator {
         let mut output = Output::default();
         for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.drop_group_without_content(&group_id);
+            self.start_share_sessions(&group_id);
             self.start_streams_timers(&group_id);
             if let Some(Group::Classic(group)) = self.groups.get(&group_id) {
                 let member_ids: Vec<Rc<str>> =
@@ -359,6 +372,7 @@ impl Coordinator for GroupCoordinator {
                 }));
             }
             refused.extend(self.restore_replaced_group(record, code));
+            self.share_append_refused(record);
         }
         for timer in [Timer::OffsetExpiry, Timer::DeletedTopics] {
             if self.timers.deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now.monotonic) {

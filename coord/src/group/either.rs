@@ -4,6 +4,7 @@ use protocol::ErrorCode;
 
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
+use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 
 /// The protocol of a group.
@@ -13,6 +14,8 @@ pub enum GroupType {
     Classic,
     /// The consumer protocol of KIP-848.
     Consumer,
+    /// Queues (KIP-932).
+    Share,
     /// The streams protocol of KIP-1071.
     Streams,
 }
@@ -23,6 +26,7 @@ impl GroupType {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
             GroupType::Streams => "streams",
         }
     }
@@ -35,6 +39,8 @@ pub enum Group {
     Classic(Box<ClassicGroup>),
     /// A group of the consumer protocol.
     Consumer(Box<ConsumerGroup>),
+    /// A share group.
+    Share(Box<ShareGroup>),
     /// A group of the streams protocol.
     Streams(Box<StreamsGroup>),
 }
@@ -45,6 +51,7 @@ impl Group {
         match self {
             Group::Classic(_) => GroupType::Classic,
             Group::Consumer(_) => GroupType::Consumer,
+            Group::Share(_) => GroupType::Share,
             Group::Streams(_) => GroupType::Streams,
         }
     }
@@ -54,6 +61,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.state().name(),
             Group::Consumer(group) => group.state().name(),
+            Group::Share(group) => group.state_name(),
             Group::Streams(group) => group.state_name(),
         }
     }
@@ -63,6 +71,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.protocol_type().unwrap_or_default(),
             Group::Consumer(_) => "consumer",
+            Group::Share(_) => "share",
             Group::Streams(_) => "streams",
         }
     }
@@ -72,6 +81,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_empty(),
             Group::Consumer(group) => group.is_empty(),
+            Group::Share(group) => group.is_empty(),
             Group::Streams(group) => group.is_empty(),
         }
     }
@@ -87,6 +97,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.member_bytes(),
             Group::Consumer(group) => group.member_bytes(group_id),
+            Group::Share(group) => group.member_bytes,
             Group::Streams(group) => group.member_bytes(group_id),
         }
     }
@@ -96,6 +107,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_subscribed_to_topic(topic),
             Group::Consumer(group) => group.is_subscribed_to(topic),
+            Group::Share(group) => group.is_subscribed_to(topic),
             Group::Streams(group) => group.is_subscribed_to(topic),
         }
     }
@@ -105,6 +117,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.validate_offset_delete(),
             Group::Consumer(_) | Group::Streams(_) => Ok(()),
+            Group::Share(_) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | [`consumer`] | the consumer protocol of KIP-848 |
 //! | [`streams`] | the streams protocol of KIP-1071 |
 //! | `assignment_interval` | the minimum time between two target assignments |
+//! | [`share`] | share groups, and the stored state of their partitions |
 //! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
 //! | [`memory`], `admission`, `table` | memory limits: sizes and pools, the checks of requests, the groups with their sizes |
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
@@ -37,6 +38,7 @@ pub mod memory;
 pub mod offsets;
 pub mod queries;
 pub mod record;
+pub mod share;
 pub mod streams;
 mod table;
 pub mod timers;

@@ -16,6 +16,11 @@ use protocol::messages::group_log::{
     ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue, GroupMetadataKey,
     GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
 };
+use protocol::messages::share_log::{
+    ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue,
+    ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue, ShareGroupMetadataKey,
+    ShareGroupMetadataValue, ShareStateKey, ShareStateValue,
+};
 use protocol::messages::streams_log::{
     StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
@@ -60,7 +65,7 @@ macro_rules! group_records {
         #[derive(Debug, Clone, PartialEq)]
         pub enum GroupRecord<'a> {
             $($(#[$doc])* $variant($key<'a>, Option<$value<'a>>),)*
-            /// A kind that this version does not know: share groups, what comes later. It changes nothing here.
+            /// A kind that this version does not know. It changes nothing here.
             Unknown {
                 /// The key's bytes.
                 key: Cow<'a, [u8]>,
@@ -126,6 +131,16 @@ group_records! {
     7 => ConsumerGroupTargetAssignmentMember(ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue) writes 7, |_| 0;
     /// What one member of a consumer group owns now.
     8 => ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue) writes 8, |_| 0;
+    /// A member of a share group.
+    10 => ShareGroupMemberMetadata(ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue) writes 10, |_| 0;
+    /// A share group: its epoch.
+    11 => ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue) writes 11, |_| 0;
+    /// The partitions of one member of a share group.
+    14 => ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue) writes 14, |_| 0;
+    /// The state of a share partition. Kafka has neither this kind nor the next.
+    20000 => ShareSnapshot(ShareStateKey, ShareStateValue) writes 20000, |_| 0;
+    /// All changes to it since that snapshot.
+    20001 => ShareUpdate(ShareStateKey, ShareStateValue) writes 20001, |_| 0;
     /// The topics that a regular expression of a consumer group stands for.
     16 => ConsumerGroupRegularExpression(ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue) writes 16, |_| 0;
     /// A streams group: its epoch.

@@ -25,6 +25,8 @@ pub enum Timer {
     ConsumerSync(Rc<str>, Rc<str>),
     /// A consumer group has become a classic one, which is to rebalance.
     ConsumerDowngraded(Rc<str>),
+    /// A share group's session with a member.
+    ShareSession(Rc<str>, Rc<str>),
     /// A streams group's session with a member.
     StreamsSession(Rc<str>, Rc<str>),
     /// A streams group waits for a member to revoke tasks.

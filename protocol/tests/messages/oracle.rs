@@ -31,6 +31,7 @@ macro_rules! if_in_oracle {
     (streams_group_topology_description_update $body:block) => {};
     (unregister_controller $body:block) => {};
     (accept_log_loss $body:block) => {};
+    (append_dead_letters $body:block) => {};
     (copy_records $body:block) => {};
     (describe_log_damage $body:block) => {};
     (read_replica $body:block) => {};

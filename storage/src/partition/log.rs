@@ -107,6 +107,11 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.id
     }
 
+    /// Whether both are handles of one open log. A partition that is reopened has another.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.inner, &other.inner)
+    }
+
     /// The name of its topic.
     pub fn topic(&self) -> &Rc<str> {
         &self.inner.topic

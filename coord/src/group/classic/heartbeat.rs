@@ -15,7 +15,7 @@ impl GroupCoordinator {
         self.advance_clock(context.now);
         let code = match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => ErrorCode::INVALID_GROUP_ID,
-            None | Some(Group::Streams(_)) => ErrorCode::UNKNOWN_MEMBER_ID,
+            None | Some(Group::Share(_) | Group::Streams(_)) => ErrorCode::UNKNOWN_MEMBER_ID,
             Some(Group::Consumer(_)) => return self.heartbeat_to_consumer_group(context, request),
             Some(Group::Classic(group)) => {
                 let group_id = group.group_id.clone();

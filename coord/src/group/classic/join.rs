@@ -46,19 +46,18 @@ impl GroupCoordinator {
         }
         let group_id: Rc<str> = (&*request.group_id).into();
         let mut records = Vec::new();
+        let inconsistent = || {
+            let reply =
+                join_error(context.api_version, &request.member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            Output::reply(context.token, GroupReply::JoinGroup(reply))
+        };
         match self.groups.get(&group_id) {
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.join_consumer_group(context, request);
             }
             Some(Group::Consumer(_)) => self.replace_empty_group(&group_id, &mut records),
-            Some(Group::Streams(group)) if !group.is_empty() => {
-                let reply = join_error(
-                    context.api_version,
-                    &request.member_id,
-                    ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
-                );
-                return Output::reply(context.token, GroupReply::JoinGroup(reply));
-            }
+            Some(Group::Share(_)) => return inconsistent(),
+            Some(Group::Streams(group)) if !group.is_empty() => return inconsistent(),
             Some(Group::Streams(_)) if request.member_id.is_empty() => {
                 self.replace_empty_group(&group_id, &mut records)
             }

@@ -33,7 +33,7 @@ impl GroupCoordinator {
                 error_code: ErrorCode::INVALID_GROUP_ID.code(),
                 ..LeaveGroupResponse::default()
             },
-            None | Some(Group::Streams(_)) => {
+            None | Some(Group::Share(_) | Group::Streams(_)) => {
                 leave_response(members.iter().map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID)))
             }
             Some(Group::Consumer(_)) => {

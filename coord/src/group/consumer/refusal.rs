@@ -30,6 +30,11 @@ impl Refusal {
         Refusal::new(ErrorCode::INVALID_REQUEST, message)
     }
 
+    pub(in crate::group) fn out_of_memory() -> Self {
+        let message = "The group coordinator has reached its memory limit for groups or members.";
+        Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message)
+    }
+
     /// The group has no such member.
     pub(in crate::group) fn unknown_member(group_id: &str, member_id: &str) -> Self {
         Refusal::new(

@@ -146,7 +146,7 @@ impl GroupCoordinator {
         let group_id = request.group_id.as_ref();
         let subscription_bytes = memory::subscription_bytes(request.subscribed_topic_names.iter().flatten());
         if !self.admits_subscription(group_id, subscription_bytes) {
-            return Err(out_of_memory());
+            return Err(Refusal::out_of_memory());
         }
         let member_id: Rc<str> = match request.member_id.as_ref() {
             "" => self.ids.uuid().hyphenated().to_string().into(),
@@ -197,7 +197,7 @@ impl GroupCoordinator {
             Some(Group::Consumer(group)) if after.members <= group.members.len() => Growth::Existing(bytes),
             _ => Growth::New(bytes),
         };
-        if self.admits_members(group_id, growth) { Ok(()) } else { Err(out_of_memory()) }
+        if self.admits_members(group_id, growth) { Ok(()) } else { Err(Refusal::out_of_memory()) }
     }
 
     /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there is one.
@@ -441,11 +441,6 @@ impl GroupCoordinator {
         }
         Output::default()
     }
-}
-
-fn out_of_memory() -> Refusal {
-    let message = "The group coordinator has reached its memory limit for groups or members.";
-    Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message)
 }
 
 /// Whether a consumer group may take the place of the classic group without more ado.

@@ -100,6 +100,7 @@ impl GroupCoordinator {
                     code => code,
                 })
             }
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(Group::Streams(group)) => group.validate_offset_commit(
                 member_id,
                 generation_or_epoch,

@@ -53,6 +53,7 @@ impl RetentionSince {
         match group {
             Group::Classic(group) => Self::of_classic(group),
             Group::Consumer(_) | Group::Streams(_) => RetentionSince::Commit,
+            Group::Share(_) => RetentionSince::Never,
         }
     }
 
@@ -120,6 +121,10 @@ impl GroupCoordinator {
         budget: &mut TombstoneBudget,
         output: &mut Output,
     ) -> Outcome {
+        if let Group::Share(_) = group {
+            output.records.extend(self.obsolete_share_states(group_id));
+            return Outcome::Done;
+        }
         let since = RetentionSince::of(group);
         let mut keeps_some = self.pending.group(group_id).is_some();
         for (topic, partitions) in self.offsets.group(group_id).into_iter().flatten() {

@@ -28,7 +28,7 @@ impl GroupCoordinator {
         let verdict = match self.groups.get(&*request.group_id) {
             Some(Group::Consumer(group)) => group.validate_offset_fetch(member_id, epoch),
             Some(Group::Streams(group)) => group.validate_offset_fetch(member_id, epoch),
-            Some(Group::Classic(_)) | None => Ok(()),
+            Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
         };
         if let Err(code) = verdict {
             return fetch_error(&request.group_id, code);

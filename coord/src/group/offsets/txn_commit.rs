@@ -70,6 +70,7 @@ impl GroupCoordinator {
         });
         match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(_) if api_version < NAMES_MEMBER_FROM => Ok(()),
             Some(Group::Classic(group)) => {
                 group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)

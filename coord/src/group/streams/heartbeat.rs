@@ -240,10 +240,7 @@ impl GroupCoordinator {
         {
             return Ok(());
         }
-        Err(Refusal::new(
-            ErrorCode::GROUP_MAX_SIZE_REACHED,
-            "The group coordinator has reached its memory limit for groups or members.",
-        ))
+        Err(Refusal::out_of_memory())
     }
 }
 

@@ -1,0 +1,18 @@
+//! One share partition on its leader.
+//!
+//! - `window`: the state of each record, its timers, and the changes that have yet to be stored;
+//! - `acquire`: which records a fetch gets;
+//! - `acknowledge`: what consumers say about them.
+//!
+//! Changes apply in memory at once and are stored by numbered writes. An acknowledgement is confirmed, a record redelivered and a dead letter written
+//! only after the write with that change is durable. A failed write is repeated, not rolled back.
+
+mod acknowledge;
+mod acquire;
+#[cfg(test)]
+mod tests;
+mod window;
+
+pub use acknowledge::{AckType, Acknowledgements};
+pub use acquire::{Acquired, Batch, Demand};
+pub use window::{Event, HolderId, SharePartition};
