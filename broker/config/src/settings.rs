@@ -650,6 +650,11 @@ settings! {
     /// Maximum number of share consumers that fetch from this broker.
     /// (Kafka: `group.share.max.share.sessions`)
     group_share_max_share_sessions as "group.share.max.share.sessions": u32 = 2_000;
+    /// Whether a share group's missing dead-letter topic is created.
+    /// (Kafka: `errors.deadletterqueue.auto.create.topics.enable`)
+    errors_deadletterqueue_auto_create_topics_enable as "errors.deadletterqueue.auto.create.topics.enable": bool = false;
+    /// Required prefix of dead-letter topics; empty for none. (Kafka: `errors.deadletterqueue.topic.name.prefix`)
+    errors_deadletterqueue_topic_name_prefix as "errors.deadletterqueue.topic.name.prefix": Option<String> = Some("dlq.".to_owned());
     /// Maximum size of the metadata of a committed offset. (Kafka: `offset.metadata.max.bytes`)
     offset_metadata_max_bytes as "offset.metadata.max.bytes": i32 = 4_096;
     /// Retention time for committed offsets, once their group is empty or no longer subscribes to the topic.

@@ -10,6 +10,7 @@
 //! - `coordinators`: hosting of coordinators, and the group coordinator;
 //! - `transactions`, `znodes`: the transaction coordinator and the znode tree;
 //! - `metadata`: applies committed metadata to a shard's image, logs, replicas and coordinators;
+//! - `share`: share partitions on their leaders;
 //! - `logs`: opens, maintains and compacts a shard's logs;
 //! - `controller`: the metadata quorum, the active controller and broker registration;
 //! - `repair`: reports damaged replicas and repairs them from the others.
@@ -24,5 +25,6 @@ pub mod metrics;
 pub mod node;
 pub mod repair;
 pub mod replication;
+pub mod share;
 pub mod transactions;
 pub mod znodes;

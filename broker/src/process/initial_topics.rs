@@ -8,12 +8,10 @@ use broker_runtime as runtime;
 use broker_server::shard::Shard;
 use broker_server::zookeeper::commands;
 use protocol::ErrorCode;
-use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 const LOGGER: &str = "broker::process::initial_topics";
 
-const CREATE_TOPICS_VERSION: i16 = 7;
-const TIMEOUT_MS: i32 = 5_000;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Returns after one attempt for each topic. Those that need more brokers are retried in the background.
@@ -47,17 +45,8 @@ async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> 
         configs: policy.collect(),
         ..Default::default()
     };
-    let request =
-        CreateTopicsRequest { topics: vec![creatable], timeout_ms: TIMEOUT_MS, ..Default::default() };
-    let outcomes = commands::ask(shard, &request, CREATE_TOPICS_VERSION, |response| {
-        response
-            .topics
-            .iter()
-            .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
-            .collect()
-    });
-    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
-    match ErrorCode(code) {
+    let (code, reason) = commands::request_topic(shard, creatable).await?;
+    match code {
         ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {}
         code if code == ErrorCode::INVALID_REPLICATION_FACTOR || code.is_retriable() => {
             return Err(reason.unwrap_or_default());

@@ -25,8 +25,10 @@ use broker_engine::links::asking::AskedNodes;
 use broker_engine::logs::{self, moves};
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
+use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::node::{BrokerInfo, Budgets, Error};
 use broker_engine::repair;
+use broker_engine::share::{self, Queues};
 use broker_engine::transactions::config::transaction_config_within;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
@@ -105,6 +107,10 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         data_dirs,
         append_rejections: Rejections::new(count),
         routing_rejections: Rejections::new(count),
+        share_sessions: ShareSessions::new(
+            config.group_share_max_share_sessions as usize,
+            shard_memory_bytes as usize * count / 64,
+        ),
         budgets: Budgets::new(&config, count),
         listeners,
         token_key,
@@ -493,6 +499,7 @@ impl ShardTask {
             groups: Groups::new(groups::config::group_config(&info.config))
                 .with_shard_memory(info.shard_memory_bytes),
             transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
+            queues: Queues::new(info.shard_memory_bytes),
             znodes: Znodes::new(settings_within(
                 &info.config,
                 info.shard_memory_bytes * info.shards() as u64,
@@ -548,7 +555,7 @@ impl ShardTask {
             logs::finish_opening(&shard).await?;
         }
         shard.tell_coordinators(Change::AppendsPossible);
-        peers::serve(&shard);
+        peers::serve(&shard, share::peers::answer);
         api::operator_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;

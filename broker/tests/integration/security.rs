@@ -441,6 +441,12 @@ fn cases() -> Vec<Case> {
             group_ids: vec!["g".into()],
             ..Default::default()
         };
+        DescribeShareGroupOffsets 1 [Group Describe "g"] DescribeShareGroupOffsetsRequest {
+            groups: vec![describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup { group_id: "g".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        AlterShareGroupOffsets 0 [Group Read "g"] AlterShareGroupOffsetsRequest { group_id: "g".into(), ..Default::default() };
+        DeleteShareGroupOffsets 0 [Group Delete "g"] DeleteShareGroupOffsetsRequest { group_id: "g".into(), ..Default::default() };
         StreamsGroupTopologyDescriptionUpdate 0 [Group Read "g"] StreamsGroupTopologyDescriptionUpdateRequest {
             group_id: "g".into(),
             ..Default::default()
@@ -454,6 +460,14 @@ fn cases() -> Vec<Case> {
             topics: vec![describe_topic_partitions::TopicRequest { name: "t".into(), ..Default::default() }],
             ..Default::default()
         };
+        ShareGroupHeartbeat 1 [Group Read "g", Topic Describe "t"] share_group_heartbeat::ShareGroupHeartbeatRequest {
+            group_id: "g".into(),
+            subscribed_topic_names: Some(vec!["t".into()]),
+            ..Default::default()
+        };
+        ShareGroupDescribe 1 [Group Describe "g"] ShareGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+        ShareFetch 2 [Group Read "g"] ShareFetchRequest { group_id: Some("g".into()), ..Default::default() };
+        ShareAcknowledge 2 [Group Read "g"] ShareAcknowledgeRequest { group_id: Some("g".into()), ..Default::default() };
         AddRaftVoter 0 [Cluster Alter "kafka-cluster"] add_raft_voter::AddRaftVoterRequest {
             cluster_id: Some("another".into()),
             ..Default::default()

@@ -71,7 +71,7 @@ fn describe_error(client: &mut Client) -> ErrorCode {
 }
 
 /// Waits until the group has a coordinator, and returns its id.
-fn find_coordinator(client: &mut Client) -> usize {
+pub fn find_coordinator(client: &mut Client) -> usize {
     let request = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     let mut id = -1;
     wait_until(|| {

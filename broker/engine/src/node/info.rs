@@ -14,6 +14,7 @@ use coord::security::UserLine;
 use storage::disk::FileAccess;
 use storage::store::Device;
 
+use super::share_sessions::ShareSessions;
 use super::{Budgets, DataDirs};
 use crate::data::rejections::Rejections;
 use crate::metrics::history::History;
@@ -37,6 +38,8 @@ pub struct BrokerInfo {
     pub devices: Vec<Option<Arc<Device>>>,
     /// Limits that the shards share.
     pub budgets: Budgets,
+    /// The sessions of share consumers.
+    pub share_sessions: ShareSessions,
     /// The batches that logs have rejected.
     pub append_rejections: Rejections,
     /// The batches that could not be routed to a log.

@@ -68,7 +68,14 @@ async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), T
                     }));
                 }
             }
-            coordinator.offset_count() > 0
+            let shares = coordinator.share_states();
+            for group in shares.groups() {
+                all.extend(shares.of_group(group).filter_map(|(id, state)| {
+                    let topic = image.topic_by_id(id.topic_id)?.name.to_string();
+                    Some(((group.to_owned(), topic), id, state.records.finished_count()))
+                }));
+            }
+            coordinator.group_count() > 0
         });
         if is_busy == Some(true) {
             runtime::yield_now().await;
@@ -77,7 +84,8 @@ async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), T
     all
 }
 
-async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicIdPartition>) -> Ends {
+/// The high watermarks of partitions anywhere in the cluster.
+pub async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicIdPartition>) -> Ends {
     let mut here = Vec::new();
     let mut elsewhere: BTreeMap<BrokerId, Vec<TopicIdPartition>> = BTreeMap::new();
     let (image, me) = (host.image(), host.broker_id());

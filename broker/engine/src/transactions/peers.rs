@@ -35,8 +35,11 @@ pub async fn ask<'a, H: TransactionHost, Q: Request<'a>, R>(
     Ok(read(response))
 }
 
-/// Answers the requests that come over links of this shard.
-pub fn serve<H: TransactionHost + ClusterHost>(host: &Rc<H>) {
+/// Serves the links of this shard with a function that falls back to [`answer`].
+pub fn serve<H: ClusterHost + 'static, F: Future<Output = Vec<Bytes>> + 'static>(
+    host: &Rc<H>,
+    answer: fn(Rc<H>, Bytes) -> F,
+) {
     let host_of_links = Rc::downgrade(host);
     host.cluster().serve(Purpose::Transactions, move |link| {
         if let Some(host) = host_of_links.upgrade() {
@@ -68,6 +71,6 @@ pub async fn answer<H: TransactionHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes>
     }
 }
 
-fn respond<'a, M: Message<'a>>(response: &M, version: i16) -> Vec<Bytes> {
+pub(crate) fn respond<'a, M: Message<'a>>(response: &M, version: i16) -> Vec<Bytes> {
     encode_response(0, response, version).map(|segments| segments.into_iter().collect()).unwrap_or_default()
 }

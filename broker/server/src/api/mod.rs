@@ -5,7 +5,7 @@
 //! - `old_versions`: error codes for clients that predate them;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `records`, `topics`, `coordinators`, `groups`, `transactions`, `config`, `security`, `cluster`, `repair`, `telemetry`: the handlers.
+//! - `records`, `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `telemetry`: the handlers.
 
 pub mod authorize;
 mod call;
@@ -22,6 +22,7 @@ pub mod operator_links;
 mod records;
 mod repair;
 mod security;
+mod share;
 pub mod table;
 mod telemetry;
 mod topics;

@@ -152,6 +152,14 @@ served! {
     ListConfigResources 0..=1 by config::list_config_resources on Broker needs [Cluster DescribeConfigs];
     /// Admin clients fall back to Metadata without it.
     DescribeTopicPartitions 0..=0 by topics::describe_topic_partitions on Broker needs [Topic Describe];
+    /// KIP-932. Version 0 of this and the next three was Kafka 4.0's early access.
+    ShareGroupHeartbeat 1..=1 by share::share_group_heartbeat on Broker needs [Group Read, Topic Describe];
+    /// Members and their assignments.
+    ShareGroupDescribe 1..=1 by share::share_group_describe on Broker needs [Group Describe, Topic Describe];
+    /// Acquire modes and renewals from 2.
+    ShareFetch 1..=2 by share::share_fetch on Broker needs [Group Read, Topic Read];
+    /// Renewals from 2.
+    ShareAcknowledge 1..=2 by share::share_acknowledge on Broker needs [Group Read, Topic Read];
     /// A node that follows the metadata log votes from now on.
     AddRaftVoter 0..=1 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
     /// And votes no more.
@@ -160,6 +168,12 @@ served! {
     StreamsGroupHeartbeat 0..=1 by groups::streams_group_heartbeat on Broker needs [Group Read, Topic Describe, Topic Create, Cluster Create];
     /// Members, tasks and topology.
     StreamsGroupDescribe 0..=1 by groups::streams_group_describe on Broker needs [Group Describe, Topic Describe];
+    /// The lag from 1.
+    DescribeShareGroupOffsets 0..=1 by share::describe_share_group_offsets on Broker needs [Group Describe, Topic Describe];
+    /// Of a group without members.
+    AlterShareGroupOffsets 0..=0 by share::alter_share_group_offsets on Broker needs [Group Read, Topic Read];
+    /// By topic.
+    DeleteShareGroupOffsets 0..=0 by share::delete_share_group_offsets on Broker needs [Group Delete, Topic Read];
     /// Rejected, as by Kafka without a plugin.
     StreamsGroupTopologyDescriptionUpdate 0..=0 by groups::streams_group_topology_description_update on Broker needs [Group Read];
     /// Forgets a controller that was removed from the voters.

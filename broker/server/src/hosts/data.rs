@@ -100,7 +100,7 @@ impl LogsHost for Shard {
     }
 
     fn coordinator_bytes(&self) -> usize {
-        self.groups.memory_bytes() + self.transactions.memory_bytes()
+        self.groups.memory_bytes() + self.transactions.memory_bytes() + self.queues.memory_bytes()
     }
 
     fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {

@@ -60,9 +60,16 @@ impl Shard {
         }
         let missing = follow::missing::<_, GroupCoordinator>(&**self);
         self.groups.collect(&shard, missing, samples);
+        self.queues.collect(samples);
         self.transactions.collect(follow::missing::<_, TransactionCoordinator>(&**self), samples);
         self.znodes.collect(&shard, follow::missing::<_, ZnodeCoordinator>(&**self), samples);
         if self.id == controller::CONTROLLER_SHARD {
+            samples.gauge(
+                "broker_share_sessions",
+                "Share consumers that fetch from this broker.",
+                &[],
+                self.broker.share_sessions.count() as f64,
+            );
             self.broker.clock.collect(samples);
             self.token_keys.collect(samples);
             let census = broker_census(&self.image(), self.broker_id(), &self.live().topic_defaults);

@@ -10,5 +10,6 @@ mod lifecycle;
 mod metadata;
 mod metrics;
 pub mod replication;
+mod share;
 mod transactions;
 mod znodes;

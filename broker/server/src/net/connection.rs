@@ -98,6 +98,8 @@ pub struct Connection {
     pub software: OnceCell<ClientSoftware>,
     /// The fetch session that was last told to the client; 0: none.
     pub fetch_session: Cell<i32>,
+    /// Dropped when the connection ends, on whichever shard it is by then.
+    alive: OnceCell<tokio::sync::watch::Sender<()>>,
     conversions: OnceCell<Arc<Mutex<()>>>,
     pub(super) affinity: RefCell<Affinity>,
     pub(super) progress_ms: Cell<u64>,
@@ -135,6 +137,7 @@ impl Connection {
             allowed: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
+            alive: OnceCell::new(),
             conversions: OnceCell::new(),
             affinity: RefCell::default(),
             progress_ms: Cell::new(net.now_ms()),
@@ -148,6 +151,12 @@ impl Connection {
             task,
         };
         Rc::new(connection)
+    }
+
+    /// Completes when the connection has ended.
+    pub fn closed(&self) -> impl Future<Output = ()> + use<> {
+        let mut alive = self.alive.get_or_init(Default::default).subscribe();
+        async move { while alive.changed().await.is_ok() {} }
     }
 
     /// Held by the request whose records are being converted, which takes a while. Others that need the same wait in the order in which they came.
@@ -285,6 +294,7 @@ pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     state.is_let_in = Cell::new(moved.is_let_in);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
+    state.alive = moved.alive;
     state.affinity = RefCell::new(moved.affinity);
     state.affinity.get_mut().moved(net.now_ms());
     if !net.take_over(&connection) {
@@ -389,6 +399,7 @@ impl Driver {
             is_let_in: connection.is_let_in.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),
+            alive: connection.alive.clone(),
             affinity: connection.affinity.take(),
             reader: self.reader,
             last_frame_was_large: self.last_frame_was_large,

@@ -28,6 +28,7 @@ pub struct MovedConnection {
     pub(super) is_let_in: bool,
     pub(super) software: OnceCell<ClientSoftware>,
     pub(super) fetch_session: i32,
+    pub(super) alive: OnceCell<tokio::sync::watch::Sender<()>>,
     pub(super) affinity: Affinity,
     pub(super) reader: FrameReader,
     pub(super) last_frame_was_large: bool,

@@ -81,6 +81,8 @@ pub struct Shard {
     pub replication: Replication,
     /// Coordinators of groups.
     pub groups: Groups<Shard>,
+    /// Share partitions that this shard leads.
+    pub queues: broker_engine::share::Queues<storage::disk::DirectDisk>,
     /// Coordinators of transactional ids.
     pub transactions: Transactions<Shard>,
     /// ZooKeeper's clients, and their tree.

@@ -234,3 +234,20 @@ pub async fn ask<'q, Q: Request<'q>>(
             .map_err(|error| error.to_string())?;
     Ok(read(response))
 }
+
+/// Creates a topic with this node's permissions. Returns the controller's error code and message.
+pub async fn request_topic(
+    shard: &Rc<Shard>,
+    topic: CreatableTopic<'_>,
+) -> Result<(protocol::ErrorCode, Option<String>), String> {
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
+    let outcomes = ask(shard, &request, 7, |response| {
+        response
+            .topics
+            .iter()
+            .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
+            .collect()
+    });
+    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
+    Ok((protocol::ErrorCode(code), reason))
+}

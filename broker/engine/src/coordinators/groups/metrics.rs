@@ -10,7 +10,7 @@ use super::Groups;
 use crate::replication::Host;
 
 /// Protocols with the states that their groups can be in.
-const GROUP_STATES: [(&str, &str); 13] = [
+const GROUP_STATES: [(&str, &str); 15] = [
     ("classic", "empty"),
     ("classic", "preparingrebalance"),
     ("classic", "completingrebalance"),
@@ -19,6 +19,8 @@ const GROUP_STATES: [(&str, &str); 13] = [
     ("consumer", "assigning"),
     ("consumer", "reconciling"),
     ("consumer", "stable"),
+    ("share", "empty"),
+    ("share", "stable"),
     ("streams", "empty"),
     ("streams", "notready"),
     ("streams", "assigning"),
@@ -46,6 +48,7 @@ impl GroupMetrics {
                 GroupRecord::OffsetCommit(_, None) => self.offsets_removed.increment(),
                 GroupRecord::GroupMetadata(_, Some(_))
                 | GroupRecord::ConsumerGroupMetadata(_, Some(_))
+                | GroupRecord::ShareGroupMetadata(_, Some(_))
                 | GroupRecord::StreamsGroupMetadata(_, Some(_)) => {
                     self.generations.increment();
                 }

@@ -54,6 +54,11 @@ impl<H: Host> Groups<H> {
         Groups { memory: Rc::new(memory), ..self }
     }
 
+    /// The broker's settings for groups.
+    pub fn config(&self) -> &GroupConfig {
+        &self.config
+    }
+
     /// The estimated memory of all groups, in bytes.
     pub fn memory_bytes(&self) -> usize {
         Pool::ALL.into_iter().map(|pool| self.memory.used_bytes(pool)).sum()

@@ -121,6 +121,23 @@ where
     call.shard.mesh.call(home.owner, coordinate).await
 }
 
+/// Asks the coordinator of `key` for something that changes nothing.
+pub async fn read<C: Coordinator, R: Send + 'static>(
+    call: &Call,
+    key: &str,
+    look: fn(&C, &str) -> R,
+) -> Result<R, ErrorCode>
+where
+    Shard: CoordinatorHost<C>,
+{
+    let (home, key) = (home_of::<_, C>(&*call.shard, key)?, key.to_owned());
+    let read = move |shard: &Rc<Shard>| {
+        let shard = Rc::clone(shard);
+        async move { ask::read(&shard, home.partition, |coordinator| look(coordinator, &key)).await }
+    };
+    call.shard.mesh.call(home.owner, read).await
+}
+
 /// Asks the coordinators of many keys, each coordinator once: `look` gets the places in `keys` of those that are its own, and answers
 /// with as many rows. The answer has a row for each key.
 pub async fn read_keys<C: Coordinator, R, F>(

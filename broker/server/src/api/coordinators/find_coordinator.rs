@@ -1,8 +1,7 @@
 //! FindCoordinator (key 10): which broker coordinates a group or a transactional id.
 //!
 //! A group is coordinated by the leader of its partition of `__consumer_offsets`, a transactional id by that of its partition of `__transaction_state`; the first who
-//! asks has the topic created. (Kafka answers COORDINATOR_NOT_AVAILABLE while it creates the topic.) Share groups are answered as by a Kafka in which they are
-//! switched off.
+//! asks has the topic created. (Kafka answers COORDINATOR_NOT_AVAILABLE while it creates the topic.) There is no share coordinator.
 //! Source: `KafkaApis.handleFindCoordinatorRequest`, `FindCoordinatorResponse.prepareOldResponse`.
 
 use std::borrow::Cow;
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn share_groups_are_switched_off_and_unknown_types_are_invalid() {
+    fn there_is_no_share_coordinator_and_unknown_types_are_invalid() {
         let address = address();
         let here = here(&address);
         let error =

@@ -131,14 +131,14 @@ fn rack(call: &Call, request: &FetchRequest<'_>) -> Option<Arc<str>> {
 
 /// Most bytes of one answer: the configured limit, and no more than a fraction of the shard's memory, so that a few clients that do not take
 /// their answers leave enough for others.
-fn max_response_bytes(shard: &Shard) -> usize {
+pub(crate) fn max_response_bytes(shard: &Shard) -> usize {
     let share = shard.budget.total_bytes() / MEMORY_FRACTION_PER_ANSWER;
     let share = usize::try_from(share).unwrap_or(usize::MAX).max(MEMORY_PER_ANSWER_MIN);
     share.min(shard.config().fetch_max_bytes as usize)
 }
 
 /// Gives back the memory of an answer when its last segment has been sent.
-fn hold(segments: &mut [Bytes], memory: Few<Permit>) {
+pub(crate) fn hold(segments: &mut [Bytes], memory: Few<Permit>) {
     if let Some(last) = segments.last_mut()
         && !memory.is_empty()
     {

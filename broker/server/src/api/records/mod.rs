@@ -6,7 +6,7 @@ pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
 pub(crate) mod fetch;
 mod fetch_shards;
-mod leader_hints;
+pub(super) mod leader_hints;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod old_fetch;

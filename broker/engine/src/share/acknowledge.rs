@@ -1,0 +1,47 @@
+//! Acknowledgements, and the end of a session, on the shard that has the queues.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::planted::PlantedBug;
+use coord::share::partition::Acknowledgements;
+use protocol::ErrorCode;
+use storage::TopicIdPartition;
+
+use super::ShareHost;
+use crate::node::share_sessions::Holder;
+
+/// franz-go abandons its session if a response takes 5 s longer than the request's wait.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Applies acknowledgements at once. The future completes when they are durable; after a timeout they may still take effect.
+pub fn apply<H: ShareHost>(
+    host: &Rc<H>,
+    holder: &Holder,
+    id: TopicIdPartition,
+    acks: &Acknowledgements,
+) -> impl Future<Output = Result<(), ErrorCode>> + use<H> {
+    let applied =
+        host.queues().get(&holder.group, &id).filter(|queue| queue.refresh(&**host)).and_then(|queue| {
+            let write = queue.change(&**host, |core| {
+                core.acknowledge(holder.id, acks, host.now_ms()).map(|()| core.last_write())
+            })?;
+            Some(write.map(|write| (queue, write)))
+        });
+    let is_immediate = acks.only_renew() || host.replicas().planted().has(PlantedBug::ShareAckBeforeDurable);
+    let host = Rc::clone(host);
+    async move {
+        let (queue, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
+        let is_durable = || is_immediate || queue.confirmed_write.get() >= write;
+        let ended = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
+        host.timeout(TIMEOUT, ended).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        if is_durable() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+}
+
+/// Releases the records that a closed session holds on this shard.
+pub fn release_all(host: &impl ShareHost, holder: &Holder) {
+    for queue in host.queues().of_group(&holder.group) {
+        queue.remove_holder(host, holder);
+    }
+}

@@ -1,0 +1,130 @@
+//! Builds a batch of dead letters from the batches of their source partition.
+
+use std::ops::Range;
+
+use coord::share::config::ShareConfig;
+use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
+use storage::partition::ReadOutcome;
+
+use crate::data::append::DECOMPRESSED_BATCH_MAX;
+
+const HEADERS: [&str; 6] = [
+    "__dlq.errors.topic",
+    "__dlq.errors.partition",
+    "__dlq.errors.offset",
+    "__dlq.errors.group",
+    "__dlq.errors.delivery.count",
+    "__dlq.errors.message",
+];
+/// Marks a dead letter that lacks a part of its record, so that it is not mistaken for a tombstone. The value is the cause.
+const INCOMPLETE: &str = "__dlq.errors.incomplete";
+/// Upper bounds of the bytes around the contents of a record and of a header.
+const RECORD_OVERHEAD: usize = 24;
+const HEADER_OVERHEAD: usize = 8;
+
+#[derive(Clone)]
+pub(super) struct DeadLetters {
+    pub group: String,
+    pub topic: String,
+    pub partition: i32,
+    /// Offsets and their delivery counts.
+    pub due: Vec<(Range<i64>, i16)>,
+    /// Retention has deleted the due records below this offset.
+    pub read_from: i64,
+    pub read: ReadOutcome,
+    pub config: ShareConfig,
+    pub timestamp_ms: i64,
+}
+
+impl DeadLetters {
+    /// The batch, and the offset below which it covers all due records.
+    pub fn build(&self, max_bytes: usize) -> Result<(BatchBuilder, i64), BatchError> {
+        let (mut builder, end) = (BatchBuilder::new(BatchOptions::default()), self.read.next_offset.0);
+        let due =
+            self.due.iter().flat_map(|(range, deliveries)| range.clone().map(|offset| (offset, *deliveries)));
+        let mut due = due.take_while(|(offset, _)| *offset < end).peekable();
+        for batch in self.read.slices.iter().flat_map(|slice| records::iter_batches(slice)) {
+            let batch = batch?;
+            if due.peek().is_none_or(|(offset, _)| *offset > batch.last_offset()) {
+                continue;
+            }
+            let payload = records::decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
+            for record in RecordIter::new(&batch, &payload) {
+                let record = record?;
+                while let Some(letter) = due.next_if(|(offset, _)| *offset <= record.offset) {
+                    let own = Some(&record)
+                        .filter(|record| record.offset == letter.0 && record.offset >= self.read_from);
+                    if !self.add(&mut builder, letter, own, max_bytes) {
+                        return Ok((builder, letter.0));
+                    }
+                }
+            }
+        }
+        let left_out = due.find(|letter| !self.add(&mut builder, *letter, None, max_bytes));
+        Ok((builder, left_out.map_or(end, |(offset, _)| offset)))
+    }
+
+    /// Returns false if the batch is full. A dead letter that is too large by itself loses its key and value, and then its own headers.
+    fn add(
+        &self,
+        builder: &mut BatchBuilder,
+        (offset, deliveries): (i64, i16),
+        record: Option<&Record<'_>>,
+        max_bytes: usize,
+    ) -> bool {
+        let is_too_old = |record: &Record<'_>| {
+            self.config.ttl_ms > 0 && self.timestamp_ms.saturating_sub(record.timestamp) > self.config.ttl_ms
+        };
+        let message = match deliveries {
+            // A gap in a compacted batch that has expired.
+            0 if record.is_none() && offset >= self.read_from => return true,
+            _ if deliveries >= self.config.delivery_limit => "Offset delivery count exceeded the threshold.",
+            _ if deliveries == 0 || record.is_some_and(is_too_old) => {
+                "Record is older than share.record.ttl.ms."
+            }
+            _ => "Offset rejected by client.",
+        };
+        let values: [&str; 6] = [
+            &self.topic,
+            &self.partition.to_string(),
+            &offset.to_string(),
+            &self.group,
+            &deliveries.to_string(),
+            message,
+        ];
+        let attempts = match record {
+            None => &[(false, Some("deleted"))][..],
+            Some(_) if !self.config.copies_records => {
+                &[(true, Some("not copied")), (false, Some("too large"))]
+            }
+            Some(_) => &[(true, None), (true, Some("too large")), (false, Some("too large"))],
+        };
+        for &(keeps_headers, incomplete) in attempts {
+            let own = record.filter(|_| keeps_headers).into_iter().flat_map(|record| record.headers.clone());
+            let added = HEADERS.into_iter().zip(values).chain(incomplete.map(|cause| (INCOMPLETE, cause)));
+            let added =
+                added.map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
+            let own = own
+                .filter(|header| !header.key.starts_with(b"__dlq.errors."))
+                .take(max_bytes / HEADER_OVERHEAD + 1);
+            let headers: Vec<_> = own.chain(added).collect();
+            let (key, value) = record
+                .filter(|_| incomplete.is_none())
+                .map_or((None, None), |record| (record.key, record.value));
+            let parts =
+                headers.iter().flat_map(|header| [Some(header.key), header.value]).chain([key, value]);
+            let bytes = RECORD_OVERHEAD
+                + HEADER_OVERHEAD * headers.len()
+                + parts.flatten().map(<[u8]>::len).sum::<usize>();
+            let fits = builder.uncompressed_size() + bytes <= max_bytes;
+            if !fits && builder.record_count() > 0 {
+                return false;
+            }
+            if fits || !keeps_headers {
+                builder.append(self.timestamp_ms, key, value, &headers);
+                break;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,133 @@
+//! Copies the records that a queue has given up to the group's dead-letter topic (KIP-1191). A record is archived only when its copy is durable.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::planted::PlantedBug;
+use coord::share::SHARE_VERSION;
+use coord::share::config::{DEAD_LETTERS_ENABLED, is_true};
+use coord::share::partition::SharePartition;
+use protocol::ErrorCode;
+use storage::{Offset, PartitionId, TopicIdPartition};
+
+use super::dead_letter_batch::DeadLetters;
+use super::queue::Queue;
+use super::{ShareHost, peers};
+
+const LOGGER: &str = "broker::share";
+const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
+const READ_BYTES: usize = 256 << 10;
+
+pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+    let mut backoff = RETRY_BACKOFF_MIN;
+    loop {
+        queue
+            .written
+            .wait_until(|| queue.look(|core| core.dead_letters().next().is_some()) != Some(false))
+            .await;
+        if !queue.refresh(&*host) {
+            return;
+        }
+        let Err(reason) = Box::pin(write_some(&host, &queue)).await else {
+            backoff = RETRY_BACKOFF_MIN;
+            continue;
+        };
+        host.queues().dead_letter_failures.increment();
+        let (group, topic) = (&*queue.group, &**queue.log.topic());
+        broker_log::warn!(
+            group,
+            topic,
+            partition = queue.log.id().partition.0,
+            reason,
+            "cannot write dead letters; retrying"
+        );
+        host.sleep(backoff).await;
+        backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
+    }
+}
+
+/// Writes one batch. If the group no longer names a topic, the operator has given the records up.
+async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<(), String> {
+    let Some((due, config)) =
+        queue.look(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
+    else {
+        return Ok(());
+    };
+    let archive_below = |end: i64| {
+        let ranges =
+            due.iter().map(|(range, _)| range.start..range.end.min(end)).filter(|range| !range.is_empty());
+        queue.change(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
+    };
+    let Some(name) = config.dead_letter_topic.clone() else {
+        archive_below(i64::MAX);
+        return Ok(());
+    };
+    host.prepare_dead_letter_topic(&name).await?;
+    let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
+    let _memory = host.response_budget().acquire(2 * READ_BYTES).await;
+    let offsets = queue.log.offsets();
+    let from = Offset(due[0].0.start).max(offsets.log_start_offset);
+    let read = queue
+        .log
+        .read(from, offsets.high_watermark, READ_BYTES, true)
+        .await
+        .map_err(|error| error.to_string())?;
+    if read.next_offset.0 <= due[0].0.start {
+        return Err("the records are above this leader's high watermark".to_owned());
+    }
+    let letters = DeadLetters {
+        group: queue.group.to_string(),
+        topic: queue.log.topic().to_string(),
+        partition: queue.log.id().partition.0,
+        due: due.clone(),
+        read_from: from.0,
+        read,
+        config,
+        timestamp_ms: host.wall_clock_ms().0,
+    };
+    loop {
+        let letters = letters.clone();
+        let (builder, end) =
+            host.offload(move || letters.build(max_bytes)).await.map_err(|error| error.to_string())?;
+        let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
+        if count > 0 {
+            match peers::append(host, target, builder.build().map_err(|error| error.to_string())?).await {
+                Ok(()) => host.queues().dead_letters.add(count as u64),
+                Err(_) if host.replicas().planted().has(PlantedBug::ArchivedBeforeDeadLetter) => {}
+                // Recompression can enlarge a batch, and its leader may have other limits.
+                Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE)
+                    if bytes <= max_bytes =>
+                {
+                    max_bytes = bytes / 8 * 7;
+                    continue;
+                }
+                Err(code) => return Err(format!("topic {name}: {}", code.message())),
+            }
+        }
+        archive_below(end);
+        return Ok(());
+    }
+}
+
+/// The partition for the dead letters of `source`, and its largest batch. The broker writes without any client's permissions, so the topic must allow it.
+fn find_target(
+    host: &impl ShareHost,
+    name: &str,
+    source: TopicIdPartition,
+) -> Result<(TopicIdPartition, usize), String> {
+    let image = host.image();
+    let topic = image.topic(name).ok_or_else(|| format!("topic {name} does not exist"))?;
+    if image.features().get(SHARE_VERSION).is_none_or(|level| *level < 2) {
+        return Err(format!("dead letters need level 2 of the feature {SHARE_VERSION}"));
+    } else if !is_true(&topic.configs, DEAD_LETTERS_ENABLED) {
+        return Err(format!("topic {name} lacks the config {DEAD_LETTERS_ENABLED}=true"));
+    } else if topic.id == source.topic_id {
+        return Err(format!("the group consumes its own dead-letter topic {name}"));
+    }
+    let partition = PartitionId(source.partition.0 % topic.partitions.len() as i32);
+    Ok((
+        TopicIdPartition::new(topic.id, partition),
+        host.log_config(&topic.configs).max_message_bytes as usize,
+    ))
+}

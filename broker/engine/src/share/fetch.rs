@@ -1,0 +1,242 @@
+//! One shard's part of a ShareFetch. It reads first, and then locks what is still available. The stored batches are sent without a copy.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_runtime::budget::Permit;
+use bytes::Bytes;
+use coord::coordinator::Now;
+use coord::group::GroupCoordinator;
+use coord::share::partition::{Acquired, Batch, Demand, SharePartition};
+use protocol::ErrorCode;
+use protocol::records::iter_batches;
+use protocol::wire::Few;
+use storage::partition::{AbortedTransaction, ReadOutcome};
+use storage::{Offset, ReadError, TopicIdPartition, WakeSignal};
+
+use super::ShareHost;
+use super::queue::Queue;
+use super::queues::attach;
+use crate::coordinators::CoordinatorHost;
+use crate::data::partitions::LedPartition;
+use crate::data::read::BUDGET_WAIT;
+use crate::node::share_sessions::Holder;
+
+/// Reads of one partition in one pass: redeliveries may be scattered, and skipped records endless.
+const READS_MAX: usize = 64;
+/// A wait for `min_bytes` notices released records after this time.
+const MIN_BYTES_CHECK: Duration = Duration::from_millis(100);
+
+/// What a fetch got from one partition.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    /// The locked records.
+    pub acquired: Vec<Acquired>,
+    /// The batches that contain them.
+    pub slices: Few<Bytes>,
+    /// Identifies the load of the share partition. Locks do not outlive it.
+    pub token: i64,
+}
+
+/// A fetch on its way from shard to shard.
+#[derive(Debug)]
+pub struct ShareFetch {
+    holder: Arc<Holder>,
+    demand: Demand,
+    bytes_left: usize,
+    /// The partitions with records or an error.
+    pub results: Vec<(TopicIdPartition, Result<Delivery, ErrorCode>)>,
+    /// To be held until the records are sent.
+    pub memory: Few<Permit>,
+}
+
+/// Batches from the log, with the aborted transactions that the group skips.
+struct Read {
+    from: i64,
+    outcome: ReadOutcome,
+    aborted: Vec<AbortedTransaction>,
+    memory: Permit,
+}
+
+impl ShareFetch {
+    /// See [`Demand`] for the limits. The first batch may exceed `max_bytes`.
+    pub fn new(
+        holder: Arc<Holder>,
+        records: i32,
+        is_strict: bool,
+        batch_size: i32,
+        max_bytes: usize,
+    ) -> Self {
+        let demand = Demand {
+            holder: holder.id,
+            records: records.into(),
+            is_strict,
+            batch_size: batch_size.into(),
+            is_first: true,
+        };
+        ShareFetch { holder, demand, bytes_left: max_bytes, results: Vec::new(), memory: Few::new() }
+    }
+
+    /// Whether it has reached a limit.
+    pub fn is_full(&self) -> bool {
+        self.demand.records <= 0 || self.bytes_left == 0 || self.holder.is_closed()
+    }
+
+    /// Acquires records from this shard's partitions, in order.
+    pub async fn acquire<H: ShareHost>(mut self, host: Rc<H>, partitions: Few<LedPartition>) -> Self {
+        for led in partitions {
+            let mut delivery = Delivery::default();
+            let outcome = match attach(&host, &self.holder, led) {
+                Ok(queue) if queue.wanted(0).is_some() => {
+                    self.acquire_from(&*host, &queue, &mut delivery).await
+                }
+                other => other.map(drop),
+            };
+            match outcome {
+                _ if !delivery.acquired.is_empty() => self.results.push((led.id, Ok(delivery))),
+                Err(code) => self.results.push((led.id, Err(code))),
+                Ok(()) => {}
+            }
+        }
+        self
+    }
+
+    async fn acquire_from<H: ShareHost>(
+        &mut self,
+        host: &H,
+        queue: &Queue<H::Disk>,
+        delivery: &mut Delivery,
+    ) -> Result<(), ErrorCode> {
+        if self.is_full() || !queue.admits(&self.holder) {
+            return Ok(());
+        }
+        let _reading = queue.reading.lock().await;
+        let mut from = 0;
+        delivery.token = queue.token.get();
+        for _ in 0..READS_MAX {
+            let Some(run) = queue.wanted(from).filter(|_| !self.is_full()) else { break };
+            let read = match self.read(host, queue, run).await {
+                Ok(Some(read)) if queue.refresh(host) && queue.admits(&self.holder) => read,
+                // Retention was faster. The change below skips what it has deleted.
+                Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => break,
+                Err(error) => return Err(error.code()),
+            };
+            from = read.outcome.next_offset.0;
+            queue.is_dry.set(from == read.from);
+            if let Some(core) = queue.core.borrow_mut().as_mut() {
+                self.offer(core, read, delivery, CoordinatorHost::<GroupCoordinator>::now(host));
+            }
+        }
+        queue.change(host, |_| queue.handoff_until.set(None));
+        Ok(())
+    }
+
+    /// Reads the whole batches within `run`, or else the one that it begins in. `None` if the shard lacks the memory, or the response the room.
+    async fn read<H: ShareHost>(
+        &self,
+        host: &H,
+        queue: &Queue<H::Disk>,
+        run: Range<i64>,
+    ) -> Result<Option<Read>, ReadError> {
+        let reserve = async |bytes| match host.response_budget().try_acquire(bytes) {
+            None => host.timeout(BUDGET_WAIT, host.response_budget().acquire(bytes)).await,
+            permit => permit,
+        };
+        let Some((end, is_read_committed)) =
+            queue.look(|core| (queue.readable_end(core.config()), core.config().is_read_committed))
+        else {
+            return Ok(None);
+        };
+        let (log, from, upper) =
+            (&queue.log, Offset(run.start), Offset(run.end.min(run.start + self.demand.records)));
+        let expected = log.available_bytes(from, upper, self.bytes_left)?;
+        let Some(mut memory) = reserve(expected.max(1)).await else { return Ok(None) };
+        let mut outcome = log.read(from, upper, self.bytes_left, false).await?;
+        if outcome.bytes == 0 {
+            outcome = log.read(from, Offset(end), 1, true).await?;
+        }
+        if outcome.bytes > self.bytes_left && !self.demand.is_first {
+            return Ok(None);
+        }
+        let aborted = if is_read_committed {
+            log.aborted_transactions(from, outcome.next_offset).await?
+        } else {
+            Vec::new()
+        };
+        if outcome.bytes > expected {
+            drop(memory);
+            let Some(larger) = reserve(outcome.bytes).await else { return Ok(None) };
+            memory = larger;
+        }
+        Ok(Some(Read { from: run.start, outcome, aborted, memory }))
+    }
+
+    fn offer(&mut self, core: &mut SharePartition, read: Read, delivery: &mut Delivery, now: Now) {
+        let (Read { mut from, outcome, mut aborted, memory }, slices_before) = (read, delivery.slices.len());
+        for slice in &outcome.slices {
+            for batch in iter_batches(slice) {
+                let batch = batch.expect("the log returns whole batches");
+                let offsets = batch.base_offset()..batch.last_offset() + 1;
+                let is_own = |transaction: &AbortedTransaction| {
+                    transaction.producer_id.0 == batch.producer_id()
+                        && transaction.first_offset.0 < offsets.end
+                };
+                let is_skipped = batch.is_control()
+                    || batch.record_count() == 0
+                    || batch.is_transactional() && aborted.iter().any(is_own);
+                if batch.is_control() {
+                    aborted.retain(|transaction| !is_own(transaction));
+                }
+                core.skip(from..if is_skipped { offsets.end } else { offsets.start });
+                from = offsets.end;
+                let offered = Batch { offsets, timestamp_ms: batch.max_timestamp() };
+                if !is_skipped && core.acquire(&offered, &mut self.demand, &mut delivery.acquired, now) {
+                    self.bytes_left = self.bytes_left.saturating_sub(batch.size());
+                    delivery.slices.push(slice.slice_ref(batch.bytes()));
+                }
+            }
+        }
+        core.skip(from..outcome.next_offset.0);
+        if delivery.slices.len() > slices_before {
+            self.memory.push(memory);
+        }
+    }
+}
+
+/// Loads a partition that a session has added. That resolves `latest`, even if no fetch has room for its records yet.
+pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LedPartition) {
+    // A fetch reports the error.
+    let _ = attach(host, holder, led);
+}
+
+/// Returns when another pass over this shard's partitions may yield records, with at least `min_bytes`, or an error.
+pub async fn wait<H: ShareHost>(
+    host: Rc<H>,
+    holder: Arc<Holder>,
+    partitions: Few<LedPartition>,
+    min_bytes: usize,
+) {
+    let signal = WakeSignal::new();
+    while !holder.is_closed() {
+        let mut bytes = 0;
+        for led in &partitions {
+            let Ok(queue) = attach(&host, &holder, *led) else { return };
+            if let Some(run) = queue.wanted(0).filter(|_| queue.admits(&holder)) {
+                let end = queue.log.offsets().high_watermark;
+                bytes +=
+                    queue.log.available_bytes(Offset(run.start), end, min_bytes).unwrap_or(min_bytes).max(1);
+            }
+            match min_bytes {
+                _ if bytes >= min_bytes.max(1) => return,
+                ..=1 => queue.add_waiter(&signal),
+                _ => queue.log.subscribe(&signal),
+            }
+        }
+        if min_bytes <= 1 {
+            return signal.wait().await;
+        }
+        host.timeout(MIN_BYTES_CHECK, signal.wait()).await;
+    }
+}

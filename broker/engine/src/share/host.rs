@@ -1,0 +1,25 @@
+//! What share partitions need from their shard.
+
+use std::rc::Rc;
+
+use broker_runtime::budget::Budget;
+
+use super::Queues;
+use crate::metadata::MetadataHost;
+use crate::transactions::TransactionHost;
+
+/// A shard that serves share groups. It reaches other shards and nodes as transactions do.
+pub trait ShareHost: TransactionHost + MetadataHost {
+    /// Its loaded share partitions.
+    fn queues(&self) -> &Queues<Self::Disk>;
+
+    /// The memory for records that are being sent.
+    fn response_budget(&self) -> &Budget;
+
+    /// Runs a long computation off the shard.
+    fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static)
+    -> impl Future<Output = R>;
+
+    /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if they say so.
+    fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> impl Future<Output = Result<(), String>>;
+}

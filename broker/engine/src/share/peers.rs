@@ -1,0 +1,206 @@
+//! What a queue asks of other shards and nodes. The requests use the links of [transactions](crate::transactions::peers).
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coord::group::{GroupCoordinator, GroupReply};
+use coord::share::state::{ShareState, StateRequest};
+use coord::types::BrokerId;
+use protocol::frame::decode_request_header;
+use protocol::messages::share_log::ShareStateValue;
+use protocol::messages::{
+    AppendDeadLettersRequest, AppendDeadLettersResponse, ShareStateRequest, ShareStateResponse,
+};
+use protocol::wire::Few;
+use protocol::{ApiKey, Decoder, Encoder, ErrorCode, Message};
+use storage::{PartitionId, TopicIdPartition};
+use tokio::sync::oneshot;
+
+use super::ShareHost;
+use crate::coordinators::ask;
+use crate::coordinators::home::home_of;
+use crate::data::append::{AppendRules, PartitionAppend, append_all};
+use crate::data::partitions::{self, TopicName};
+use crate::transactions::peers::{self, respond};
+
+/// After this time a request is repeated, at the node that the metadata names by then.
+const TIMEOUT: Duration = Duration::from_secs(6);
+
+fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<BrokerId> {
+    Some(host.image().topic_by_id(id.topic_id)?.partition(id.partition)?.leader)
+        .filter(|leader| leader.is_some())
+}
+
+/// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the link.
+async fn detached<R: 'static>(
+    host: &impl ShareHost,
+    request: impl Future<Output = Option<R>> + 'static,
+) -> Option<R> {
+    let (sender, receiver) = oneshot::channel();
+    host.spawn(Box::pin(async move { drop(sender.send(request.await)) }));
+    host.timeout(TIMEOUT, receiver).await?.ok()?
+}
+
+/// Loads or writes a share partition's state. A success is durable.
+pub(super) async fn ask_coordinator<H: ShareHost>(
+    host: &Rc<H>,
+    group: &Arc<str>,
+    id: TopicIdPartition,
+    request: StateRequest,
+) -> Result<ShareState, ErrorCode> {
+    let topic = host.groups().coordinators.topic().ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let home = home_of::<_, GroupCoordinator>(&**host, group)?;
+    let node = leader_of(&**host, TopicIdPartition::new(topic.id, PartitionId(home.partition)))
+        .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    if node == host.broker_id() {
+        return coordinate(host, Arc::clone(group), id, request).await;
+    }
+    let (state, checked_epoch, epoch_end) = match &request {
+        StateRequest::Load { initial, checked_epoch, epoch_end } => {
+            (encode(initial), *checked_epoch, *epoch_end)
+        }
+        StateRequest::Write(changes) => (encode(changes), -1, -1),
+    };
+    let (group_id, shard) = (group.to_string().into(), Rc::clone(host));
+    let request = ShareStateRequest {
+        group_id,
+        topic_id: id.topic_id,
+        partition: id.partition.0,
+        state,
+        checked_epoch,
+        epoch_end,
+        ..Default::default()
+    };
+    let read = |response: ShareStateResponse<'_>| match ErrorCode(response.error_code) {
+        ErrorCode::NONE => decode(&response.state).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        code => Err(code),
+    };
+    let asked =
+        detached(&**host, Box::pin(async move { peers::ask(&shard, node, &request, 0, read).await.ok() }));
+    asked.await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
+}
+
+async fn coordinate<H: ShareHost>(
+    host: &Rc<H>,
+    group: Arc<str>,
+    id: TopicIdPartition,
+    request: StateRequest,
+) -> Result<ShareState, ErrorCode> {
+    let home = home_of::<_, GroupCoordinator>(&**host, &group)?;
+    let decision = move |coordinator: &mut GroupCoordinator, now, token| {
+        coordinator.share_state((&group, id), request, now, token)
+    };
+    match host.call(home.owner, move |host| ask::submit(host, home.partition, None, decision)).await? {
+        GroupReply::ShareState(reply) => reply,
+        other => unreachable!("{other:?} is no reply to a state request"),
+    }
+}
+
+/// Appends a batch with `acks=all`.
+pub(super) async fn append<H: ShareHost>(
+    host: &Rc<H>,
+    id: TopicIdPartition,
+    batch: Bytes,
+) -> Result<(), ErrorCode> {
+    let (node, shard) = (leader_of(&**host, id).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?, Rc::clone(host));
+    if node == host.broker_id() {
+        return append_here(host, id, batch).await;
+    }
+    let asked = detached(&**host, async move {
+        let request = AppendDeadLettersRequest {
+            topic_id: id.topic_id,
+            partition: id.partition.0,
+            batch: batch[..].into(),
+            ..Default::default()
+        };
+        peers::ask(&shard, node, &request, 0, |response: AppendDeadLettersResponse<'_>| {
+            ErrorCode(response.error_code)
+        })
+        .await
+        .ok()
+    });
+    match asked.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION) {
+        ErrorCode::NONE => Ok(()),
+        code => Err(code),
+    }
+}
+
+async fn append_here<H: ShareHost>(
+    host: &Rc<H>,
+    id: TopicIdPartition,
+    records: Bytes,
+) -> Result<(), ErrorCode> {
+    let led = partitions::find_led(
+        host,
+        partitions::find_topic(&host.image(), TopicName::Id(id.topic_id))?,
+        id.partition.0,
+    )?;
+    let rules = AppendRules {
+        allow_zstd: true,
+        wait_until_durable: true,
+        acks_all: true,
+        timeout: TIMEOUT,
+        transaction_version: 0,
+    };
+    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records });
+    let results = host.call(led.owner, move |host| append_all(host, append, rules)).await;
+    results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
+}
+
+/// Responds to another node's request about share groups or transactions.
+pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+    let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    let version = header.request_api_version;
+    match ApiKey::from_i16(header.request_api_key) {
+        Some(ApiKey::ShareState) => {
+            let Ok(ShareStateRequest {
+                group_id, topic_id, partition, state, checked_epoch, epoch_end, ..
+            }) = Message::decode(&mut body, version)
+            else {
+                return Vec::new();
+            };
+            let request = match decode(&state) {
+                None => return Vec::new(),
+                Some(initial) if initial.token == 0 => {
+                    StateRequest::Load { initial, checked_epoch, epoch_end }
+                }
+                Some(changes) => StateRequest::Write(changes),
+            };
+            let response = match coordinate(
+                &host,
+                group_id.into(),
+                TopicIdPartition::new(topic_id, PartitionId(partition)),
+                request,
+            )
+            .await
+            {
+                Ok(state) => ShareStateResponse { state: encode(&state), ..Default::default() },
+                Err(code) => ShareStateResponse { error_code: code.0, ..Default::default() },
+            };
+            respond(&response, version)
+        }
+        Some(ApiKey::AppendDeadLetters) => {
+            let Ok(request) = AppendDeadLettersRequest::decode(&mut body, version) else { return Vec::new() };
+            let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
+            let error_code = append_here(&host, id, frame.slice_ref(&request.batch))
+                .await
+                .err()
+                .map_or(0, ErrorCode::code);
+            respond(&AppendDeadLettersResponse { error_code, ..Default::default() }, version)
+        }
+        _ => peers::answer(host, frame.clone()).await,
+    }
+}
+
+fn encode(state: &ShareState) -> Cow<'static, [u8]> {
+    let mut encoder = Encoder::new();
+    state.to_value().encode(&mut encoder, 0).expect("it has only numbers");
+    Vec::from(encoder.finish_contiguous()).into()
+}
+
+fn decode(bytes: &[u8]) -> Option<ShareState> {
+    Some(ShareState::from_value(&ShareStateValue::decode(&mut Decoder::new(bytes), 0).ok()?))
+}

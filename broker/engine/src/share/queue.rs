@@ -1,0 +1,243 @@
+//! One share partition on its leader's shard, and who waits for it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use coord::replica::Role;
+use coord::share::config::ShareConfig;
+use coord::share::partition::{HolderId, SharePartition};
+use protocol::ErrorCode;
+use storage::disk::Disk;
+use storage::wake::Notify;
+use storage::{LeaderEpoch, MonotonicMs, PartitionLog, WakeSignal};
+
+use super::ShareHost;
+use crate::node::share_sessions::Holder;
+
+/// The estimated memory of a queue with its tasks, and of each of its sessions.
+const QUEUE_BYTES: usize = 8 << 10;
+const HOLDER_BYTES: usize = 96;
+/// The limit on unfinished records while the shard's queues exceed their memory.
+const UNFINISHED_WHEN_FULL: i64 = 100;
+/// Fetches are woken one at a time. If one does not come for the records within this time, the next is woken.
+const HANDOFF_MS: i64 = 5;
+
+pub(super) struct Queue<D: Disk> {
+    pub group: Arc<str>,
+    pub log: PartitionLog<D>,
+    pub leader_epoch: LeaderEpoch,
+    /// `None` while it loads, and once it is closed.
+    pub core: RefCell<Option<SharePartition>>,
+    /// What fetches are told while it cannot be loaded.
+    pub load_error: Cell<Option<ErrorCode>>,
+    /// Of the loaded state.
+    pub token: Cell<i64>,
+    pub is_closed: Cell<bool>,
+    /// Nothing is delivered while acknowledgements cannot be stored.
+    pub is_write_failing: Cell<bool>,
+    /// The last read found nothing below the end of the log. Cleared when the timer task next runs.
+    pub is_dry: Cell<bool>,
+    /// For each session, the write that proves that no reset preceded it.
+    holders: RefCell<BTreeMap<HolderId, u64>>,
+    waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
+    /// Until when the fetch that was woken last is expected.
+    pub handoff_until: Cell<Option<MonotonicMs>>,
+    /// Held by the fetch that reads.
+    pub reading: tokio::sync::Mutex<()>,
+    /// The last durable write. It outlives `core`, for the acknowledgements that wait.
+    pub confirmed_write: Cell<u64>,
+    /// A write has ended, or the queue is closed.
+    pub written: Notify,
+    pub write_wanted: WakeSignal,
+    pub timer: Rc<WakeSignal>,
+    /// When the timer task wakes next.
+    pub timer_at: Cell<MonotonicMs>,
+    /// The metadata offset and the memory state that the configs were derived from.
+    configured_for: Cell<Option<(i64, bool)>>,
+    bytes: Cell<usize>,
+}
+
+impl<D: Disk> Queue<D> {
+    pub fn new(group: Arc<str>, log: PartitionLog<D>, leader_epoch: LeaderEpoch) -> Self {
+        Queue {
+            group,
+            log,
+            leader_epoch,
+            core: RefCell::default(),
+            load_error: Cell::default(),
+            token: Cell::default(),
+            is_closed: Cell::default(),
+            is_write_failing: Cell::default(),
+            is_dry: Cell::default(),
+            holders: RefCell::default(),
+            waiters: RefCell::default(),
+            handoff_until: Cell::default(),
+            reading: tokio::sync::Mutex::default(),
+            confirmed_write: Cell::default(),
+            written: Notify::default(),
+            write_wanted: WakeSignal::default(),
+            timer: WakeSignal::new(),
+            timer_at: Cell::new(MonotonicMs::NEVER),
+            configured_for: Cell::default(),
+            bytes: Cell::default(),
+        }
+    }
+
+    pub fn look<R>(&self, look: impl FnOnce(&SharePartition) -> R) -> Option<R> {
+        self.core.borrow().as_ref().map(look)
+    }
+
+    /// Changes the state, and wakes whatever can proceed as a result.
+    pub fn change<R>(
+        &self,
+        host: &impl ShareHost,
+        change: impl FnOnce(&mut SharePartition) -> R,
+    ) -> Option<R> {
+        let (mut core, now) = (self.core.borrow_mut(), host.now_ms());
+        let mut deadline = MonotonicMs::NEVER;
+        let result = core.as_mut().map(|core| {
+            let result = change(core);
+            deadline = core.tick(now);
+            core.skip_deleted(self.log.offsets().log_start_offset.0);
+            host.queues()
+                .events
+                .iter()
+                .zip(core.take_events())
+                .for_each(|(counter, count)| counter.add(count));
+            self.confirmed_write.set(core.durable_write());
+            if core.last_write() > core.durable_write() {
+                self.write_wanted.wake();
+            }
+            result
+        });
+        drop(core);
+        self.account(host);
+        deadline = deadline.min(self.wake_one(now));
+        if deadline < self.timer_at.get() {
+            self.timer_at.set(deadline);
+            self.timer.wake();
+        }
+        result
+    }
+
+    fn account(&self, host: &impl ShareHost) {
+        let bytes = match self.is_closed.get() {
+            true => 0,
+            false => {
+                QUEUE_BYTES
+                    + self.group.len()
+                    + HOLDER_BYTES * self.holders.borrow().len()
+                    + self.look(SharePartition::bytes).unwrap_or(0)
+            }
+        };
+        host.queues().bytes.update(|total| total + bytes - self.bytes.replace(bytes));
+    }
+
+    /// Wakes the longest-waiting fetch if there are records for it. Returns when to try the next one.
+    fn wake_one(&self, now: MonotonicMs) -> MonotonicMs {
+        let mut waiters = self.waiters.borrow_mut();
+        if waiters.is_empty() || self.wanted(0).is_none() {
+            return MonotonicMs::NEVER;
+        }
+        if self.handoff_until.get().is_none_or(|until| until <= now) {
+            let next = std::iter::from_fn(|| waiters.pop_front())
+                .filter_map(|waiter| waiter.upgrade())
+                .find(|waiter| !waiter.has_fired());
+            self.handoff_until.set(next.inspect(|waiter| waiter.wake()).map(|_| now + HANDOFF_MS));
+        }
+        self.handoff_until.get().filter(|_| !waiters.is_empty()).unwrap_or(MonotonicMs::NEVER)
+    }
+
+    pub fn wake_all(&self) {
+        self.waiters.take().iter().filter_map(Weak::upgrade).for_each(|waiter| waiter.wake());
+    }
+
+    pub fn add_waiter(&self, signal: &Rc<WakeSignal>) {
+        let mut waiters = self.waiters.borrow_mut();
+        if waiters.len() > 2 * self.holders.borrow().len() {
+            waiters.retain(|waiter| waiter.strong_count() > 0);
+        }
+        waiters.push_back(Rc::downgrade(signal));
+    }
+
+    /// The end of what the group may read.
+    pub fn readable_end(&self, config: &ShareConfig) -> i64 {
+        let offsets = self.log.offsets();
+        if config.is_read_committed { offsets.last_stable_offset.0 } else { offsets.high_watermark.0 }
+    }
+
+    /// The first run at or above `from` that can be acquired now.
+    pub fn wanted(&self, from: i64) -> Option<Range<i64>> {
+        let run = self.look(|core| core.wanted(from..self.readable_end(core.config())))?;
+        run.filter(|_| !self.is_write_failing.get() && !self.is_dry.get())
+    }
+
+    /// Whether the session may acquire records.
+    pub fn admits(&self, holder: &Holder) -> bool {
+        let write = self.holders.borrow().get(&holder.id).copied();
+        !holder.is_closed() && write.is_some_and(|write| write <= self.confirmed_write.get())
+    }
+
+    pub fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
+        if !holder.is_closed() && !self.holders.borrow().contains_key(&holder.id) {
+            let write = self.change(host, SharePartition::force_write).unwrap_or(0);
+            self.holders.borrow_mut().insert(holder.id, write);
+        }
+    }
+
+    pub fn remove_holder(&self, host: &impl ShareHost, holder: &Holder) {
+        if self.holders.borrow_mut().remove(&holder.id).is_some() {
+            self.change(host, |core| core.release_all(holder.id, host.now_ms()));
+        }
+    }
+
+    pub fn has_holders(&self) -> bool {
+        !self.holders.borrow().is_empty()
+    }
+
+    pub fn config(&self, host: &impl ShareHost) -> ShareConfig {
+        let mut config = ShareConfig::of(host.image().group_configs(&self.group), host.groups().config());
+        if host.queues().is_full() {
+            config.max_unfinished = config.max_unfinished.min(UNFINISHED_WHEN_FULL);
+        }
+        config
+    }
+
+    /// Applies changes of leadership and configs. Returns whether the queue is still open.
+    pub fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
+        let (image, id) = (host.image(), self.log.id());
+        let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+        let leads = state
+            .is_some_and(|state| (state.leader, state.leader_epoch) == (host.broker_id(), self.leader_epoch))
+            && host.store().partition(&id).is_some_and(|log| log.is_same(&self.log))
+            && (!self.log.is_replicated()
+                || host.replicas().get(&id).is_some_and(|replica| {
+                    matches!(replica.role(), Role::Leader { .. }) && !replica.is_stale_leader()
+                }));
+        if !leads || host.is_closing() {
+            self.close(host);
+        }
+        let basis = Some((image.next_offset(), host.queues().is_full()));
+        if self.configured_for.replace(basis) != basis {
+            self.change(host, |core| core.set_config(self.config(host), host.now_ms()));
+        }
+        !self.is_closed.get()
+    }
+
+    /// Unloads it. The next fetch loads the stored state again.
+    pub fn close(&self, host: &impl ShareHost) {
+        if self.is_closed.replace(true) {
+            return;
+        }
+        host.queues().remove(&self.group, &self.log.id());
+        self.core.take();
+        self.account(host);
+        self.wake_all();
+        self.written.notify_all();
+        self.write_wanted.wake();
+        self.timer.wake();
+    }
+}

@@ -1,0 +1,151 @@
+//! The life of a queue: it loads its state, and then runs its timers and stores its changes until it is closed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::planted::PlantedBug;
+use coord::share::config::OffsetReset;
+use coord::share::partition::SharePartition;
+use coord::share::ranges::Ranges;
+use coord::share::state::{ShareState, StateRequest};
+use futures::FutureExt;
+use protocol::ErrorCode;
+use storage::LeaderEpoch;
+
+use super::queue::Queue;
+use super::{ShareHost, dead_letters, peers};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// How often an idle queue checks its leadership and configs.
+const CHECK_INTERVAL_MS: i64 = 1_000;
+/// How often a queue without sessions checks that its group still exists.
+const VALIDATION_INTERVAL_MS: i64 = 60_000;
+
+pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+    let state = loop {
+        let loaded = Box::pin(load(&host, &queue)).await;
+        if !queue.refresh(&*host) || !queue.has_holders() {
+            return queue.close(&*host);
+        }
+        // The Java client throws on a coordinator's errors, so a fetch just waits through them.
+        queue.load_error.set(match loaded {
+            Err(ErrorCode::FENCED_LEADER_EPOCH) => Some(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Err(code @ (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::KAFKA_STORAGE_ERROR)) => {
+                Some(code)
+            }
+            _ => None,
+        });
+        if let Ok(state) = loaded {
+            break state;
+        }
+        host.queues().state_failures.increment();
+        if queue.load_error.get().is_some() {
+            queue.wake_all();
+            host.sleep(RETRY_BACKOFF).await;
+            return queue.close(&*host);
+        }
+        host.sleep(RETRY_BACKOFF).await;
+    };
+    let mut core = SharePartition::new(&state.records, queue.config(&*host), host.now_ms());
+    if host.replicas().planted().has(PlantedBug::ShareHoleTakenForGap) {
+        core.skip(0..state.records.end());
+    }
+    queue.core.replace(Some(core));
+    queue.token.set(state.token);
+    host.spawn(Box::pin(write_changes(Rc::clone(&host), Rc::clone(&queue))));
+    host.spawn(Box::pin(dead_letters::run(Rc::clone(&host), Rc::clone(&queue))));
+    host.spawn(Box::pin(run_timers(Rc::clone(&host), queue)));
+}
+
+/// A new share partition's start offset is stored by the load, so a failover cannot resolve `latest` again and skip records.
+async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<ShareState, ErrorCode> {
+    let (log, config) = (&queue.log, queue.config(&**host));
+    log.check_readable().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+    let end = queue.readable_end(&config);
+    let start = match config.offset_reset {
+        OffsetReset::Earliest => log.offsets().log_start_offset.0,
+        OffsetReset::Latest => end,
+        OffsetReset::ByDuration(age_ms) => {
+            let found = log.offset_for_timestamp(host.wall_clock_ms().0.saturating_sub(age_ms).max(0)).await;
+            found.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?.map_or(end, |found| found.offset.0.min(end))
+        }
+    };
+    let mut checked_epoch = queue.leader_epoch.0;
+    while queue.refresh(&**host) {
+        let found = log.end_offset_for_epoch(LeaderEpoch(checked_epoch), Some(queue.leader_epoch));
+        let epoch_end = found.map_or(log.offsets().log_end_offset, |(_, end)| end).0;
+        let initial =
+            ShareState { token: 0, leader_epoch: queue.leader_epoch.0, records: Ranges::new(start) };
+        let state = peers::ask_coordinator(
+            host,
+            &queue.group,
+            log.id(),
+            StateRequest::Load { initial, checked_epoch, epoch_end },
+        )
+        .await?;
+        if state.token != 0 {
+            return Ok(state);
+        }
+        checked_epoch = state.leader_epoch;
+    }
+    Err(ErrorCode::FENCED_LEADER_EPOCH)
+}
+
+/// One write is in flight at a time, and the next one has everything that changed meanwhile.
+async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+    while !queue.is_closed.get() {
+        let begun = queue.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
+        let Some(changes) = begun else {
+            queue.write_wanted.wait().await;
+            continue;
+        };
+        let request = StateRequest::Write(ShareState {
+            token: queue.token.get(),
+            leader_epoch: queue.leader_epoch.0,
+            records: changes.clone(),
+        });
+        let outcome = peers::ask_coordinator(&host, &queue.group, queue.log.id(), request).await;
+        queue.is_write_failing.set(outcome.is_err());
+        match outcome {
+            Ok(_) => {
+                queue.change(&*host, SharePartition::write_succeeded);
+                queue.written.notify_all();
+            }
+            Err(ErrorCode::FENCED_STATE_EPOCH) => queue.close(&*host),
+            Err(_) => {
+                host.queues().state_failures.increment();
+                queue.change(&*host, |core| core.write_failed(&changes));
+                host.sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+}
+
+/// Also wakes fetches when the log grows. A queue without sessions stays loaded for its retry backoffs and dead letters, if there is memory.
+async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+    let mut validated_at = host.now_ms();
+    while queue.refresh(&*host) {
+        let now = host.now_ms();
+        queue.log.subscribe(&queue.timer);
+        queue.timer_at.set(now + CHECK_INTERVAL_MS);
+        queue.is_dry.set(false);
+        let is_unused = queue.change(&*host, |core| {
+            if queue.has_holders() {
+                validated_at = now;
+            } else if now - validated_at >= VALIDATION_INTERVAL_MS {
+                validated_at = now;
+                core.force_write();
+            }
+            !queue.has_holders()
+                && core.last_write() == core.durable_write()
+                && (core.unfinished() == 0 || host.queues().is_full())
+        });
+        if is_unused == Some(true) {
+            return queue.close(&*host);
+        }
+        // Consumes the signal that the change has just given.
+        queue.timer.wait().now_or_never();
+        let wait_ms = (queue.timer_at.get() - now).max(1) as u64;
+        host.timeout(Duration::from_millis(wait_ms), queue.timer.wait()).await;
+    }
+}

@@ -1,0 +1,87 @@
+//! DescribeShareGroupOffsets (key 90): start offsets, and from version 1 the lag (KIP-1226).
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use broker_engine::transactions::lag;
+use coord::group::GroupCoordinator;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestGroup,
+    DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as Group,
+    DescribeShareGroupOffsetsResponsePartition as Partition, DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use storage::{PartitionId, TopicIdPartition};
+use uuid::Uuid;
+
+use super::access::{self, error_fields};
+use super::session::by_topic;
+use crate::api::call::{Answer, Call};
+use crate::api::coordinators::coordinate;
+
+/// Describes each group once.
+pub async fn handle(call: Call) -> Answer {
+    let request: DescribeShareGroupOffsetsRequest<'_> = call.decode()?;
+    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    for group in request.groups.iter().filter(|group| seen.insert(&group.group_id)) {
+        let topics = describe(&call, group).await;
+        let (error_code, error_message) = error_fields(topics.as_ref().err().copied());
+        groups.push(Group {
+            group_id: group.group_id.clone(),
+            topics: topics.unwrap_or_default(),
+            error_code,
+            error_message,
+            ..Default::default()
+        });
+        broker_runtime::yield_now().await;
+    }
+    call.respond(&DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
+}
+
+async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic<'a>>, ErrorCode> {
+    access::check_named_group(call, Operation::Describe, &group.group_id)?;
+    let summarize = |coordinator: &GroupCoordinator, name: &str| -> BTreeMap<_, _> {
+        let states = coordinator.share_states().of_group(name);
+        states
+            .map(|(id, state)| {
+                (id, (state.records.start(), state.leader_epoch, state.records.finished_count()))
+            })
+            .collect()
+    };
+    let states = coordinate::read(call, &group.group_id, summarize).await?;
+    let ends = lag::ends(&call.shard, states.keys().copied().collect()).await;
+    let image = call.shard.image();
+    let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
+        let error = call.check(Operation::Describe, ResourceType::Topic, &topic_name).err();
+        let topic_id =
+            image.topic(&topic_name).filter(|_| error.is_none()).map_or(Uuid::nil(), |topic| topic.id);
+        let partitions = indexes.iter().map(|&partition_index| {
+            let id = TopicIdPartition::new(topic_id, PartitionId(partition_index));
+            let (start_offset, leader_epoch, finished) = states.get(&id).copied().unwrap_or((-1, -1, 0));
+            let (lag, (error_code, error_message)) =
+                (ends.get(&id).map_or(-1, |end| (end - finished).max(0)), error_fields(error));
+            Partition {
+                partition_index,
+                start_offset,
+                leader_epoch: leader_epoch.max(0),
+                lag,
+                error_code,
+                error_message,
+                ..Default::default()
+            }
+        });
+        Topic { topic_name, topic_id, partitions: partitions.collect(), ..Default::default() }
+    };
+    if let Some(named) = &group.topics {
+        return Ok(named.iter().map(|named| topic(named.topic_name.clone(), &named.partitions)).collect());
+    }
+    let visible = by_topic(states.keys().map(|id| (*id, id.partition.0))).into_iter().filter_map(
+        |(topic_id, indexes)| {
+            let name = &image.topic_by_id(topic_id)?.name;
+            call.shows(Operation::Describe, ResourceType::Topic, name)
+                .then(|| topic(name.to_string().into(), &indexes))
+        },
+    );
+    Ok(visible.collect())
+}

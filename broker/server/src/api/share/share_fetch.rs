@@ -1,0 +1,269 @@
+//! ShareFetch (key 78): acknowledges records, and acquires the next ones.
+//!
+//! Locked records cannot be dropped to fit a limit, as Fetch drops them. So the request visits the shards in turn, with what remains of its limits.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use broker_engine::data::partitions::{self, ByOwner, LedPartition, TopicName};
+use broker_engine::node::share_sessions::{OPEN, Session};
+use broker_engine::share::fetch::{self, Delivery, ShareFetch};
+use broker_runtime as runtime;
+use coord::security::quotas::QuotaKey;
+use coord::share::partition::{Acknowledgements, Acquired};
+use futures::future::{Either, join, select, select_all};
+use protocol::messages::share_fetch::{
+    AcquiredRecords, FetchPartition, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest,
+    ShareFetchResponse, ShareFetchableTopicResponse,
+};
+use protocol::{ErrorCode, Records};
+use storage::{PartitionId, TopicIdPartition};
+use tokio::sync::oneshot;
+
+use super::access::{self, error_fields};
+use super::session;
+use crate::api::call::{Answer, Call};
+use crate::api::records::fetch::{hold, max_response_bytes};
+use crate::api::records::leader_hints::{LeaderEndpoint, LeaderHints};
+use crate::net::DispatchOutcome;
+use crate::shard::Shard;
+
+const RECORD_LIMIT_MODE: i8 = 1;
+/// Clients fetch again at once after most errors, so a response with nothing else is delayed.
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Responds when the acknowledgements are durable, and there are records or the wait is over.
+pub async fn handle(call: Call) -> Answer {
+    let request: ShareFetchRequest<'_> = call.decode()?;
+    let session = match begin(&call, &request) {
+        Ok(session) => session,
+        Err(code) => {
+            // Clients retry at once, so the wait is their backoff.
+            if code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
+                runtime::sleep(max_wait(&request).min(Duration::from_secs(1))).await;
+            }
+            return call.respond(&ShareFetchResponse { error_code: code.0, ..Default::default() });
+        }
+    };
+    let mut acks = named(&request)
+        .filter(|(_, partition)| !partition.acknowledgement_batches.is_empty())
+        .map(|(id, partition)| {
+            let batches = partition
+                .acknowledgement_batches
+                .iter()
+                .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
+            (id, Acknowledgements::parse(batches, request.is_renew_ack))
+        });
+    let added = named(&request).filter(|(_, partition)| partition.acknowledgement_batches.is_empty());
+    for led in added.filter_map(|(id, _)| access::find_led(&call, id).ok()) {
+        let holder = Arc::clone(&session.holder);
+        call.shard.mesh.tell(led.owner, move |shard| fetch::preload(shard, &holder, led));
+    }
+    let acknowledged = session::acknowledge(&call, &session, request.share_session_epoch, &mut acks);
+    let (acknowledged, fetched) = join(acknowledged, acquire(&call, &request, &session)).await;
+
+    let mut rows: BTreeMap<_, _> = named(&request).map(|(id, _)| (id, PartitionData::default())).collect();
+    for (id, error) in acknowledged {
+        let row = rows.entry(id).or_default();
+        (row.acknowledge_error_code, row.acknowledge_error_message) = error_fields(error);
+    }
+    for (id, result) in fetched.results {
+        fill(&call.shard, id, rows.entry(id).or_default(), result);
+    }
+    call.charge(QuotaKey::ConsumerByteRate, rows.values().map(|row| row.records.len()).sum::<usize>() as f64);
+    let mut answer = call.respond(&response(&call, &request, rows))?;
+    if let DispatchOutcome::Respond(segments) = &mut answer {
+        hold(segments, fetched.memory);
+    }
+    Ok(answer)
+}
+
+fn named<'r, 'a>(
+    request: &'r ShareFetchRequest<'a>,
+) -> impl Iterator<Item = (TopicIdPartition, &'r FetchPartition<'a>)> {
+    request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| {
+            (TopicIdPartition::new(topic.topic_id, PartitionId(partition.partition_index)), partition)
+        })
+    })
+}
+
+fn max_wait(request: &ShareFetchRequest<'_>) -> Duration {
+    Duration::from_millis(request.max_wait_ms.max(0) as u64)
+}
+
+/// Validates the request, and opens or advances its session.
+fn begin(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session, ErrorCode> {
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| TopicIdPartition::new(topic.topic_id, PartitionId(*index)))
+    });
+    let key = session::key(
+        call,
+        request.group_id.as_deref(),
+        request.member_id.as_deref(),
+        named(request).count() + forgotten.clone().count(),
+    )?;
+    let opens = request.share_session_epoch == OPEN;
+    if opens && named(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty())
+        || request.is_renew_ack
+            && [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4]
+        || !(0..=RECORD_LIMIT_MODE).contains(&request.share_acquire_mode)
+    {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let added: Vec<_> = named(request).map(|(id, _)| id).collect();
+    match opens {
+        true => session::open(call, key, &added),
+        false => call.shard.broker.share_sessions.advance(
+            &key,
+            request.share_session_epoch,
+            &added,
+            &forgotten.collect::<Vec<_>>(),
+        ),
+    }
+}
+
+async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session) -> ShareFetch {
+    let shard = &call.shard;
+    let max_bytes =
+        (request.max_bytes.max(1) as usize).min(max_response_bytes(shard)).min(call.most_at_once().max(1));
+    let is_strict = request.share_acquire_mode == RECORD_LIMIT_MODE;
+    let mut fetch = ShareFetch::new(
+        Arc::clone(&session.holder),
+        request.max_records,
+        is_strict,
+        request.batch_size,
+        max_bytes,
+    );
+    if fetch.is_full() || session.partitions.is_empty() || call.charge(QuotaKey::ConsumerByteRate, 0.0) > 0 {
+        return fetch;
+    }
+    // Records take memory until the client has the response, so only the front of the connection's queue reads.
+    runtime::wait_for_next_poll().await;
+    let (deadline, min_bytes) =
+        (Instant::now() + max_wait(request), (request.min_bytes.max(1) as usize).min(max_bytes));
+    let mut must_wait = min_bytes > 1;
+    let first = session.holder.next_rotation() % session.partitions.len();
+    loop {
+        let mut led = Vec::with_capacity(session.partitions.len());
+
+        for id in session.partitions.iter().cycle().skip(first).take(session.partitions.len()) {
+            match access::find_led(call, *id) {
+                Ok(partition) => led.push((partition.owner, partition)),
+                Err(code) => fetch.results.push((*id, Err(code))),
+            }
+        }
+        let groups = partitions::by_owner(led);
+        let is_over = must_wait
+            && fetch.results.is_empty()
+            && !wait(shard, session, &groups, min_bytes, deadline).await;
+        for (owner, partitions) in groups {
+            if fetch.is_full() {
+                break;
+            }
+            call.note_call(owner);
+            fetch = shard.mesh.call(owner, move |shard| fetch.acquire(Rc::clone(shard), partitions)).await;
+        }
+        let is_lasting = |code: &ErrorCode| *code != ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        if !fetch.results.is_empty()
+            && fetch.results.iter().all(|(_, result)| result.as_ref().is_err_and(is_lasting))
+        {
+            runtime::sleep(deadline.saturating_duration_since(Instant::now()).min(ERROR_BACKOFF)).await;
+        }
+        if is_over || fetch.is_full() || !fetch.results.is_empty() || Instant::now() >= deadline {
+            return fetch;
+        }
+        if std::mem::replace(&mut must_wait, true) {
+            // A pass that only skips records does not wait for anything.
+            runtime::yield_now().await;
+        }
+    }
+}
+
+/// Waits until a shard has its part of `min_bytes`. False if the deadline passes or the broker stops first.
+async fn wait(
+    shard: &Rc<Shard>,
+    session: &Session,
+    groups: &ByOwner<LedPartition>,
+    min_bytes: usize,
+    deadline: Instant,
+) -> bool {
+    let (mut cancels, min_bytes) = (Vec::with_capacity(groups.len()), min_bytes.div_ceil(groups.len()));
+    let waits = select_all(groups.iter().map(|(owner, partitions)| {
+        let (holder, partitions) = (Arc::clone(&session.holder), partitions.clone());
+        let (cancel, cancelled) = oneshot::channel::<()>();
+        cancels.push(cancel);
+        Box::pin(shard.mesh.call(*owner, move |shard| {
+            let ready = fetch::wait(Rc::clone(shard), holder, partitions, min_bytes);
+            async move {
+                select(pin!(ready), cancelled).await;
+            }
+        }))
+    }));
+    let mut is_draining = shard.is_draining.subscribe();
+    let stopping = pin!(is_draining.wait_for(|is_draining| *is_draining));
+    matches!(
+        runtime::timeout(deadline.saturating_duration_since(Instant::now()), select(waits, stopping)).await,
+        Some(Either::Left(_))
+    )
+}
+
+fn fill(
+    shard: &Shard,
+    id: TopicIdPartition,
+    row: &mut PartitionData<'_>,
+    result: Result<Delivery, ErrorCode>,
+) {
+    (row.error_code, row.error_message) = error_fields(result.as_ref().err().copied());
+    let Ok(Delivery { acquired, slices, .. }) = result else {
+        return shard.metrics.failed_fetch_requests.increment();
+    };
+    let range = |Acquired { offsets, deliveries }| AcquiredRecords {
+        first_offset: offsets.start,
+        last_offset: offsets.end - 1,
+        delivery_count: deliveries,
+        ..Default::default()
+    };
+    (row.acquired_records, row.records) =
+        (acquired.into_iter().map(range).collect(), Records::Shared(slices));
+    let bytes = row.records.len() as u64;
+    shard.metrics.bytes_out.add(bytes);
+    if shard.config().topic_metrics_max > 0 {
+        shard.metrics.topics.count(id.topic_id, |topic| topic.bytes_out += bytes);
+    }
+}
+
+fn response<'a>(
+    call: &Call,
+    request: &ShareFetchRequest<'_>,
+    mut rows: BTreeMap<TopicIdPartition, PartitionData<'a>>,
+) -> ShareFetchResponse<'a> {
+    let image = call.shard.image();
+    let mut hints = LeaderHints::new(&image, call.shard.broker_id(), call.listener());
+    for (id, row) in &mut rows {
+        let leader = [row.error_code, row.acknowledge_error_code]
+            .into_iter()
+            .find_map(|code| hints.leader_of(TopicName::Id(id.topic_id), id.partition.0, ErrorCode(code)));
+        let (leader_id, leader_epoch) = leader.map_or((-1, -1), |(leader, epoch)| (leader.0, epoch.0));
+        (row.partition_index, row.current_leader) =
+            (id.partition.0, LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() });
+    }
+    let topic =
+        |(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions, ..Default::default() };
+    let endpoint = |LeaderEndpoint { id, host, port, rack }| NodeEndpoint {
+        node_id: id.0,
+        host: host.into(),
+        port,
+        rack: rack.map(Into::into),
+        ..Default::default()
+    };
+    ShareFetchResponse {
+        acquisition_lock_timeout_ms: session::lock_duration_ms(&call.shard, request.group_id.as_deref()),
+        responses: session::by_topic(rows).into_iter().map(topic).collect(),
+        node_endpoints: hints.endpoints().into_iter().map(endpoint).collect(),
+        ..Default::default()
+    }
+}
