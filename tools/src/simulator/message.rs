@@ -12,6 +12,7 @@ use protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResp
 use storage::{AbortedTransaction, Offset, TopicIdPartition};
 
 use super::shard::StoredBatch;
+use crate::simulator::queues;
 
 /// Who sends and receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +103,8 @@ pub enum AdminCommand {
     Reassign(TopicIdPartition, Option<Vec<BrokerId>>),
     /// Lets the first replica lead.
     ElectPreferred(TopicIdPartition),
+    /// Sets the configs of the share group.
+    ConfigureQueue,
 }
 
 /// What a client asks.
@@ -137,6 +140,8 @@ pub enum Request {
     Transaction(TransactionRequest),
     /// An administrator's wish, for the active controller.
     Admin(AdminCommand),
+    /// Of the share group's member with this number.
+    Queue(usize, queues::Request),
     /// Something of a client of ZooKeeper; the request's number is that of its connection.
     Znodes(ZnodeTraffic),
 }
@@ -294,6 +299,10 @@ pub struct Generation {
 /// What a client hears.
 #[derive(Debug, Clone)]
 pub enum Response {
+    /// The offsets that a share fetch has acquired.
+    Acquired(Vec<i64>),
+    /// The number of finished records in each partition of the share group.
+    Finished(Vec<(TopicIdPartition, i64)>),
     /// Who leads what.
     Metadata(ClusterMetadata),
     /// Where the batch lies, once it is committed.
@@ -402,6 +411,8 @@ impl ClusterMetadata {
 
     /// Partitions of topics that are not the cluster's own.
     pub fn data_partitions(&self) -> impl Iterator<Item = &PartitionMetadata> {
-        self.partitions.iter().filter(|partition| !is_internal(&partition.topic))
+        self.partitions.iter().filter(|partition| {
+            !is_internal(&partition.topic) && partition.topic != queues::DEAD_LETTER_TOPIC
+        })
     }
 }

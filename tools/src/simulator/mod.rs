@@ -11,7 +11,7 @@
 //! | `network`, `message` | connections between brokers, and what goes over them |
 //! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
 //! | `faults`, `data_loss` | what goes wrong, and when |
-//! | `oracle`, `history`, `cleaning`, `sharing`, `streams`, `transactions`, `znodes`, `checks` | what must hold |
+//! | `oracle`, `history`, `cleaning`, `sharing`, `queues`, `streams`, `transactions`, `znodes`, `checks` | what must hold |
 //! | `trace`, `random` | what is told of a run; chance |
 //! | [`cli`] | the command line |
 
@@ -27,6 +27,7 @@ mod message;
 mod network;
 mod oracle;
 mod process;
+mod queues;
 mod random;
 mod run;
 mod settings;

@@ -44,6 +44,8 @@ pub struct Oracle {
     compacts: bool,
     /// What is known of transactions.
     pub transactions: Transactions,
+    /// What the share group has consumed.
+    pub queues: super::queues::Deliveries,
     /// What the members of the streams group run.
     pub streams: RunningTasks,
     /// What is known of the tree of znodes.
@@ -70,6 +72,7 @@ impl Oracle {
             groups: BTreeMap::new(),
             compacts,
             transactions: Transactions::default(),
+            queues: Default::default(),
             streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
             now_us: 0,

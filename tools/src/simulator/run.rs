@@ -94,6 +94,7 @@ impl World {
         }
         self.oracle.check_linearizable();
         self.oracle.check_transactions();
+        self.oracle.check_queues();
         self.check_replicas_of_znodes();
     }
 

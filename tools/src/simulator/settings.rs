@@ -13,12 +13,15 @@ pub enum Workload {
     Transactions,
     /// ZooKeeper client sessions.
     Znodes,
+    /// Members of a share group, beside the clients of `transactions`.
+    Queues,
 }
 
 impl Workload {
     /// Four seeds in a row have the same, so that it meets each number of brokers.
     pub(super) fn of_seed(seed: u64) -> Self {
-        [Workload::Groups, Workload::Transactions, Workload::Znodes][(seed / 4 % 3) as usize]
+        [Workload::Groups, Workload::Transactions, Workload::Znodes, Workload::Queues]
+            [(seed / 4 % 4) as usize]
     }
 
     /// The one in which a rule matters.
@@ -26,6 +29,7 @@ impl Workload {
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
             _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
+            _ if bug.is_of_queues() => Workload::Queues,
             _ if bug.is_of_znodes() => Workload::Znodes,
             _ => Workload::Transactions,
         }

@@ -16,7 +16,7 @@ fn essence(report: &Report) -> (u64, u64, u64) {
 
 #[test]
 fn the_same_seed_gives_the_same_run_and_another_one_another() {
-    for seed in [0, 3, 5, 10] {
+    for seed in [0, 3, 5, 10, 12] {
         let settings = settings(seed);
         let first = run(seed, settings);
         assert_eq!(essence(&first), essence(&run(seed, settings)));
@@ -54,6 +54,9 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "transactional producers fenced",
         "transactions aborted",
         "transactions committed",
+        "accepts confirmed",
+        "dead letters",
+        "records redelivered",
         "events of watches",
         "locks held",
         "sessions ended",
@@ -117,6 +120,11 @@ mod planted {
     #[test]
     fn each_rule_of_streams_groups_that_is_left_out_is_noticed() {
         notice(PlantedBug::is_of_streams);
+    }
+
+    #[test]
+    fn each_rule_of_share_groups_that_is_left_out_is_noticed() {
+        notice(PlantedBug::is_of_queues);
     }
 
     fn notice(is_meant: impl Fn(PlantedBug) -> bool) {

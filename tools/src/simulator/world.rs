@@ -8,7 +8,7 @@ use coord::types::BrokerId;
 
 use super::client::{
     Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Sharer,
-    StreamThread, Transactor,
+    StreamThread, Transactor, Worker,
 };
 use super::faults::{Fault, Profile};
 use super::message::{Address, LinkMessage, Message, OffsetSpec};
@@ -176,12 +176,15 @@ impl World {
         self.clients.push(Client::Member(Member::new(0)));
         self.clients.push(Client::Member(Member::new(1)));
         match workload {
-            Workload::Transactions => {
+            Workload::Transactions | Workload::Queues => {
                 for number in 0..3 {
                     let version = if self.random.one_in(2) { 2 } else { 0 };
                     self.clients.push(Client::Transactor(Transactor::new(number, version)));
                 }
                 self.clients.push(Client::Reader(Reader::new()));
+                if workload == Workload::Queues {
+                    self.clients.extend((0..4).map(|number| Client::Worker(Worker::new(number))));
+                }
             }
             Workload::Groups => {
                 self.clients.extend((0..3).map(|number| Client::Sharer(Sharer::new(number))));

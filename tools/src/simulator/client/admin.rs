@@ -3,6 +3,7 @@
 
 use coord::metadata::decide::NewTopic;
 use coord::metadata::names::ZNODES_TOPIC;
+use coord::share::config::DEAD_LETTERS_ENABLED;
 use coord::types::BrokerId;
 use storage::Offset;
 
@@ -10,6 +11,7 @@ use super::{Base, ClientEnv};
 use crate::simulator::message::{
     AdminCommand, CLEANUP_POLICY, COMPACT, OFFSETS_TOPIC, Request, Response, TRANSACTIONS_TOPIC, is_internal,
 };
+use crate::simulator::queues::DEAD_LETTER_TOPIC;
 use crate::simulator::settings::Workload;
 
 /// See the module.
@@ -84,6 +86,11 @@ impl Admin {
         match self.workload {
             Workload::Groups => {}
             Workload::Transactions => topics.push(topic(TRANSACTIONS_TOPIC, 2)),
+            Workload::Queues => {
+                let mut dead_letters = topic(DEAD_LETTER_TOPIC, 1);
+                dead_letters.configs.push((DEAD_LETTERS_ENABLED.to_owned(), Some("true".to_owned())));
+                topics.extend([topic(TRANSACTIONS_TOPIC, 2), dead_letters]);
+            }
             Workload::Znodes => topics.push(topic(ZNODES_TOPIC, 1)),
         }
         if self.workload.compacts() {

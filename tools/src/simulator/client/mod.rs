@@ -15,6 +15,7 @@ mod share;
 mod sharer;
 mod stream_thread;
 mod transactor;
+mod worker;
 
 use std::collections::BTreeMap;
 
@@ -37,6 +38,7 @@ pub use reader::Reader;
 pub use sharer::Sharer;
 pub use stream_thread::StreamThread;
 pub use transactor::Transactor;
+pub use worker::Worker;
 
 /// What a client works with during one call.
 pub struct ClientEnv<'a> {
@@ -162,6 +164,8 @@ pub enum Client {
     Transactor(Transactor),
     /// Reads what was committed, from anywhere.
     Reader(Reader),
+    /// Consumes in a share group.
+    Worker(Worker),
     /// Locks, watches and changes znodes.
     Keeper(Keeper),
     /// Makes topics and changes them.
@@ -180,6 +184,7 @@ impl Client {
             Client::Classic(member) => member.turn(env),
             Client::Transactor(transactor) => transactor.turn(env),
             Client::Reader(reader) => reader.turn(env),
+            Client::Worker(worker) => worker.turn(env),
             Client::Keeper(keeper) => keeper.turn(env),
             Client::Admin(admin) => admin.turn(env),
         }
@@ -196,6 +201,7 @@ impl Client {
             Client::Classic(member) => member.response(number, &response, env),
             Client::Transactor(transactor) => transactor.response(number, &response, env),
             Client::Reader(reader) => reader.response(number, &response, env),
+            Client::Worker(worker) => worker.response(number, &response, env),
             Client::Keeper(keeper) => keeper.response(number, &response, env),
             Client::Admin(admin) => admin.response(number, &response),
         }
@@ -212,6 +218,7 @@ impl Client {
             Client::Classic(member) => member.unfinished(oracle),
             Client::Transactor(transactor) => transactor.unfinished(),
             Client::Reader(reader) => reader.unfinished(oracle),
+            Client::Worker(worker) => worker.unfinished(oracle),
             Client::Keeper(keeper) => keeper.unfinished(),
             Client::Admin(_) => None,
         }

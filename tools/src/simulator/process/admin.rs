@@ -14,6 +14,7 @@ use coord::metadata::decide::{
 };
 
 use crate::simulator::message::{AdminCommand, Response};
+use crate::simulator::queues;
 use crate::simulator::shard::{ClientRequest, Shard};
 
 /// Runs a command. It fails on any node but the active controller.
@@ -45,20 +46,22 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             created.await.map(drop)
         }
         AdminCommand::SetMinInsync(topic, value) => {
-            let change = ConfigChange {
-                name: "min.insync.replicas".to_owned(),
-                op: ConfigOp::Set,
-                value: Some(value.to_string()),
-            };
-            let resource = AlterConfigs {
-                resource_type: ConfigResourceType::Topic,
-                resource_name: topic,
-                edit: ConfigEdit::Incremental(vec![change]),
-            };
-            let rules = ConfigRules { read_only: Default::default(), group: GroupConfig::default() };
-            let altered =
-                submit_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
-            Ok(altered.await?.remove(0)?)
+            set_configs(
+                shard,
+                ConfigResourceType::Topic,
+                topic,
+                &[("min.insync.replicas", &value.to_string())],
+            )
+            .await
+        }
+        AdminCommand::ConfigureQueue => {
+            let configs = [
+                ("share.auto.offset.reset", "earliest"),
+                ("share.isolation.level", "read_committed"),
+                ("share.retry.backoff.ms", &queues::BACKOFF_MS.to_string()),
+                ("errors.deadletterqueue.topic.name", queues::DEAD_LETTER_TOPIC),
+            ];
+            set_configs(shard, ConfigResourceType::Group, queues::GROUP.to_owned(), &configs).await
         }
         AdminCommand::Reassign(id, target) => {
             let reassignment = target.map_or(Reassignment::Cancel, Reassignment::To);
@@ -68,4 +71,22 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             submit_view(shard, move |view| elect_replica_leader(view, id, ElectionType::Preferred)).await
         }
     }
+}
+
+async fn set_configs(
+    shard: &Rc<Shard>,
+    resource_type: ConfigResourceType,
+    resource_name: String,
+    configs: &[(&str, &str)],
+) -> Result<(), ControllerError> {
+    let changes = configs.iter().map(|&(name, value)| ConfigChange {
+        name: name.to_owned(),
+        op: ConfigOp::Set,
+        value: Some(value.to_owned()),
+    });
+    let resource =
+        AlterConfigs { resource_type, resource_name, edit: ConfigEdit::Incremental(changes.collect()) };
+    let rules = ConfigRules { read_only: Default::default(), group: GroupConfig::default() };
+    let altered = submit_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
+    Ok(altered.await?.remove(0)?)
 }

@@ -72,6 +72,10 @@ impl Process {
             }
             Event::Broken(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
             Event::Note(id, text) => env.trace.note_partition(id, || text),
+            Event::Queue(seen) => {
+                env.trace.note(|| format!("broker {} {seen:?}", self.id));
+                env.oracle.queue_event(seen);
+            }
             Event::Count(what) => env.oracle.count(what, 1),
             // The last one is looked at before.
             Event::Created(..)

@@ -12,6 +12,7 @@ mod admin;
 mod classic;
 mod events;
 mod groups;
+mod queues;
 mod serve;
 mod transactions;
 

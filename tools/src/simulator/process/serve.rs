@@ -51,6 +51,7 @@ impl Process {
             | Request::Classic(_)
             | Request::FetchOffset(_)
             | Request::FetchStableOffset(_)
+            | Request::Queue(..)
             | Request::Transaction(_)
                 if !self.has_logs =>
             {
@@ -58,6 +59,10 @@ impl Process {
             }
             Request::CommitOffset(of, offset, member) => {
                 groups::commit_offset(env.shard.shard(), (from, number), of, offset, member);
+                None
+            }
+            Request::Queue(member, request) => {
+                super::queues::serve(env.shard.shard(), (from, number), member, request);
                 None
             }
             Request::GroupHeartbeat(heartbeat) => {

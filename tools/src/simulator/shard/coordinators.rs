@@ -36,6 +36,10 @@ pub(super) fn group_config(planted: Planted) -> GroupConfig {
     config.set_default("streams.initial.rebalance.delay.ms", settings::INITIAL_REBALANCE_DELAY_MS);
     config.set_default("streams.session.timeout.ms", settings::GROUP_SESSION_MS);
     config.set_default("streams.num.standby.replicas", 1);
+    config.set_default("share.record.lock.duration.ms", crate::simulator::queues::LOCK_MS as i32);
+    config.set_default("share.delivery.count.limit", 3);
+    config.set_default("share.partition.max.record.locks", 30);
+    config.set_default("share.session.timeout.ms", settings::GROUP_SESSION_MS);
     config
 }
 

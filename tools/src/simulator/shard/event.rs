@@ -21,6 +21,8 @@ pub type ClientRequest = (Address, u64);
 /// Something that has happened.
 #[derive(Debug)]
 pub enum Event {
+    /// Something has happened to the share group's records.
+    Queue(crate::simulator::queues::Seen),
     /// A message is to be sent.
     Send(Address, Message),
     /// The store is open: what its logs hold.

@@ -30,6 +30,7 @@ mod link;
 mod logs;
 mod metadata;
 mod moves;
+mod queues;
 mod scrub;
 #[cfg(test)]
 mod tests;

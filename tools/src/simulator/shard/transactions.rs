@@ -5,7 +5,7 @@ use std::rc::Rc;
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
 use broker_engine::coordinators::{CoordinatorHost, LoadReport, Sender};
 use broker_engine::replication::Host;
-use broker_engine::transactions::{TransactionHost, Transactions, markers, peers};
+use broker_engine::transactions::{TransactionHost, Transactions, markers};
 use broker_runtime::placement::ShardId;
 use broker_transport::cluster::LinkError;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ impl Shard {
     pub fn asked(self: &Rc<Self>, from: BrokerId, connection: u64, number: u64, frame: Bytes) {
         let shard = Rc::clone(self);
         self.spawn(Box::pin(async move {
-            let answer = peers::answer(Rc::clone(&shard), frame).await.concat().into();
+            let answer = broker_engine::share::peers::answer(Rc::clone(&shard), frame).await.concat().into();
             shard.asking.answer(from, connection, number, answer);
         }));
     }

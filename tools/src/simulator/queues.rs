@@ -1,0 +1,210 @@
+//! The share group: its requests, and what must hold for its deliveries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord::share::partition::{AckType, Acquired};
+use protocol::records::{EndTxnMarker, RecordIter, decompress};
+use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
+
+use super::history::History;
+use super::oracle::Oracle;
+
+pub const GROUP: &str = "queue";
+pub const DEAD_LETTER_TOPIC: &str = "dlq.queue";
+/// `share.record.lock.duration.ms`
+pub const LOCK_MS: u64 = 700;
+/// `share.retry.backoff.ms`
+pub const BACKOFF_MS: u64 = 100;
+
+/// What a member asks.
+#[derive(Debug, Clone)]
+pub enum Request {
+    Heartbeat,
+    Fetch { id: TopicIdPartition, records: i32, is_strict: bool },
+    Acknowledge(TopicIdPartition, BTreeMap<i64, AckType>),
+    Disconnect,
+}
+
+/// What a leader has done.
+#[derive(Debug)]
+pub enum Seen {
+    /// The records were locked between `began_us` and now.
+    Delivered {
+        id: TopicIdPartition,
+        epoch: LeaderEpoch,
+        token: i64,
+        member: usize,
+        acquired: Vec<Acquired>,
+        began_us: u64,
+    },
+    Acknowledging {
+        id: TopicIdPartition,
+        member: usize,
+        acks: BTreeMap<i64, AckType>,
+    },
+    Confirmed {
+        id: TopicIdPartition,
+        epoch: LeaderEpoch,
+        offsets: Vec<i64>,
+    },
+    Disconnected {
+        member: usize,
+    },
+}
+
+#[derive(Debug)]
+struct Lock {
+    epoch: LeaderEpoch,
+    member: usize,
+    began_us: u64,
+}
+
+#[derive(Debug, Default)]
+struct Record {
+    /// By token and delivery count.
+    locks: BTreeMap<(i64, i16), Lock>,
+    /// Members and times.
+    releases: BTreeSet<(usize, u64)>,
+    is_accepted: bool,
+    confirmed: Option<(LeaderEpoch, u64)>,
+}
+
+/// What has happened to each record.
+#[derive(Debug, Default)]
+pub struct Deliveries {
+    records: BTreeMap<(TopicIdPartition, i64), Record>,
+    disconnects: BTreeSet<(usize, u64)>,
+}
+
+/// A broker's timer for so many ms takes at least this many µs, despite the drift of its clock.
+fn at_least_us(ms: u64) -> u64 {
+    ms * 800
+}
+
+impl Deliveries {
+    fn deliver(
+        &mut self,
+        place: (TopicIdPartition, i64),
+        (token, count): (i64, i16),
+        lock: Lock,
+        now_us: u64,
+    ) -> Result<(), &'static str> {
+        let record = self.records.entry(place).or_default();
+        if record.confirmed.is_some_and(|confirmed| confirmed < (lock.epoch, lock.began_us)) {
+            return Err("is delivered after a confirmed accept");
+        }
+        if let Some(&Lock { member, began_us, .. }) = record.locks.get(&(token, count - 1)) {
+            let ends = [&record.releases, &self.disconnects]
+                .into_iter()
+                .filter_map(|ends| ends.range((member, began_us)..(member, u64::MAX)).next());
+            let free_us = ends.map(|(_, at_us)| *at_us).fold(began_us + at_least_us(LOCK_MS), u64::min);
+            if now_us < free_us + at_least_us(BACKOFF_MS) {
+                return Err("is redelivered during its lock or its backoff");
+            }
+        }
+        record.locks.insert((token, count), lock).map_or(Ok(()), |_| Err("has two holders"))
+    }
+}
+
+/// Whether a `read_committed` consumer gets the offset.
+fn is_deliverable(history: &History, offset: i64) -> bool {
+    let mut batches = history.from(Offset(offset)).iter().map(|batch| batch.view());
+    let Some(own) = batches.next().filter(|own| !own.is_control()) else { return false };
+    !own.is_transactional()
+        || batches
+            .find(|later| later.is_control() && later.producer_id() == own.producer_id())
+            .and_then(|marker| EndTxnMarker::read(&marker))
+            .is_some_and(|marker| marker.committed)
+}
+
+impl Oracle {
+    /// Checks what a leader has done.
+    pub fn queue_event(&mut self, seen: Seen) {
+        match seen {
+            Seen::Delivered { id, epoch, token, member, acquired, began_us } => {
+                for (offset, count) in acquired
+                    .into_iter()
+                    .flat_map(|one| one.offsets.map(move |offset| (offset, one.deliveries)))
+                {
+                    self.count(if count > 1 { "records redelivered" } else { "records acquired" }, 1);
+                    let outcome =
+                        match self.history(id).is_some_and(|history| is_deliverable(history, offset)) {
+                            true => self.queues.deliver(
+                                (id, offset),
+                                (token, count),
+                                Lock { epoch, member, began_us },
+                                self.now_us,
+                            ),
+                            false => Err("is delivered, but is no committed record"),
+                        };
+                    if let Err(text) = outcome {
+                        self.fail(Some(id), format!("offset {offset} {text}"));
+                    }
+                }
+            }
+            Seen::Acknowledging { id, member, acks } => {
+                for (offset, kind) in acks {
+                    let record = self.queues.records.entry((id, offset)).or_default();
+                    record.is_accepted |= kind == AckType::Accept;
+                    record.releases.extend((kind == AckType::Release).then_some((member, self.now_us)));
+                }
+            }
+            Seen::Confirmed { id, epoch, offsets } => {
+                for offset in offsets {
+                    self.count("accepts confirmed", 1);
+                    let record = self.queues.records.entry((id, offset)).or_default();
+                    record.confirmed.get_or_insert((epoch, self.now_us));
+                    if record.locks.values().any(|lock| lock.epoch > epoch) {
+                        self.fail(Some(id), format!("the accept of offset {offset} is confirmed after a later leader has delivered it"));
+                    }
+                }
+            }
+            Seen::Disconnected { member } => self.queues.disconnects.extend([(member, self.now_us)]),
+        }
+    }
+
+    /// At the end of a run, every record is accepted, dead-lettered or deleted.
+    pub fn check_queues(&mut self) {
+        let partition =
+            |name: &str, index| Some(TopicIdPartition::new(self.truth.topic(name)?.id, PartitionId(index)));
+        let Some(dead_letter_log) = partition(DEAD_LETTER_TOPIC, 0) else { return };
+        let mut dead = BTreeSet::new();
+        for batch in self.history(dead_letter_log).into_iter().flat_map(|history| &history.committed) {
+            let batch = batch.view();
+            for record in RecordIter::new(&batch, &decompress(&batch, usize::MAX).expect("it was validated"))
+            {
+                let origin = record
+                    .expect("it was validated")
+                    .headers
+                    .filter(|header| header.key.starts_with(b"__dlq"))
+                    .take(3);
+                dead.insert(
+                    origin
+                        .map(|header| String::from_utf8_lossy(header.value.unwrap_or_default()))
+                        .collect::<Vec<_>>()
+                        .join(" "),
+                );
+            }
+        }
+        let lost = [("t0", 0), ("t0", 1), ("t1", 0)].into_iter().find_map(|(name, index)| {
+            let id = partition(name, index)?;
+            let history = self.history(id)?;
+            let has_ended = |offset| {
+                self.queues.records.get(&(id, offset)).is_some_and(|record| record.is_accepted)
+                    || dead.contains(&format!("{name} {index} {offset}"))
+            };
+            Some((
+                id,
+                (history.deleted_below.0..history.end().0)
+                    .find(|offset| !has_ended(*offset) && is_deliverable(history, *offset))?,
+            ))
+        });
+        self.count("dead letters", dead.len() as u64);
+        if let Some((id, offset)) = lost {
+            self.fail(
+                Some(id),
+                format!("offset {offset} is finished, but was neither accepted nor dead-lettered"),
+            );
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The shard as the host of share partitions.
+
+use std::rc::Rc;
+
+use broker_engine::node::share_sessions::ShareSessions;
+use broker_engine::replication::Host;
+use broker_engine::share::{Queues, ShareHost};
+use broker_runtime::budget::Budget;
+
+use super::Shard;
+
+const MEMORY_BYTES: u64 = 64 << 20;
+
+pub(super) struct Share {
+    queues: Queues<<Shard as Host>::Disk>,
+    sessions: ShareSessions,
+    budget: Budget,
+}
+
+impl Default for Share {
+    fn default() -> Self {
+        Share {
+            queues: Queues::new(MEMORY_BYTES),
+            sessions: ShareSessions::new(usize::MAX, usize::MAX),
+            budget: Budget::new(MEMORY_BYTES),
+        }
+    }
+}
+
+impl Shard {
+    /// The sessions of share consumers.
+    pub fn share_sessions(&self) -> &ShareSessions {
+        &self.share.sessions
+    }
+
+    /// The virtual time.
+    pub fn virtual_us(&self) -> u64 {
+        self.timers.now_us()
+    }
+}
+
+impl ShareHost for Shard {
+    fn queues(&self) -> &Queues<Self::Disk> {
+        &self.share.queues
+    }
+
+    fn response_budget(&self) -> &Budget {
+        &self.share.budget
+    }
+
+    async fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static) -> R {
+        self.take_turns().await;
+        job()
+    }
+
+    /// The admin client creates it.
+    async fn prepare_dead_letter_topic(self: &Rc<Self>, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+}
