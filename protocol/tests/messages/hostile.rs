@@ -72,7 +72,7 @@ macro_rules! attacks {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
         fn a_huge_length_anywhere_in_any_message_allocates_next_to_nothing() {
-            $(for version in messages::$module::$message::VERSIONS {
+            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(3), version);
                 let honest = encode(&value, version);
                 let step = 1 + honest.len() / 200;
@@ -84,21 +84,21 @@ macro_rules! attacks {
                         attack::<messages::$module::$message>(&frame, version);
                     }
                 }
-            })*
+            });)*
         }
 
         #[test]
         fn a_frame_of_one_repeated_byte_stays_within_the_bound() {
-            $(for version in messages::$module::$message::VERSIONS {
+            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
                 for byte in [0, 1, 2, 3, 0x0f, 0x7f, 0x80, 0xff] {
                     attack::<messages::$module::$message>(&[byte; 3000], version);
                 }
-            })*
+            });)*
         }
 
         #[test]
         fn random_and_damaged_frames_never_panic_and_what_they_mean_survives() {
-            $(for version in messages::$module::$message::VERSIONS {
+            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
                 let mut g = Gen::new(version as u64);
                 for round in 0..60u64 {
                     let mut frame = if round % 3 == 0 {
@@ -119,7 +119,7 @@ macro_rules! attacks {
                         assert_eq!(encode(&again, version), once, "{} v{version}", stringify!($message));
                     }
                 }
-            })*
+            });)*
         }
     };
 }

@@ -7,7 +7,7 @@ macro_rules! round_trips {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
         fn what_is_written_is_read_again_in_every_version() {
-            $(for version in messages::$module::$message::VERSIONS {
+            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
                 for seed in 0..10 {
                     let value: messages::$module::$message = Generate::generate(&mut Gen::new(seed), version);
                     let mut e = Encoder::new();
@@ -22,12 +22,12 @@ macro_rules! round_trips {
                     assert_eq!(read.as_ref(), Ok(&value), "{} v{version} seed {seed}", stringify!($message));
                     d.finish().expect("nothing left");
                 }
-            })*
+            });)*
         }
 
         #[test]
         fn a_frame_cut_anywhere_is_refused() {
-            $(for version in messages::$module::$message::VERSIONS {
+            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(7), version);
                 let mut e = Encoder::new();
                 value.encode(&mut e, version).expect("a value valid in the version");
@@ -36,18 +36,18 @@ macro_rules! round_trips {
                     let cut = messages::$module::$message::decode(&mut Decoder::new(&bytes[..cut]), version);
                     assert!(cut.is_err(), "{} v{version}", stringify!($message));
                 }
-            })*
+            });)*
         }
 
         #[test]
         fn versions_beyond_the_schema_are_refused() {
-            $(for version in [$low - 1, $high + 1] {
+            $(crate::apart(|| for version in [$low - 1, $high + 1] {
                 let read = messages::$module::$message::decode(&mut Decoder::new(&[0; 64]), version);
                 assert!(matches!(read, Err(DecodeError::UnsupportedVersion { .. })), "{}", stringify!($message));
                 let mut e = Encoder::new();
                 let written = messages::$module::$message::default().encode(&mut e, version);
                 assert!(matches!(written, Err(EncodeError::UnsupportedVersion { .. })), "{}", stringify!($message));
-            })*
+            });)*
         }
     };
 }
