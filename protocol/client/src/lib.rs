@@ -14,6 +14,7 @@
 //! | `leaders`, `fetch_round` | cached leaders, and fetches routed with them |
 //! | `consumer` | reading records from assigned partitions, with retries |
 //! | `group` | consumer groups: descriptions, committed offsets, offset resets, membership |
+//! | `share` | share groups: the consumer, start offsets |
 //! | `transaction` | transactions: descriptions, hanging transactions |
 //! | `admin` | topics, configs, ACLs, users, quotas, the cluster |
 //! | `error` | why an operation failed |
@@ -36,6 +37,7 @@ mod pool;
 mod position;
 mod produce;
 mod sasl;
+mod share;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -60,5 +62,6 @@ pub use pool::PooledConnection;
 pub use position::LogPosition;
 pub use produce::ProduceBatch;
 pub use sasl::{BearerSource, Credentials};
+pub use share::*;
 pub use transaction::*;
 pub use transport::{Route, Stream, Target, Transport};

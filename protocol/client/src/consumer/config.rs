@@ -6,7 +6,7 @@ use crate::{FetchLimits, FetchOptions, LogPosition, OffsetSpec};
 
 const FETCH_LIMITS: FetchLimits =
     FetchLimits { partition_max_bytes: 1 << 20, max_bytes: 32 << 20, max_wait_ms: 500 };
-const MULTI_LEADER_MAX_WAIT_MS: i32 = 20;
+pub(crate) const MULTI_LEADER_MAX_WAIT_MS: i32 = 20;
 
 /// What a consumer reads.
 #[derive(Debug, Clone, Copy)]

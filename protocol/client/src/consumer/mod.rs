@@ -15,4 +15,6 @@ mod recovery;
 
 pub use assignment::Consumer;
 pub use config::ConsumerConfig;
+pub(crate) use config::MULTI_LEADER_MAX_WAIT_MS;
 pub use event::{ConsumeError, ConsumerEvent};
+pub(crate) use poll::MAX_DECOMPRESSED_BYTES;

@@ -11,7 +11,7 @@ use super::assignment::Position;
 use super::{ConsumeError, Consumer, ConsumerConfig, ConsumerEvent};
 use crate::{Client, ClientError, FetchRound, LogPosition, OffsetSpec, TopicPartition, Transport, check};
 
-const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
+pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 impl Consumer {
     /// Fetches once from each leader and passes the records to `handle`. Call it until [`Consumer::is_finished`].

@@ -11,6 +11,7 @@ use protocol::messages::{
 };
 use protocol::wire::{Decoder, Message};
 
+use super::share::describe_share_group;
 use super::streams::{self, describe_streams_group};
 use crate::fan_out::{BrokerResult, fan_out};
 use crate::{
@@ -45,7 +46,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// The group id.
     pub id: String,
-    /// The group type: `classic`, `consumer` or `streams`.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
@@ -60,9 +61,14 @@ pub struct GroupDescription {
 }
 
 impl GroupDescription {
-    /// The member to which `partition` is assigned.
+    /// The member to which `partition` is assigned. Partitions of a share group have no owner.
     pub fn owner(&self, partition: &TopicPartition) -> Option<&GroupMember> {
-        self.members.iter().find(|member| {
+        self.assignees(partition).next().filter(|_| !self.is_share())
+    }
+
+    /// The members whose assignment includes `partition`.
+    pub fn assignees<'a>(&'a self, partition: &TopicPartition) -> impl Iterator<Item = &'a GroupMember> {
+        self.members.iter().filter(|member| {
             member
                 .assignment
                 .get(&partition.topic)
@@ -193,6 +199,9 @@ impl<T: Transport> Client<T> {
             if found.is_none() {
                 found = describe_streams_group(connection, group).await?;
             }
+            if found.is_none() {
+                found = describe_share_group(connection, group).await?;
+            }
             Ok(found)
         });
         let Some(mut description) = described.await? else { return Ok(None) };
@@ -236,6 +245,19 @@ impl<T: Transport> Client<T> {
         let nearest = nearest(name, groups.iter().map(|group| group.id.as_str()));
         ClientError::NoSuchGroup { name: name.to_owned(), nearest }
     }
+}
+
+/// Whether the coordinator may have `group` with this type. The console does not negotiate versions, and relies on this to avoid
+/// requests that an older node lacks.
+pub(super) async fn is_listed(
+    connection: &mut Connection<impl Stream>,
+    group: &str,
+    kind: &str,
+) -> Result<bool, ClientError> {
+    let listed =
+        connection.call(&ListGroupsRequest { types_filter: vec![kind.into()], ..Default::default() }).await?;
+        // Listing fails if any partition of the node is unavailable, which need not concern this group.
+    Ok(listed.error_code != 0 || listed.groups.iter().any(|listed| listed.group_id == group))
 }
 
 /// `None` if the group is classic or does not exist, or if the broker does not support KIP-848.

@@ -11,8 +11,8 @@ use uuid::Uuid;
 use crate::fan_out::by_topic;
 use crate::{Client, ClientError, CoordinatorType, TopicPartition, Transport, check};
 
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
+pub(crate) const JOIN_EPOCH: i32 = 0;
+pub(crate) const LEAVE_EPOCH: i32 = -1;
 
 /// The result of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,7 +170,7 @@ impl Member {
     }
 }
 
-fn is_fenced(error: &ClientError) -> bool {
+pub(crate) fn is_fenced(error: &ClientError) -> bool {
     matches!(
         error.code(),
         Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND)

@@ -5,10 +5,13 @@ mod describe;
 mod member;
 mod offsets;
 mod reset;
+mod share;
 mod streams;
 
 pub use classic::{ClassicMember, Subscription};
 pub use describe::{GroupDescription, GroupListing, GroupMember};
 pub use member::{Heartbeat, Member};
+pub(crate) use member::{JOIN_EPOCH, LEAVE_EPOCH, is_fenced};
 pub use offsets::{Committed, CommittedOffsets};
 pub use reset::{PartitionReset, ResetPlan, ResetTarget};
+pub use share::ShareConfigs;

@@ -7,6 +7,9 @@ use crate::{
     PartitionsByBroker, TopicPartition, Transport,
 };
 
+const SAME_OFFSET: &str = "already at this offset";
+const NO_OFFSET: &str = "no committed offset: unchanged";
+
 /// Where to move committed offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetTarget {
@@ -56,7 +59,7 @@ impl PartitionReset {
         let (new, note) = match requested {
             _ if requested < log.start => (log.start, "below the log start offset: reset to earliest"),
             _ if requested > log.end => (log.end, "beyond the log end offset: reset to latest"),
-            _ if committed == Some(requested) => (requested, "already at this offset"),
+            _ if committed == Some(requested) => (requested, SAME_OFFSET),
             _ => (requested, ""),
         };
         PartitionReset { committed, log: Some(log), new: Some(new), note }
@@ -68,12 +71,27 @@ impl PartitionReset {
 pub struct ResetPlan {
     /// The plan for each partition.
     pub partitions: BTreeMap<TopicPartition, PartitionReset>,
+    is_share: bool,
 }
 
 impl ResetPlan {
-    /// The new offsets that differ from the committed ones.
+    /// Adapts the plan to a share group. A reset to its current start offset is a change, because later records lose their state.
+    #[must_use]
+    pub fn for_share_group(mut self) -> ResetPlan {
+        for reset in self.partitions.values_mut() {
+            reset.note = match reset.note {
+                SAME_OFFSET => "same offset: later acknowledgements are discarded",
+                NO_OFFSET => "no start offset: unchanged",
+                note => note,
+            };
+        }
+        ResetPlan { is_share: true, ..self }
+    }
+
+    /// The new offsets that have an effect.
     pub fn changes(&self) -> BTreeMap<TopicPartition, i64> {
-        let changed = self.partitions.iter().filter(|(_, reset)| reset.new != reset.committed);
+        let changed =
+            self.partitions.iter().filter(|(_, reset)| self.is_share || reset.new != reset.committed);
         changed.filter_map(|(partition, reset)| Some((partition.clone(), reset.new?))).collect()
     }
 }
@@ -117,11 +135,11 @@ impl<T: Transport> Client<T> {
                     (logs.get(partition).copied(), at_timestamp.get(partition).copied());
                 (partition.clone(), plan_partition(partition, target, committed, log, at_timestamp))
             });
-            ResetPlan { partitions: resets.collect() }
+            ResetPlan { partitions: resets.collect(), is_share: false }
         })
     }
 
-    /// Commits offsets for a group that is known to have no members, creating the group if necessary.
+    /// Sets the offsets of a group of any type that is known to have no members. An unused id becomes a consumer group.
     ///
     /// # Errors
     /// [`ClientError::GroupActive`], or any error that prevents checking for members.
@@ -135,6 +153,9 @@ impl<T: Transport> Client<T> {
             && let Some(description) = self.find_group(group).await?
         {
             description.require_inactive()?;
+            if description.is_share() {
+                return self.alter_share_offsets(group, offsets).await;
+            }
         }
         if offsets.is_empty() {
             return Ok(());
@@ -157,9 +178,7 @@ fn plan_partition(
         ResetTarget::Latest => Ok(range.end),
         ResetTarget::Offset(offset) => Ok(*offset),
         ResetTarget::Offsets(offsets) => offsets.get(partition).copied().ok_or("no offset given: unchanged"),
-        ResetTarget::Shift(by) => {
-            committed.map(|offset| offset.saturating_add(*by)).ok_or("no committed offset: unchanged")
-        }
+        ResetTarget::Shift(by) => committed.map(|offset| offset.saturating_add(*by)).ok_or(NO_OFFSET),
         ResetTarget::Timestamp(_) if at_timestamp.is_some_and(|offset| offset < 0) => {
             let note = "all records are older: reset to latest";
             return PartitionReset { committed, log, new: Some(range.end), note };

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use protocol::error::ErrorCode;
+use protocol::messages::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe::{DescribedGroup, TaskIds};
-use protocol::messages::{ListGroupsRequest, StreamsGroupDescribeRequest};
 
-use super::describe::{GroupDescription, GroupMember, sorted_assignment};
+use super::describe::{GroupDescription, GroupMember, is_listed, sorted_assignment};
 use crate::{Client, ClientError, Connection, Stream, Transport, check};
 
 pub(super) const KIND: &str = "streams";
@@ -20,11 +20,7 @@ pub(super) async fn describe_streams_group(
         return Ok(None);
     }
     let action = || format!("describing group '{group}'");
-    // The console does not negotiate versions. A node that is too old for the next request lists no streams groups.
-    let listed =
-        connection.call(&ListGroupsRequest { types_filter: vec![KIND.into()], ..Default::default() }).await?;
-    // Listing fails if any partition of the node is unavailable, which need not concern this group.
-    if listed.error_code == 0 && listed.groups.iter().all(|listed| listed.group_id != group) {
+    if !is_listed(connection, group, KIND).await? {
         return Ok(None);
     }
     let response = connection

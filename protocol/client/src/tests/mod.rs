@@ -7,5 +7,6 @@ mod groups;
 mod mock;
 mod reassignments;
 mod routing;
+mod share;
 #[cfg(feature = "acls")]
 mod transactions;
