@@ -65,6 +65,9 @@ FIRING: dict[str, dict[str, str]] = {
     "CoordinatorMissing": {GROUPS + '_num_partitions{state="missing"}': ONE},
     "GroupChangesRefused": {f"{GROUPS}_append_refused_total": GROWING},
     "GroupFallsBehind": {'kafka_consumergroup_lag_sum{consumergroup="billing",topic="orders"}': f"2000+10x{MINUTES}"},
+    "DeadLettersFail": {"broker_share_dead_letter_failures_total": GROWING},
+    "ShareStateFails": {"broker_share_state_failures_total": GROWING},
+    "UnprocessedRecordsDeleted": {'broker_share_records_total{event="deleted"}': GROWING},
     "TransactionsLate": {f"{REPLICAS}_partitions_with_late_transactions_count": ONE},
     "NoActiveController": {f"{CONTROLLER}_active_controller_count": ZERO},
     "PartitionsWithoutLeader": {f"{CONTROLLER}_offline_partitions_count": ONE},
@@ -85,6 +88,10 @@ FIRING: dict[str, dict[str, str]] = {
 # The same series, as they are where nothing is wrong.
 HEALTHY: dict[str, str] = {
     "up": ONE,
+    'broker_share_records_total{event="accepted"}': GROWING,
+    # Retries during a failover, five minutes before the evaluation.
+    "broker_share_dead_letter_failures_total": f"0+0x{MINUTES - 16} 9+0x15",
+    "broker_share_state_failures_total": f"0+0x{MINUTES - 16} 9+0x15",
     'broker_disk_free_bytes{shard="0"}': f"500000000000+0x{MINUTES}",
     'broker_journal_used_ratio{shard="0"}': f"0.3+0x{MINUTES}",
     'broker_journal_commit_time_ms_sum{shard="0"}': f"0+60x{MINUTES}",

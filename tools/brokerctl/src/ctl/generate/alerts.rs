@@ -212,6 +212,24 @@ pub static OF_BROKERS: &[Alert] = &[
         "a consumer group's lag keeps growing because its consumers are down or too slow; see `brokerctl group describe`",
     ),
     alert(
+        "DeadLettersFail",
+        "rate(broker_share_dead_letter_failures_total[5m]) > 0",
+        "10m",
+        "[dead letters](queues.md#dead-letters) cannot be written, which eventually stops their source partition; the broker log names the group and the cause",
+    ),
+    critical(
+        "ShareStateFails",
+        "rate(broker_share_state_failures_total[2m]) > 0",
+        "5m",
+        "share group state cannot be loaded or stored, so deliveries stop; check `__consumer_offsets` and the [limits](queues.md#permissions-and-limits)",
+    ),
+    alert(
+        "UnprocessedRecordsDeleted",
+        "increase(broker_share_records_total{event=\"deleted\"}[1h]) > 0",
+        "0s",
+        "records were deleted before a share group had processed them; add consumers or raise the topic's retention",
+    ),
+    alert(
         "TransactionsLate",
         "sum by (job) (kafka_server_replicamanager_partitions_with_late_transactions_count) > 0",
         "5m",

@@ -167,6 +167,65 @@ pub static ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
+        "Queues",
+        &[
+            panel(
+                "Share group records by event",
+                "cps",
+                &[(
+                    "sum by (event) (rate(broker_share_records_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                    "{{event}}",
+                )],
+            ),
+            panel(
+                "Unfinished records",
+                "none",
+                &[(
+                    "sum by (instance) (broker_share_unfinished_records{job=~\"$job\",instance=~\"$instance\"})",
+                    "{{instance}}",
+                )],
+            ),
+            panel(
+                "Dead letters",
+                "cps",
+                &[(
+                    "sum(rate(broker_share_dead_letters_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                    "written",
+                )],
+            ),
+            panel(
+                "Share group failures",
+                "cps",
+                &[
+                    (
+                        "sum(rate(broker_share_dead_letter_failures_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                        "dead letters",
+                    ),
+                    (
+                        "sum(rate(broker_share_state_failures_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                        "state",
+                    ),
+                ],
+            ),
+            panel(
+                "Share sessions",
+                "none",
+                &[(
+                    "sum by (instance) (broker_share_sessions{job=~\"$job\",instance=~\"$instance\"})",
+                    "{{instance}}",
+                )],
+            ),
+            panel(
+                "Share partition memory",
+                "bytes",
+                &[(
+                    "sum by (instance) (broker_share_memory_bytes{job=~\"$job\",instance=~\"$instance\"})",
+                    "{{instance}}",
+                )],
+            ),
+        ],
+    ),
+    (
         "Disk and memory",
         &[
             panel(
