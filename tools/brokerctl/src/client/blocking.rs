@@ -48,6 +48,8 @@ impl Connection {
     }
 }
 
+pub(crate) type BlockingShareConsumer = ShareConsumer<BlockingStream>;
+
 /// A blocking [`kafka_client::Client`].
 pub struct Client(kafka_client::Client<BlockingTransport>);
 
@@ -97,6 +99,34 @@ impl Client {
         handle: impl FnMut(ConsumerEvent<'_>) -> Result<(), E>,
     ) -> Result<(), ConsumeError<E>> {
         block_on(consumer.poll(&self.0, handle))
+    }
+
+    /// Repeats an idempotent operation after retriable errors. See [`kafka_client::Client::retry`].
+    pub(crate) fn retry<R>(
+        &mut self,
+        operation: impl AsyncFn(&kafka_client::Client<BlockingTransport>) -> ClientResult<R>,
+    ) -> ClientResult<R> {
+        block_on(self.0.retry(async || operation(&self.0).await, ClientError::is_retriable))
+    }
+
+    /// See [`ShareConsumer::poll`].
+    pub(crate) fn poll_share<E>(
+        &mut self,
+        consumer: &mut BlockingShareConsumer,
+        options: ShareFetchOptions,
+        handle: impl FnMut(ShareRecord<'_>) -> Result<Acknowledgement, E>,
+    ) -> Result<(), ConsumeError<E>> {
+        block_on(consumer.poll(&self.0, options, handle))
+    }
+
+    /// See [`ShareConsumer::acknowledge`].
+    pub(crate) fn acknowledge(&mut self, consumer: &mut BlockingShareConsumer) -> ClientResult<()> {
+        block_on(consumer.acknowledge())
+    }
+
+    /// See [`ShareConsumer::close`].
+    pub(crate) fn close_share_consumer(&mut self, consumer: BlockingShareConsumer) -> ClientResult<()> {
+        block_on(consumer.close(&self.0))
     }
 
     /// See [`Member::is_due`].
@@ -187,6 +217,10 @@ blocking! {
     fn commit_with_metadata(group: &str, member: Option<(&str, i32)>, offsets: &CommittedOffsets) -> ClientResult<()>;
     fn delete_offsets(group: &str, partitions: &[TopicPartition]) -> ClientResult<()>;
     fn reset_offsets(group: &str, offsets: &Offsets) -> ClientResult<()>;
+    fn share_offsets(group: &str) -> ClientResult<ShareOffsets>;
+    fn alter_share_offsets(group: &str, offsets: &Offsets) -> ClientResult<()>;
+    fn delete_share_offsets(group: &str, topics: &[&str]) -> ClientResult<()>;
+    fn share_configs(group: &str) -> ClientResult<ShareConfigs>;
 
     fn list_transactions(states: &[String], producer_ids: &[i64]) -> ClientResult<Vec<TransactionListing>>;
     fn describe_transaction(id: &str) -> ClientResult<TransactionDescription>;

@@ -9,4 +9,5 @@ mod transport;
 pub use client_security::Connector;
 pub use kafka_client::*;
 
+pub(crate) use self::blocking::BlockingShareConsumer;
 pub use self::blocking::{Client, Connection};

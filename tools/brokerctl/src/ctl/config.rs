@@ -17,6 +17,7 @@ Examples:
   brokerctl config get broker 1 log.retention.ms -v      # one config, with its documentation
   brokerctl config set topic orders retention.ms=3600000 cleanup.policy+=compact
   brokerctl config set broker all log.retention.ms=86400000
+  brokerctl config set group workers share.delivery.count.limit=3
   brokerctl config unset topic orders retention.ms";
 
 /// Characters in a line of a setting's explanation.

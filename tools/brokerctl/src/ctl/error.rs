@@ -5,7 +5,7 @@ use std::io;
 use client_security::SettingsError;
 use protocol::error::ErrorCode;
 
-use crate::client::{AbortError, ClientError};
+use crate::client::{AbortError, ClientError, ConsumeError};
 use crate::log_dump::LogDumpError;
 
 const STDOUT: &str = "standard output";
@@ -63,6 +63,18 @@ pub enum CtlError {
 impl From<SettingsError> for CtlError {
     fn from(error: SettingsError) -> CtlError {
         CtlError::Usage(error.to_string())
+    }
+}
+
+impl From<ConsumeError<CtlError>> for CtlError {
+    fn from(error: ConsumeError<CtlError>) -> CtlError {
+        match error {
+            ConsumeError::Client(error) => error.into(),
+            ConsumeError::Handler(error) => error,
+            ConsumeError::InvalidBatch { .. } => {
+                CtlError::Data(format!("{error}; inspect the broker's files with 'brokerctl log dump'"))
+            }
+        }
     }
 }
 
@@ -194,7 +206,7 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
             "the group uses an incompatible protocol, such as Kafka Connect's; use another group, or omit --group"
         }
         ErrorCode::GROUP_MAX_SIZE_REACHED => {
-            "the broker setting group.max.size or group.consumer.max.size limits the number of members"
+            "the broker setting group.max.size, group.consumer.max.size or group.share.max.size limits the number of members"
         }
         ErrorCode::INVALID_CONFIG => {
             "'brokerctl config get KIND NAME --all --verbose' lists all configs with their types and documentation"

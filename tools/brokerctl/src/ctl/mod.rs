@@ -16,6 +16,7 @@
 //! | `znodes` | the tree of ZooKeeper's clients |
 //! | `generate/` | alert rules for Prometheus, and a dashboard for Grafana |
 //! | `man` | manual pages |
+//! | `signals` | graceful termination |
 //! | `error` | exit codes, and what to do about a failure |
 //!
 //! `log dump` is [`crate::log_dump`].
@@ -46,6 +47,7 @@ mod quorum;
 mod raw_json;
 mod records;
 mod security;
+mod signals;
 mod table;
 mod time;
 mod topic;
@@ -124,7 +126,7 @@ enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// List, describe and delete consumer groups, and reset their offsets
+    /// Manage consumer groups and share groups (queues): lag, offsets, dead letters
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List transactions and abort hanging ones

@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::ConsumeArgs;
 use super::reader::Reader;
@@ -24,18 +22,6 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// How long a member that reads only what is there waits for partitions that others hold.
 const PATIENCE: Duration = Duration::from_secs(15);
-
-/// A flag that SIGINT and SIGTERM raise; the second of them ends the process at once.
-pub fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
-    let stop = Arc::new(AtomicBool::new(false));
-    let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&stop))
-            .map_err(failed)?;
-        signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(failed)?;
-    }
-    Ok(stop)
-}
 
 /// Joins `group`, reads what it is given until the end or until `stop`, commits, and leaves.
 pub fn read(

@@ -7,11 +7,13 @@
 //! | `reader` | printing what the client's consumer reports |
 //! | `printer` | a record as a line |
 //! | `group` | membership: partitions that come and go, commits, leaving |
+//! | `share` | consuming from a share group |
 
 mod group;
 mod position;
 mod printer;
 mod reader;
+mod share;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -23,8 +25,11 @@ use self::printer::Printer;
 use self::reader::Reader;
 use super::encoding::Encoding;
 use super::format::{Format, VERBS, unescape};
+use super::signals::stop_on_signals;
 use super::{CtlError, GlobalArgs};
-use crate::client::{Client, Consumer, ConsumerConfig, LogPosition, select_partitions};
+use crate::client::{Acknowledgement, Client, Consumer, ConsumerConfig, LogPosition, select_partitions};
+
+const NOT_FOR_SHARE_GROUPS: [&str; 6] = ["group", "no_commit", "partition", "from", "until", "isolation"];
 
 /// Options of `consume`.
 #[derive(Debug, clap::Args)]
@@ -42,6 +47,16 @@ pub struct ConsumeArgs {
     /// With --group, do not commit offsets
     #[arg(long, requires = "group")]
     no_commit: bool,
+    /// Consume from a queue as a member of this share group, and accept each record after printing it; without --follow, stop
+    /// when no more records are available
+    #[arg(long, value_name = "GROUP", conflicts_with_all = NOT_FOR_SHARE_GROUPS)]
+    share: Option<String>,
+    /// With --share, release the printed records on exit instead; this counts toward their delivery limit
+    #[arg(long, requires = "share", conflicts_with_all = NOT_FOR_SHARE_GROUPS, conflicts_with_all = ["reject", "follow"])]
+    release: bool,
+    /// With --share, reject the printed records instead: they become dead letters, or are dropped if the group has no topic for them
+    #[arg(long, requires = "share", conflicts_with_all = NOT_FOR_SHARE_GROUPS)]
+    reject: bool,
     /// Start position: earliest, latest, an offset, -N (the last N offsets of each partition) or @TIME (a date, or Unix time in
     /// milliseconds); with --group, applies only to partitions without a committed offset
     #[arg(
@@ -92,6 +107,14 @@ pub enum Isolation {
 }
 
 impl ConsumeArgs {
+    fn acknowledgement(&self) -> Acknowledgement {
+        match (self.release, self.reject) {
+            (true, _) => Acknowledgement::Release,
+            (_, true) => Acknowledgement::Reject,
+            _ => Acknowledgement::Accept,
+        }
+    }
+
     fn consumer_config(&self) -> ConsumerConfig {
         ConsumerConfig {
             from: self.from,
@@ -116,11 +139,15 @@ pub fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     for name in &args.topics {
         topics.insert(name.clone(), client.topic(name, false)?);
     }
+    let printer = Printer::new(args, global.json, global.is_for_terminal);
+    if let Some(group) = &args.share {
+        return share::read(args, group, &topics, printer, &mut client, out);
+    }
     let consumer = Consumer::new(topics, args.consumer_config());
-    let reader = Reader::new(consumer, Printer::new(args, global.json, global.is_for_terminal));
+    let reader = Reader::new(consumer, printer);
     match &args.group {
         Some(id) => {
-            let stop = group::stop_on_signals()?;
+            let stop = stop_on_signals()?;
             group::read(args, id, reader, &mut client, &stop, out)
         }
         None => read(args, reader, &mut client, out),

@@ -24,11 +24,12 @@ impl<'a> Printer<'a> {
         Printer { args, json, is_for_terminal }
     }
 
-    /// Writes one record.
+    /// Writes one record. Only those of a share group have a delivery count.
     pub fn print(
         &self,
         partition: &TopicPartition,
         record: &Record<'_>,
+        delivery_count: Option<i16>,
         out: &mut dyn Write,
     ) -> Result<(), CtlError> {
         let unreadable = |what: &str, reason: String| {
@@ -41,7 +42,8 @@ impl<'a> Printer<'a> {
         if self.json {
             let key = keys.to_json_text(record.key).map_err(|reason| unreadable("key", reason))?;
             let value = values.to_json_text(record.value).map_err(|reason| unreadable("value", reason))?;
-            return write_json(partition, record, &key, &value, out).map_err(CtlError::stdout);
+            return write_json(partition, record, delivery_count, &key, &value, out)
+                .map_err(CtlError::stdout);
         }
         let shown = Shown {
             topic: &partition.topic,
@@ -68,6 +70,7 @@ impl<'a> Printer<'a> {
 fn write_json(
     partition: &TopicPartition,
     record: &Record<'_>,
+    delivery_count: Option<i16>,
     key: &str,
     value: &str,
     out: &mut dyn Write,
@@ -75,7 +78,11 @@ fn write_json(
     let text = |bytes| Encoding::String.to_json(bytes).unwrap_or_default();
     let headers: Value =
         record.headers.clone().map(|header| json!([text(Some(header.key)), text(header.value)])).collect();
-    write!(out, r#"{{"headers":{headers},"#)?;
+    write!(out, "{{")?;
+    if let Some(count) = delivery_count {
+        write!(out, r#""delivery_count":{count},"#)?;
+    }
+    write!(out, r#""headers":{headers},"#)?;
     // The JSON text `null` is data; without this field it would read as a tombstone.
     let parts = [("key", record.key, key), ("value", record.value, value)].into_iter();
     let nulls: Vec<&str> =

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write, stdout};
 use protocol::client::text::printable;
 
 use super::printer::Printer;
-use crate::client::{Client, ConsumeError, Consumer, ConsumerEvent};
+use crate::client::{Client, Consumer, ConsumerEvent};
 use crate::ctl::CtlError;
 use crate::ctl::progress::Progress;
 
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
         let result = client.poll(&mut self.consumer, |event| {
             match event {
                 ConsumerEvent::Record(partition, record) => {
-                    self.printer.print(partition, record, out)?;
+                    self.printer.print(partition, record, None, out)?;
                     self.progress.add(1, record.size as u64);
                 }
                 ConsumerEvent::FetchesDone => {
@@ -58,15 +58,10 @@ impl<'a> Reader<'a> {
                     eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
                 }
             }
-            Ok(())
+            Ok::<_, CtlError>(())
         });
-        result.map(|()| recreated).map_err(|error| match error {
-            ConsumeError::Client(error) => error.into(),
-            ConsumeError::Handler(error) => error,
-            ConsumeError::InvalidBatch { .. } => {
-                CtlError::Data(format!("{error}; inspect the broker's files with 'brokerctl log dump'"))
-            }
-        })
+        result?;
+        Ok(recreated)
     }
 
     /// Updates the percentage in the progress line.

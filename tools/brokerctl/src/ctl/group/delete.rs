@@ -7,7 +7,8 @@ use protocol::client::text::printable;
 use serde_json::json;
 
 use super::TopicChoice;
-use crate::client::{Client, ClientError, TopicPartition};
+use super::delete_offsets::Selection;
+use crate::client::{Client, ClientError};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
@@ -18,7 +19,7 @@ pub struct DeleteArgs {
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
     /// Keep the groups and delete only their committed offsets for this topic or these partitions, such as orders:0,3
-    /// (repeatable)
+    /// (repeatable); 'group delete-offsets' shows them first
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
     topic: Vec<TopicChoice>,
     /// Succeed if a group does not exist
@@ -31,12 +32,14 @@ pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Wri
     let mut failure = None;
     for group in &args.groups {
         let outcome = match args.topic.is_empty() {
-            true => client.delete_group(group).map(|()| "deleted".to_owned()),
+            true => client.delete_group(group).map(|()| "deleted".to_owned()).map_err(CtlError::from),
             false => delete_offsets(client, group, &args.topic),
         };
         let (deleted, text) = match outcome {
             Ok(text) => (true, text),
-            Err(ClientError::NoSuchGroup { .. }) if args.if_exists => (false, "does not exist".to_owned()),
+            Err(CtlError::Client(ClientError::NoSuchGroup { .. })) if args.if_exists => {
+                (false, "does not exist".to_owned())
+            }
             Err(error) => {
                 failure = Some(error);
                 continue;
@@ -48,23 +51,15 @@ pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Wri
         }
         .map_err(CtlError::stdout)?;
     }
-    failure.map_or(Ok(()), |failure| Err(failure.into()))
+    failure.map_or(Ok(()), Err)
 }
 
-fn delete_offsets(client: &mut Client, group: &str, topics: &[TopicChoice]) -> Result<String, ClientError> {
-    // A topic that does not exist any more may still have committed offsets: they tell which.
-    let chosen = |partition: &TopicPartition| {
-        topics.iter().any(|choice| {
-            choice.topic == partition.topic
-                && (choice.partitions.is_empty() || choice.partitions.contains(&partition.partition))
-        })
-    };
-    let partitions: Vec<TopicPartition> = client.committed(group)?.into_keys().filter(chosen).collect();
-    if partitions.is_empty() {
-        // Says whether the group or only the offsets are missing.
-        client.describe_group(group)?;
-        return Ok("no committed offsets for the selected partitions".to_owned());
-    }
-    client.delete_offsets(group, &partitions)?;
-    Ok(format!("deleted the committed offsets of {}", count_text(partitions.len(), "partition")))
+fn delete_offsets(client: &mut Client, group: &str, topics: &[TopicChoice]) -> Result<String, CtlError> {
+    let selection = Selection::of(client, group, topics)?;
+    selection.delete(client)?;
+    let kind = if selection.is_share { "start" } else { "committed" };
+    Ok(match selection.offsets.len() {
+        0 => format!("no {kind} offsets for the selected partitions"),
+        count => format!("deleted the {kind} offsets of {}", count_text(count, "partition")),
+    })
 }

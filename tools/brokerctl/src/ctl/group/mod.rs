@@ -4,12 +4,18 @@
 //! |---|---|
 //! | `show` | `group list`, `group describe`: states, members, lag |
 //! | `delete` | `group delete` |
+//! | `delete_offsets` | `group delete-offsets` |
+//! | `redrive/` | `group redrive` |
+//! | `share` | the check for a share group |
 //! | `reset` | `group reset`: what to do, to which partitions, and doing it |
 //! | `offsets_file` | files of offsets |
 
 mod delete;
+mod delete_offsets;
 mod offsets_file;
+mod redrive;
 mod reset;
+mod share;
 mod show;
 
 use std::collections::BTreeSet;
@@ -18,6 +24,7 @@ use std::str::FromStr;
 
 use clap::Subcommand;
 
+pub use self::share::find_share_group;
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, Topic, TopicPartition, select_partitions};
 
@@ -26,12 +33,16 @@ use crate::client::{Client, ClientError, Topic, TopicPartition, select_partition
 pub enum GroupCommand {
     /// List groups with their types and states
     List(show::ListArgs),
-    /// Show a group's members, assignments, committed offsets and lag
+    /// Show a group's members, assignments, offsets and lag, and a share group's configs
     Describe(show::DescribeArgs),
-    /// Reset a group's committed offsets, to reprocess or skip records
+    /// Reset a group's committed offsets or start offsets, to reprocess or skip records
     Reset(reset::ResetArgs),
     /// Delete groups, or their committed offsets for some topics
     Delete(delete::DeleteArgs),
+    /// Delete a group's offsets for some topics, after a preview
+    DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
+    /// Send a share group's dead letters back to their source partitions
+    Redrive(redrive::RedriveArgs),
 }
 
 pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
@@ -41,6 +52,8 @@ pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
         GroupCommand::Describe(args) => show::describe(&mut client, args, global.json, out),
         GroupCommand::Reset(args) => reset::run(&mut client, args, global.json, out),
         GroupCommand::Delete(args) => delete::run(&mut client, args, global.json, out),
+        GroupCommand::DeleteOffsets(args) => delete_offsets::run(&mut client, args, global.json, out),
+        GroupCommand::Redrive(args) => redrive::run(&mut client, args, global.json, out),
     }
 }
 

@@ -8,11 +8,11 @@ use clap::Args;
 use protocol::client::text::{decode, printable};
 use serde_json::{Value, json};
 
-use super::TopicChoice;
 use super::offsets_file::parse_offsets;
+use super::{TopicChoice, find_share_group};
 use crate::client::{
-    Client, GroupDescription, PartitionsByBroker, ResetPlan, ResetTarget, Topic, TopicPartition,
-    select_partitions,
+    Client, CommittedOffsets, GroupDescription, PartitionsByBroker, ResetPlan, ResetTarget, ShareOffsets,
+    Topic, TopicPartition, select_partitions,
 };
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, count_text, write_table};
@@ -28,6 +28,7 @@ Examples:
   brokerctl group reset billing --topic orders:0,3 --shift-by -100
   brokerctl group reset billing --all-topics --to-datetime 2026-01-31T12:00:00Z
   brokerctl group reset billing --all-topics --shift-by 0 --export > offsets.csv
+  brokerctl group reset workers --share --topic jobs --to-earliest --execute
   brokerctl group reset billing --from-file offsets.csv --execute";
 
 /// Options of `group reset`.
@@ -36,6 +37,9 @@ Examples:
 pub struct ResetArgs {
     /// Group id
     group: String,
+    /// Require a share group, and create one if the group does not exist; an existing share group needs no flag
+    #[arg(long)]
+    share: bool,
     /// Topic, optionally with partitions, such as orders:0,3 (repeatable)
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]", conflicts_with_all = ["all_topics", "from_file"])]
     topic: Vec<TopicChoice>,
@@ -84,25 +88,36 @@ struct TargetArgs {
 /// Runs `group reset`.
 pub fn run(client: &mut Client, args: &ResetArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     // Committing offsets creates a group, but --all-topics needs an existing one.
-    let group = match args.all_topics {
-        true => Some(client.describe_group(&args.group)?),
-        false => client.find_group(&args.group)?,
+    let found =
+        if args.share { find_share_group(client, &args.group)? } else { client.find_group(&args.group)? };
+    let group = match found {
+        None if args.all_topics => Some(client.describe_group(&args.group)?),
+        found => found,
     };
-    // Fail before planning; `reset_offsets` checks again.
+    let is_share = group.as_ref().map_or(args.share, GroupDescription::is_share);
+    // Fail before planning; the reset checks again.
     if let Some(group) = group.as_ref().filter(|_| args.execute) {
         group.require_inactive()?;
     }
-    let plan = plan(client, args)?;
+    let plan = if is_share {
+        let offsets =
+            if group.is_some() { client.share_offsets(&args.group)? } else { ShareOffsets::default() };
+        plan(client, args, &offsets.to_committed(), offsets.0.into_keys().collect())?.for_share_group()
+    } else {
+        let committed = client.committed(&args.group)?;
+        plan(client, args, &committed, committed.keys().cloned().collect())?
+    };
     let changes = plan.changes();
-    if args.execute {
+    if args.execute && is_share {
+        client.alter_share_offsets(&args.group, &changes)?;
+    } else if args.execute {
         client.reset_offsets(&args.group, &changes)?;
     }
     match (json, args.export) {
         (true, _) => writeln!(out, "{}", plan_json(&plan, args)),
         (false, true) => write_export(&plan, out),
-        (false, false) => {
-            write_plan(&plan, out).and_then(|()| write_outcome(args, group.as_ref(), changes.len(), out))
-        }
+        (false, false) => write_plan(&plan, is_share, out)
+            .and_then(|()| write_outcome(args, group.as_ref(), changes.len(), out)),
     }
     .map_err(CtlError::stdout)
 }
@@ -130,12 +145,17 @@ fn write_outcome(
     writeln!(out, "No changes were made. Add --execute to apply them.")
 }
 
-fn plan(client: &mut Client, args: &ResetArgs) -> Result<ResetPlan, CtlError> {
-    let committed = client.committed(&args.group)?;
+/// `all` are the partitions that `--all-topics` selects.
+fn plan(
+    client: &mut Client,
+    args: &ResetArgs,
+    committed: &CommittedOffsets,
+    all: Vec<TopicPartition>,
+) -> Result<ResetPlan, CtlError> {
     let from_file = args.target.from_file.as_ref().map(|path| read_offsets(path, &args.group)).transpose()?;
     let (topics, partitions) = match &from_file {
         Some(offsets) => with_topics(client, offsets.keys().cloned().collect())?,
-        None if args.all_topics => with_topics(client, committed.keys().cloned().collect())?,
+        None if args.all_topics => with_topics(client, all)?,
         None => chosen(client, args)?,
     };
     let target = match (from_file, &args.target) {
@@ -149,7 +169,7 @@ fn plan(client: &mut Client, args: &ResetArgs) -> Result<ResetPlan, CtlError> {
     client.require_leaders(&topics, &partitions)?;
     let leaders = PartitionsByBroker::leaders(&topics, &partitions);
     Ok(client.on_leaders(leaders, async |client, leaders| {
-        client.plan_reset(leaders, &partitions, &committed, &target).await.complete()
+        client.plan_reset(leaders, &partitions, committed, &target).await.complete()
     })?)
 }
 
@@ -209,7 +229,7 @@ fn write_export(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
     Ok(())
 }
 
-fn write_plan(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
+fn write_plan(plan: &ResetPlan, is_share: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let rows = plan.partitions.iter().map(|(partition, reset)| {
         vec![
             partition.topic.clone(),
@@ -220,6 +240,7 @@ fn write_plan(plan: &ResetPlan, out: &mut dyn Write) -> std::io::Result<()> {
             reset.note.to_owned(),
         ]
     });
-    let header = ["TOPIC", "PARTITION", "COMMITTED OFFSET", "NEW OFFSET", "NEW LAG", "NOTE"];
+    let current = if is_share { "START OFFSET" } else { "COMMITTED OFFSET" };
+    let header = ["TOPIC", "PARTITION", current, "NEW OFFSET", "NEW LAG", "NOTE"];
     write_table(out, &header, &rows.collect::<Vec<_>>())
 }

@@ -5,10 +5,12 @@ use std::io::Write;
 
 use clap::Args;
 use protocol::client::text::printable;
+use protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::client::{
-    Client, Committed, GroupDescription, GroupMember, LogRange, PartitionsByBroker, TopicPartition,
+    Client, Committed, GroupDescription, GroupMember, LogRange, PartitionsByBroker, ShareConfigs,
+    ShareOffsets, TopicPartition,
 };
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, count_text, list_text, write_table};
@@ -20,7 +22,7 @@ pub struct ListArgs {
     /// Reconciling, Dead
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
-    /// Comma-separated group types to list: classic, consumer, streams
+    /// Comma-separated group types to list: classic, consumer, share, streams
     #[arg(long = "type", value_delimiter = ',', value_name = "TYPE")]
     kind: Vec<String>,
 }
@@ -93,18 +95,28 @@ struct Report {
     logs: BTreeMap<TopicPartition, Option<LogRange>>,
     /// How many of them exist and have no leader, so that nobody knows their lag.
     leaderless: usize,
+    /// Of a share group, which has no committed offsets.
+    share_offsets: Option<ShareOffsets>,
+    /// Of a share group, if the principal may describe them.
+    share_configs: Option<ShareConfigs>,
 }
 
 impl Report {
     fn of(client: &mut Client, id: &str) -> Result<Report, CtlError> {
         let group = client.describe_group(id)?;
-        let committed = client.committed(id)?;
+        let committed = if group.is_share() { BTreeMap::new() } else { client.committed(id)? };
+        let share_offsets = group.is_share().then(|| client.share_offsets(id)).transpose()?;
+        let share_configs = match group.is_share().then(|| client.share_configs(id)) {
+            Some(Err(error)) if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => None,
+            configs => configs.transpose()?,
+        };
+        let stored = committed.keys().chain(share_offsets.iter().flat_map(|offsets| offsets.0.keys()));
         let assigned = group.members.iter().flat_map(|member| {
             member.assignment.iter().flat_map(|(topic, partitions)| {
                 partitions.iter().map(|partition| TopicPartition::new(topic.as_str(), *partition))
             })
         });
-        let partitions: BTreeSet<TopicPartition> = committed.keys().cloned().chain(assigned).collect();
+        let partitions: BTreeSet<TopicPartition> = stored.cloned().chain(assigned).collect();
         let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
         let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;
@@ -120,11 +132,14 @@ impl Report {
             let log = ranges.get(&partition).copied();
             (partition, log)
         });
-        Ok(Report { group, committed, logs: logs.collect(), leaderless })
+        Ok(Report { group, committed, logs: logs.collect(), leaderless, share_offsets, share_configs })
     }
 
     /// How many offsets a partition has after what is committed; `None` if nothing is committed or the partition is gone.
     fn lag(&self, partition: &TopicPartition) -> Option<i64> {
+        if let Some(offsets) = &self.share_offsets {
+            return offsets.get(partition).lag;
+        }
         let committed = self.committed.get(partition)?.offset;
         Some(self.logs.get(partition).copied().flatten()?.lag(committed))
     }
@@ -136,13 +151,18 @@ impl Report {
     fn json(&self) -> Value {
         let partition = |(partition, log): (&TopicPartition, &Option<LogRange>)| {
             let committed = self.committed.get(partition);
-            json!({
+            let mut value = json!({
                 "topic": partition.topic, "partition": partition.partition,
                 "committed": committed.map(|committed| committed.offset),
                 "metadata": committed.map(|committed| &committed.metadata),
                 "log_start_offset": log.map(|log| log.start), "log_end_offset": log.map(|log| log.end),
                 "lag": self.lag(partition), "member": self.group.owner(partition).map(|member| &member.id),
-            })
+            });
+            if let Some(offsets) = &self.share_offsets {
+                value["share_start_offset"] = json!(offsets.get(partition).start_offset);
+                value["member_count"] = json!(self.group.assignees(partition).count());
+            }
+            value
         };
         let member = |member: &GroupMember| {
             json!({
@@ -151,7 +171,7 @@ impl Report {
                 "assignment": member.assignment, "target": member.target, "standby": member.standby,
             })
         };
-        json!({
+        let mut value = json!({
             "group": self.group.id, "type": self.group.kind, "state": self.group.state,
             "assignor": self.group.assignor, "coordinator": self.group.coordinator,
             "epoch": self.group.epochs.map(|(epoch, _)| epoch),
@@ -159,7 +179,12 @@ impl Report {
             "lag": self.total_lag(), "partitions_without_leader": self.leaderless,
             "partitions": self.logs.iter().map(partition).collect::<Vec<_>>(),
             "members": self.group.members.iter().map(member).collect::<Vec<_>>(),
-        })
+        });
+        if let Some(configs) = &self.share_configs {
+            value["configs"] =
+                configs.0.iter().map(|entry| (entry.name.clone(), json!(entry.value))).collect();
+        }
+        value
     }
 
     fn write(&self, follows_another: bool, out: &mut dyn Write) -> std::io::Result<()> {
@@ -168,6 +193,9 @@ impl Report {
         }
         let group = &self.group;
         write!(out, "group {}   {}   {}", printable(&group.id), group.kind, printable(&group.state))?;
+        if self.share_configs.as_ref().is_some_and(ShareConfigs::is_paused) {
+            write!(out, " (paused)")?;
+        }
         if !group.assignor.is_empty() {
             write!(out, "   assignor {}", printable(&group.assignor))?;
         }
@@ -180,10 +208,21 @@ impl Report {
             write!(out, " (excluding {})", count_text(self.leaderless, "offline partition"))?;
         }
         writeln!(out)?;
-        self.write_partitions(out)?;
+        match &self.share_offsets {
+            Some(offsets) => self.write_share_partitions(offsets, out)?,
+            None => self.write_partitions(out)?,
+        }
         if !group.members.is_empty() {
             writeln!(out)?;
             self.write_members(out)?;
+        }
+        if let Some(configs) = &self.share_configs {
+            let rows = configs
+                .0
+                .iter()
+                .map(|entry| vec![entry.name.clone(), cell(entry.value.as_ref()), entry.source.to_owned()]);
+            writeln!(out)?;
+            write_table(out, &["CONFIG", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>())?;
         }
         Ok(())
     }
@@ -205,6 +244,24 @@ impl Report {
             out,
             &["TOPIC", "PARTITION", "COMMITTED OFFSET", "END OFFSET", "LAG", "CLIENT ID", "HOST"],
             &rows,
+        )
+    }
+
+    fn write_share_partitions(&self, offsets: &ShareOffsets, out: &mut dyn Write) -> std::io::Result<()> {
+        let rows = self.logs.iter().map(|(partition, log)| {
+            vec![
+                partition.topic.clone(),
+                partition.partition.to_string(),
+                cell(offsets.get(partition).start_offset),
+                cell(log.map(|log| log.end)),
+                cell(self.lag(partition)),
+                self.group.assignees(partition).count().to_string(),
+            ]
+        });
+        write_table(
+            out,
+            &["TOPIC", "PARTITION", "START OFFSET", "END OFFSET", "LAG", "MEMBERS"],
+            &rows.collect::<Vec<_>>(),
         )
     }
 
@@ -282,6 +339,8 @@ mod tests {
                 (at(3), None),
             ]),
             leaderless: 0,
+            share_offsets: None,
+            share_configs: None,
         }
     }
 

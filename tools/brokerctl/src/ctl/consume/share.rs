@@ -1,0 +1,146 @@
+//! Consuming as a member of a share group. A record is acknowledged only after its output was flushed.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use protocol::client::text::printable;
+use protocol::error::ErrorCode;
+
+use super::ConsumeArgs;
+use super::printer::Printer;
+use crate::client::{
+    Acknowledgement, BlockingShareConsumer, Client, ClientError, ConsumeError, ShareConsumer,
+    ShareFetchOptions, Topic, TopicPartition,
+};
+use crate::ctl::CtlError;
+use crate::ctl::group::find_share_group;
+use crate::ctl::signals::stop_on_signals;
+
+/// Without `--follow`, how long to wait for unfinished records that are not delivered.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Joins `group`, prints and acknowledges records, and leaves.
+pub fn read(
+    args: &ConsumeArgs,
+    group: &str,
+    topics: &BTreeMap<String, Topic>,
+    printer: Printer<'_>,
+    client: &mut Client,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
+    if find_share_group(client, group)?.is_none() {
+        eprintln!(
+            "brokerctl: share group '{}' is new; it starts at share.auto.offset.reset, by default the end of the log",
+            printable(group)
+        );
+    }
+    let mut reader = ShareReader {
+        args,
+        group,
+        printer,
+        consumer: ShareConsumer::new(group, topics.keys().cloned().collect()),
+        partitions: topics.values().flat_map(Topic::topic_partitions).collect(),
+        printed: 0,
+        first_record_at: None,
+        idle_since: None,
+    };
+    let result = reader.run(client, out);
+    let closed = client.close_share_consumer(reader.consumer);
+    result.and(closed.map_err(CtlError::from))
+}
+
+struct ShareReader<'a> {
+    args: &'a ConsumeArgs,
+    group: &'a str,
+    printer: Printer<'a>,
+    consumer: BlockingShareConsumer,
+    partitions: Vec<TopicPartition>,
+    printed: u64,
+    first_record_at: Option<Instant>,
+    idle_since: Option<Instant>,
+}
+
+impl ShareReader<'_> {
+    fn run(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
+        let stop = stop_on_signals()?;
+        while !stop.load(Ordering::Relaxed) && !self.is_finished(client)? {
+            let polled = self.poll(client, out);
+            if matches!(polled, Err(CtlError::Io { .. })) {
+                return polled;
+            }
+            out.flush().map_err(CtlError::stdout)?;
+            // A record that was released now would come back at once, until it is out of deliveries.
+            let acknowledged = if self.args.release { Ok(()) } else { self.acknowledge(client) };
+            polled.and(acknowledged)?;
+        }
+        self.acknowledge(client)
+    }
+
+    fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
+        let mut options = ShareFetchOptions::default();
+        if let Some(count) = self.args.count {
+            options.max_records =
+                options.max_records.min(i32::try_from(count - self.printed).unwrap_or(i32::MAX));
+            options.record_limit = true;
+        }
+        let result = client.poll_share(&mut self.consumer, options, |delivery| {
+            if self.args.count == Some(self.printed) {
+                return Ok(Acknowledgement::Release);
+            }
+            self.first_record_at.get_or_insert_with(Instant::now);
+            self.printer.print(delivery.partition, delivery.record, Some(delivery.delivery_count), out)?;
+            self.printed += 1;
+            Ok::<_, CtlError>(self.args.acknowledgement())
+        });
+        match result {
+            Err(ConsumeError::Client(error @ ClientError::NoLeader { .. })) if self.args.follow => {
+                eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    fn acknowledge(&mut self, client: &mut Client) -> Result<(), CtlError> {
+        let Err(error) = client.acknowledge(&mut self.consumer) else { return Ok(()) };
+        let is_transient = error.is_retriable() || error.code() == Some(ErrorCode::INVALID_RECORD_STATE);
+        let error = CtlError::WithOutcome {
+            cause: Box::new(error.into()),
+            outcome: "the last records printed may be delivered again",
+        };
+        if !(is_transient && self.args.follow) {
+            return Err(error);
+        }
+        eprintln!("brokerctl: {}", printable(&error.to_string()));
+        Ok(())
+    }
+
+    fn is_finished(&mut self, client: &mut Client) -> Result<bool, CtlError> {
+        if self.args.count == Some(self.printed) {
+            return Ok(true);
+        }
+        let held = self.first_record_at.zip(self.consumer.lock_duration()).filter(|_| self.args.release);
+        if held.is_some_and(|(since, lock_duration)| since.elapsed() >= lock_duration / 2) {
+            eprintln!("brokerctl: stopping before the locks of the printed records expire");
+            return Ok(true);
+        }
+        if self.args.follow || !self.consumer.is_idle() {
+            self.idle_since = None;
+            return Ok(false);
+        }
+        // An empty response alone proves nothing: the leader may still be loading the share partition.
+        let offsets = client.retry(async |client| client.share_offsets(self.group).await)?;
+        let lags: Vec<_> =
+            self.partitions.iter().filter_map(|partition| offsets.get(partition).lag).collect();
+        let left = lags.iter().sum::<i64>() - if self.args.release { self.printed as i64 } else { 0 };
+        let has_timed_out = self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_TIMEOUT;
+        if has_timed_out && left > 0 {
+            eprintln!(
+                "brokerctl: stopping at a lag of {left}; those records are locked, delayed, paused, or assigned to other members"
+            );
+        }
+        Ok(has_timed_out || left <= 0 && lags.len() == self.partitions.len())
+    }
+}

@@ -1,0 +1,107 @@
+//! The options and output of `group redrive`.
+
+use std::io::Write;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::run::{Redrive, Summary};
+use crate::client::Client;
+use crate::ctl::CtlError;
+use crate::ctl::table::{count_text, write_table};
+
+const DETAILS: &str = "\
+Without --execute, only the plan is shown. Each record is appended to its source partition again, so EVERY consumer of that \
+topic sees it, not only this group. The dead letters stay in their topic, and the next run continues after them. Do not run two \
+redrives of one group at the same time.
+
+A dead letter without its key and value is read from its source offset. If that record is gone, it is reported and skipped, and \
+the exit code is 1.";
+
+/// Options of `group redrive`.
+#[derive(Debug, Args)]
+#[command(after_help = DETAILS)]
+pub struct RedriveArgs {
+    /// Id of the share group
+    group: String,
+    /// Dead-letter topic [default: the group's errors.deadletterqueue.topic.name]
+    #[arg(long, value_name = "TOPIC")]
+    dead_letter_topic: Option<String>,
+    /// Share group whose start offsets store the progress [default: GROUP.redrive]
+    #[arg(long, value_name = "ID")]
+    progress_group: Option<String>,
+    /// Show what would be sent, without sending it (the default)
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Send the records
+    #[arg(long)]
+    execute: bool,
+}
+
+/// Runs `group redrive`.
+pub fn run(client: &mut Client, args: &RedriveArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+    let progress_group = args.progress_group.clone().unwrap_or_else(|| format!("{}.redrive", args.group));
+    if progress_group == args.group {
+        return Err(CtlError::Usage("--progress-group must differ from the group to redrive".to_owned()));
+    }
+    let topic = args.dead_letter_topic.clone().map_or_else(|| configured_topic(client, &args.group), Ok)?;
+    let mut redrive = Redrive::new(client, &args.group, &topic, &progress_group, args.execute)?;
+    let result = redrive.run(client);
+    let summary = &redrive.summary;
+    let written = if json {
+        let rows = summary
+            .sent
+            .iter()
+            .map(|(to, count)| json!({ "topic": to.topic, "partition": to.partition, "records": count }));
+        let value = json!({
+            "group": args.group, "dead_letter_topic": topic, "progress_group": progress_group,
+            "executed": args.execute, "complete": result.is_ok(), "records": summary.sent.values().sum::<usize>(),
+            "skipped": summary.skipped, "ignored": summary.ignored, "partitions": Value::from_iter(rows),
+        });
+        writeln!(out, "{value}")
+    } else {
+        write_summary(summary, args.execute, out)
+    };
+    result?;
+    match summary.skipped {
+        0 => written.map_err(CtlError::stdout),
+        count => Err(CtlError::Data(format!(
+            "{} in '{topic}' cannot be redriven",
+            count_text(count, "dead letter")
+        ))),
+    }
+}
+
+fn configured_topic(client: &mut Client, group: &str) -> Result<String, CtlError> {
+    if let Some(topic) = client.share_configs(group)?.dead_letter_topic() {
+        return Ok(topic.to_owned());
+    }
+    // Reports a misspelled id.
+    client.describe_group(group)?;
+    Err(CtlError::NotFound(format!(
+        "group '{group}' has no errors.deadletterqueue.topic.name; use --dead-letter-topic"
+    )))
+}
+
+fn write_summary(summary: &Summary, executed: bool, out: &mut dyn Write) -> std::io::Result<()> {
+    if summary.ignored > 0 {
+        writeln!(
+            out,
+            "Ignored {} that did not come from this group.",
+            count_text(summary.ignored, "record")
+        )?;
+    }
+    if summary.sent.is_empty() {
+        return writeln!(out, "No records {} sent.", if executed { "were" } else { "would be" });
+    }
+    let rows = summary
+        .sent
+        .iter()
+        .map(|(to, count)| vec![to.topic.clone(), to.partition.to_string(), count.to_string()]);
+    write_table(out, &["TOPIC", "PARTITION", "RECORDS"], &rows.collect::<Vec<_>>())?;
+    writeln!(out, "Every consumer of these topics sees redriven records, not only this group.")?;
+    match executed {
+        true => writeln!(out, "Sent {}.", count_text(summary.sent.values().sum(), "record")),
+        false => writeln!(out, "No changes were made. Add --execute to apply them."),
+    }
+}

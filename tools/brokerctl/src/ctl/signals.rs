@@ -1,0 +1,20 @@
+//! Graceful termination.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::CtlError;
+
+/// A flag that SIGINT and SIGTERM raise; the second of them ends the process at once.
+pub fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&stop))
+            .map_err(failed)?;
+        signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(failed)?;
+    }
+    Ok(stop)
+}
