@@ -1,10 +1,11 @@
-// Consumer groups: who reads, how far behind, and where they go on.
+// Consumer groups and share groups: members, lag and offset resets.
 
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { STAY, ask, facts, field, h, name, note, table } from "./dom.js";
 import { count, number, short } from "./format.js";
 import { calmly, link, pager, repeat, replace, silent } from "./page.js";
+import * as queue from "./queue.js";
 
 const LIMIT = 50;
 const OFFSETS = 100;
@@ -42,13 +43,32 @@ async function list({ main, query, signal }) {
   await load({ from: wanted.from });
 }
 
+const offsetTitle = (/** @type {boolean} */ isShare) => (isShare ? "Start offset" : "Committed offset");
 const state = (text) => h("span", { class: text === "Stable" ? "good" : text === "Empty" ? "quiet" : "warn" }, text);
 
-async function group({ main, signal, isReadOnly }, id) {
+async function group(page, id) {
+  const { main, signal, isReadOnly } = page;
+  const actions = h("div", { class: "row" });
+  const configs = h("div", { class: "stack" });
   const content = h("div", { class: "stack" });
   let from = 0;
+  let isShare = false;
+  let isPaused = null;
+  const loadAll = async () => {
+    await load();
+    if (isShare) configs.replaceChildren(...await queue.configs(page, id, load));
+  };
   const load = async () => {
     const found = await api.get(["group"], { id, from, limit: OFFSETS }, signal);
+    isShare = found.type === "share";
+    // Replacing the buttons takes their focus.
+    if (isPaused !== found.is_paused) {
+      isPaused = found.is_paused;
+      actions.replaceChildren(
+        ...isShare ? [queue.pauseButton(found, loadAll)] : [],
+        h("button", { type: "button", onclick: () => reset(id, isShare, load) }, "Reset offsets"),
+        h("button", { class: "danger", type: "button", onclick: () => drop(id, isShare) }, "Delete"));
+    }
     const go = (to) => {
       from = to;
       load();
@@ -57,6 +77,7 @@ async function group({ main, signal, isReadOnly }, id) {
       h("div", { class: "card" }, facts([
         ["State", state(found.state)], ["Lag", number(found.lag)], ["Members", number(found.members.length)],
         ["Protocol", [found.type, found.assignor ? [", ", name(found.assignor)] : null], "small"], ["Coordinator", `broker ${found.coordinator}`, "small"],
+        ...isShare ? queue.facts(found) : [],
       ])),
       chart("Lag", found.history, [{ title: "records", of: (point) => point.lag }], short, GAP_MS),
       silent(found.offsets.silent_brokers),
@@ -72,21 +93,21 @@ async function group({ main, signal, isReadOnly }, id) {
       ], found.members, "No active members.")),
       h("section", { class: "card" }, h("h2", null, "Offsets"), table([
         { title: "Topic : partition", cell: (row) => [h("a", { href: link(["topics", row.topic], { partition: row.partition, from: "offset", at: row.committed }) }, name(row.topic)), ` : ${row.partition}`] },
-        { title: "Committed offset", number: true, cell: (row) => number(row.committed) },
+        { title: offsetTitle(isShare), number: true, cell: (row) => number(row.committed) },
         { title: "Log end offset", number: true, cell: (row) => number(row.end_offset) },
         { title: "Lag", number: true, cell: (row) => number(row.lag) },
-        { title: "Client ID", cell: (row) => (row.client_id === null ? "" : name(row.client_id)) },
-      ], found.offsets.items, "No committed offsets."), pager(found.offsets, OFFSETS, go)),
+        isShare
+          ? { title: "Members", number: true, cell: (row) => number(row.member_count) }
+          : { title: "Client ID", cell: (row) => (row.client_id === null ? "" : name(row.client_id)) },
+      ], found.offsets.items, isShare ? "No start offsets." : "No committed offsets."), pager(found.offsets, OFFSETS, go)),
     ].filter(Boolean));
   };
   main.replaceChildren(
     h("div", null, h("a", { class: "crumb", href: link(["groups"]) }, "Consumer groups"),
       h("div", { class: "head" }, h("h1", null, id ? name(id) : "(empty group ID)"),
-        isReadOnly ? null : h("div", { class: "row" },
-          h("button", { type: "button", onclick: () => reset(id, load) }, "Reset offsets"),
-          h("button", { class: "danger", type: "button", onclick: () => drop(id) }, "Delete")))),
-    content);
-  await load();
+        isReadOnly ? null : actions)),
+    content, configs);
+  await loadAll();
   // Nothing changes under somebody who is in the middle of it.
   await repeat(signal, PAUSE_MS, () => (document.querySelector("dialog") || content.contains(document.activeElement) ? null : load()));
 }
@@ -109,12 +130,14 @@ function ranges(numbers) {
   return parts.map(([first, last]) => (first === last ? first : `${first}–${last}`)).join(", ");
 }
 
-function drop(id) {
+function drop(id, isShare) {
   ask({
     title: `Delete group ${id}`,
     action: "Delete",
     isDangerous: true,
-    fields: [h("p", null, "This deletes the group's committed offsets. Consumers that use this group ID later start according to their auto.offset.reset setting.")],
+    fields: [h("p", null, isShare
+      ? "This deletes the group's start offsets and acknowledgements. Consumers that use this group ID later start according to share.auto.offset.reset."
+      : "This deletes the group's committed offsets. Consumers that use this group ID later start according to their auto.offset.reset setting.")],
     act: async () => {
       await api.remove(["group"], { id });
       note("Deleted the group.");
@@ -132,7 +155,8 @@ const TARGETS = {
 };
 
 /** First what would be, then exactly that. */
-function reset(id, then) {
+function reset(id, isShare, then) {
+  const isChange = (row) => row.new !== null && (isShare || row.new !== row.committed);
   const preview = h("div", { class: "scroll" });
   const value = h("input", { name: "value" });
   const line = field("Value", value, "hidden");
@@ -154,13 +178,14 @@ function reset(id, then) {
     title: `Reset offsets of ${id}`,
     action: "Preview",
     fields: [
+      isShare ? h("p", null, "All records from the new start offset on are delivered again, including acknowledged ones.") : null,
       field("Reset to", to), line,
-      field("Topic (leave empty for all topics with committed offsets)", h("input", { name: "topic", autocomplete: "off", oninput: forget })),
+      field("Topic (leave empty for all topics of the group)", h("input", { name: "topic", autocomplete: "off", oninput: forget })),
       preview,
     ],
     act: async (form) => {
       if (plan) {
-        const offsets = plan.filter((row) => row.new !== null && row.new !== row.committed).map((row) => ({ topic: row.topic, partition: row.partition, offset: row.new }));
+        const offsets = plan.filter(isChange).map((row) => ({ topic: row.topic, partition: row.partition, offset: row.new }));
         await api.post(["group", "offsets"], { offsets }, { id });
         note("Offsets reset.");
         then();
@@ -170,10 +195,10 @@ function reset(id, then) {
       const found = await api.get(["group", "offsets"], {
         id, to: form.get("to"), topic: form.get("topic").trim(), value: form.get("to") === "time" ? new Date(given).getTime() : given,
       });
-      const changes = found.offsets.filter((row) => row.new !== null && row.new !== row.committed).length;
+      const changes = found.offsets.filter(isChange).length;
       preview.replaceChildren(table([
         { title: "Topic : partition", cell: (row) => [name(row.topic), ` : ${row.partition}`] },
-        { title: "Committed offset", number: true, cell: (row) => number(row.committed) },
+        { title: offsetTitle(isShare), number: true, cell: (row) => number(row.committed) },
         { title: "New offset", number: true, cell: (row) => number(row.new) },
         { title: "New lag", number: true, cell: (row) => number(row.new_lag) },
         { title: "", cell: (row) => row.note },

@@ -1,9 +1,10 @@
 // One topic: its records, its partitions, its configs.
 
 import * as api from "./api.js";
+import { configTable } from "./configs.js";
 import { ask, facts, field, h, name, note, table } from "./dom.js";
 import { bytes, number } from "./format.js";
-import { calmly, link, pager, silent } from "./page.js";
+import { link, pager, silent } from "./page.js";
 import * as records from "./records.js";
 
 const LIMIT = 100;
@@ -74,38 +75,8 @@ function grow(topic, count, then) {
 }
 
 async function configs({ signal, isReadOnly }, topic, content) {
-  let found = await api.get(["topics", topic, "configs"], {}, signal);
-  let wanted = "";
-  const list = h("div", { class: "card" });
-  const value = (row) => (row.is_secret ? "(sensitive)" : row.value === "" ? "(empty)" : name(row.value ?? "null"));
-  const draw = () => {
-    const shown = found.filter((row) => row.name.includes(wanted.trim().toLowerCase()));
-    // What somebody has set comes first.
-    shown.sort((a, b) => (b.source === "topic") - (a.source === "topic") || (a.name < b.name ? -1 : 1));
-    list.replaceChildren(table([
-      { title: "Config", cell: (row) => [row.name, row.documentation ? h("div", { class: "quiet", title: row.documentation }, row.documentation.split(". ")[0]) : null] },
-      { title: "Value", cell: (row) => h("span", { class: row.source === "topic" ? "mono" : "mono quiet" }, value(row)) },
-      { title: "Source", cell: (row) => row.source },
-      { title: "", cell: (row) => (isReadOnly || row.is_read_only ? null : h("button", { class: "link", type: "button", "aria-label": `Edit ${row.name}`, onclick: () => change(row) }, "Edit")) },
-    ], shown, "No configs found."));
-  };
-  const change = (row) => ask({
-    title: row.name,
-    action: "Save",
-    fields: [
-      row.documentation ? h("p", { class: "quiet" }, row.documentation) : null,
-      field(`Value (${row.type})`, h("input", { name: "value", value: row.value ?? "", autocomplete: "off", autofocus: true })),
-      row.source === "topic" ? h("label", { class: "check" }, h("input", { type: "checkbox", name: "back" }), `Reset to ${row.otherwise ?? "the default"}`) : null,
-    ],
-    act: async (form) => {
-      found = await api.post(["topics", topic, "configs"], { [row.name]: form.get("back") ? null : form.get("value") });
-      draw();
-      note(`Updated ${row.name}.`);
-    },
-  });
-  content.replaceChildren(
-    field("Search", h("input", { type: "search", placeholder: "Config name", oninput: calmly((event) => { wanted = event.target.value; draw(); }, 50) })), list);
-  draw();
+  const path = ["topics", topic, "configs"];
+  content.replaceChildren(...configTable(await api.get(path, {}, signal), "topic", isReadOnly ? null : (changes) => api.post(path, changes)));
 }
 
 function drop(topic) {

@@ -5,6 +5,8 @@
 const MARKUP = '<img src=x onerror=alert(1)><b>"&amp;\'</b>';
 /** Turns what follows around, if it is let. */
 const TURNED = "pay \u202Eroolf\u202C\u0007 ../..\u200B%2F?#";
+/** A share group. */
+const QUEUE = `queue ${MARKUP}`;
 /** What the console asks for, if it does. */
 const TOKEN = process.env.ADMIN_TOKEN ?? "";
 const AT_ONCE = 16;
@@ -61,6 +63,9 @@ async function fill(home, topics, groups) {
   const offsets = [{ topic: "letters", partition: 0, offset: 3 }, { topic: "letters", partition: 1, offset: 1 }];
   const names = [MARKUP, TURNED, ...Array.from({ length: groups }, (_, n) => `group-${n}`)];
   await each(names.length, (n) => send(`${home}v1/group/offsets?id=${encodeURIComponent(names[n])}`, { offsets }));
+  await topic("dlq.letters", 1);
+  await each(1, () => send(`${home}v1/group/offsets?type=share&id=${encodeURIComponent(QUEUE)}`, { offsets }));
+  await send(`${home}v1/group/configs?id=${encodeURIComponent(QUEUE)}`, { "errors.deadletterqueue.topic.name": "dlq.letters" });
 }
 
-module.exports = { fill, MARKUP, TOKEN, TURNED };
+module.exports = { fill, MARKUP, QUEUE, TOKEN, TURNED };

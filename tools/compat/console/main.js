@@ -4,7 +4,7 @@
 const assert = require("node:assert/strict");
 const path = require("node:path");
 const { chromium } = require("playwright-core");
-const { fill, MARKUP, TOKEN, TURNED } = require("./data.js");
+const { fill, MARKUP, QUEUE, TOKEN, TURNED } = require("./data.js");
 
 const [host, executablePath, folder, otherBroker] = process.argv.slice(2);
 const home = `http://${host}/`;
@@ -141,6 +141,29 @@ const TESTS = {
     await go(page, `groups?id=${encodeURIComponent(TURNED)}`);
     await page.locator("h1 .control").first().waitFor();
   },
+  "a share group is paused, resumed, configured and reset, and links to its dead letters": async (page) => {
+    await go(page, "groups?search=queue");
+    assert.match(await page.locator("td[data-name=Lag]").innerText(), /^[1-9]/);
+    await page.getByRole("link", { name: QUEUE }).click();
+    for (const [action, state] of [["Pause", "Paused"], ["Resume", "Active"]]) {
+      await button(page, action);
+      await dialog(page).getByRole("button", { name: action }).click();
+      await text(page, state);
+      await dialog(page).waitFor({ state: "detached" });
+    }
+    await button(page, "Edit share.retry.backoff.ms");
+    await page.getByLabel(/^Value/).fill("1234");
+    await button(page, "Save");
+    await text(page, "1234");
+    await button(page, "Reset offsets");
+    await button(page, "Preview");
+    await button(page, "Reset 2 offsets");
+    await page.locator('main td[data-name="Start offset"]', { hasText: /^0$/ }).nth(1).waitFor();
+    assert.equal(await page.locator("main img").count(), 0);
+    await page.getByRole("link", { name: "dlq.letters" }).click();
+    await page.getByRole("heading", { name: "dlq.letters" }).waitFor();
+  },
+
   "quorum, transactions, users and ACLs are shown": async (page) => {
     await go(page, "quorum");
     await text(page, "voter");
@@ -221,6 +244,7 @@ const TESTS = {
 
 const PAGES = {
   overview: "", topics: "topics", records: "topics/letters", open: "topics/letters", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
+  queue: `groups?id=${encodeURIComponent(QUEUE)}`,
   groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
 };
 

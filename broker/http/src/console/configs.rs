@@ -1,4 +1,4 @@
-//! Configs of topics and brokers.
+//! Configs of topics, brokers and groups.
 
 use std::collections::BTreeMap;
 
@@ -28,14 +28,36 @@ pub async fn alter_topic(
     request: &mut Request,
     topic: &str,
 ) -> Result<Response, Response> {
+    alter(operator, request, ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() }).await
+}
+
+/// `GET /v1/group/configs?id=…`
+pub async fn describe_group(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    describe(operator, &group_resource(request)?).await
+}
+
+/// `POST /v1/group/configs?id=…`, with a body as for a topic
+pub async fn alter_group(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+    let resource = group_resource(request)?;
+    alter(operator, request, resource).await
+}
+
+fn group_resource(request: &Request) -> Result<ConfigResource, Response> {
+    Ok(ConfigResource { kind: ResourceKind::Group, name: request.query.needed("id")?.to_owned() })
+}
+
+async fn alter(
+    operator: Operator<'_>,
+    request: &mut Request,
+    resource: ConfigResource,
+) -> Result<Response, Response> {
     let values: BTreeMap<String, Option<Value>> = request.json().await?;
     let changes = values.into_iter().map(|(name, value)| match value {
         Some(value) => ConfigChange { name, operation: ConfigOperation::Set, value: config_value(&value) },
         None => ConfigChange { name, operation: ConfigOperation::Unset, value: String::new() },
     });
-    let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
     let altered = operator.client().alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await;
-    altered.map_err(|error| topic_error(topic, error))?;
+    altered.map_err(|error| topic_error(&resource.name, error))?;
     describe(operator, &resource).await
 }
 

@@ -82,6 +82,8 @@ async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response
         ("DELETE", ["group"]) => groups::delete(operator, request).await,
         ("GET", ["group", "offsets"]) => groups::offsets::plan(operator, request).await,
         ("POST", ["group", "offsets"]) => groups::offsets::commit(operator, request).await,
+        ("GET", ["group", "configs"]) => configs::describe_group(operator, request).await,
+        ("POST", ["group", "configs"]) => configs::alter_group(operator, request).await,
         ("GET", ["quorum"]) => quorum::describe(operator).await,
         ("GET", ["transactions"]) => transactions::list(operator, request).await,
         ("POST", ["transaction", "abort"]) => transactions::abort(operator, request).await,

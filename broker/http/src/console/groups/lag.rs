@@ -5,9 +5,11 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_client::{CommittedOffsets, LogRange, Partial, TopicPartition};
+use futures::future::{join, join_all};
+use kafka_client::{CommittedOffsets, GroupListing, LogRange, Partial, TopicPartition};
 
 use crate::console::kafka::{self, Client};
+use crate::console::list::by_coordinator;
 use crate::console::operator::Operator;
 use crate::console::view::View;
 use crate::state::Admin;
@@ -34,6 +36,32 @@ pub fn total(committed: &CommittedOffsets, logs: &LogRanges) -> i64 {
         .sum()
 }
 
+/// The lag of each group whose coordinator responds, by id.
+pub async fn totals(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, i64> {
+    let [consumer_ids, share_ids] = [false, true].map(|is_share| {
+        let selected = groups.iter().filter(|group| group.is_share() == is_share);
+        by_coordinator(selected.map(|group| (group.coordinator, group.id.as_str())))
+    });
+    let (committed, shares) = join(
+        join_all(consumer_ids.iter().map(|(coordinator, ids)| client.committed_on(*coordinator, ids))),
+        join_all(share_ids.iter().map(|(coordinator, ids)| client.share_offsets_on(*coordinator, ids))),
+    )
+    .await;
+    let committed: BTreeMap<String, CommittedOffsets> = committed
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|(id, result)| Some((id, result.ok()?)))
+        .collect();
+    let logs = log_ranges(client, view, committed.values()).await.found;
+    let shares = shares
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|(id, result)| Some((id, result.ok()?.total_lag())));
+    committed.into_iter().map(|(id, offsets)| (id, total(&offsets, &logs))).chain(shares).collect()
+}
+
 /// Samples the watched groups and expires the topic cache. Never returns.
 pub async fn run_sampler(admin: Arc<Admin>) {
     loop {
@@ -50,6 +78,9 @@ pub async fn run_sampler(admin: Arc<Admin>) {
 
 async fn sample(operator: Operator<'_>, id: &str) -> Option<i64> {
     let client = operator.client();
+    if client.is_share_group(id).await.ok()? {
+        return Some(client.share_offsets(id).await.ok()?.total_lag());
+    }
     let committed = client.committed(id).await.ok()?;
     let logs = log_ranges(&client, &operator.view().await.ok()?, [&committed]).await;
     Some(total(&committed, &logs.found))

@@ -1,18 +1,17 @@
-//! Consumer groups. A group id can contain any character, so it is a query parameter.
+//! Groups of all types. A group id can contain any character, so it is a query parameter.
 //!
 //! - `lag`: computes and samples their lag;
-//! - `offsets`: offset resets.
+//! - `offsets`: offset resets;
+//! - `share`: share groups.
 
 pub(crate) mod lag;
 pub(crate) mod offsets;
+mod share;
 
-use std::collections::BTreeMap;
-
-use futures::future::join_all;
-use kafka_client::{CommittedOffsets, GroupMember};
+use kafka_client::{GroupDescription, GroupMember};
 use serde_json::{Value, json};
 
-use crate::console::list::{Window, by_coordinator, matches_id_and_state};
+use crate::console::list::{Window, matches_id_and_state};
 use crate::console::operator::Operator;
 use crate::http::{Request, Response};
 
@@ -26,16 +25,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
         groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
     );
     // Lag is computed only for the groups on this page.
-    let ids = by_coordinator(page.items.iter().map(|group| (group.coordinator, group.id.as_str())));
-    let responses =
-        join_all(ids.iter().map(|(coordinator, ids)| client.committed_on(*coordinator, ids))).await;
-    let committed: BTreeMap<String, CommittedOffsets> = responses
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|(id, result)| Some((id, result.ok()?)))
-        .collect();
-    let logs = lag::log_ranges(&client, &view, committed.values()).await;
+    let lags = lag::totals(&client, &view, &page.items).await;
     Ok(Response::json(&page.missing(groups.failed_brokers()).map(|group| {
         json!({
             "id": group.id,
@@ -43,7 +33,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
             "type": group.kind,
             "protocol_type": group.protocol_type,
             "coordinator": group.coordinator,
-            "lag": committed.get(&group.id).map(|offsets| lag::total(offsets, &logs.found)),
+            "lag": lags.get(&group.id),
         })
     })))
 }
@@ -52,12 +42,33 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.needed("id")?;
     let window = Window::of(&request.query)?;
-    let client = operator.client();
-    let group = client.describe_group(id).await?;
-    let committed = client.committed(id).await?;
-    let logs = lag::log_ranges(&client, &operator.view().await?, [&committed]).await;
-    let total_lag = lag::total(&committed, &logs.found);
+    let group = operator.client().describe_group(id).await?;
+    let (total_lag, mut body) = match group.is_share() {
+        true => share::details(operator, &group, window).await?,
+        false => consumer_details(operator, &group, window).await?,
+    };
     operator.admin.lag_history.watch(id, total_lag);
+    body["id"] = json!(id);
+    body["state"] = json!(group.state);
+    body["type"] = json!(group.kind);
+    body["assignor"] = json!(group.assignor);
+    body["epoch"] = json!(group.epochs.map(|(group_epoch, _)| group_epoch));
+    body["coordinator"] = json!(group.coordinator);
+    body["lag"] = json!(total_lag);
+    body["members"] = group.members.iter().map(member_json).collect();
+    body["history"] = json!(operator.admin.lag_history.points(id));
+    Ok(Response::json(&body))
+}
+
+/// The total lag, and the fields of a group that commits offsets.
+async fn consumer_details(
+    operator: Operator<'_>,
+    group: &GroupDescription,
+    window: Window,
+) -> Result<(i64, Value), Response> {
+    let client = operator.client();
+    let committed = client.committed(&group.id).await?;
+    let logs = lag::log_ranges(&client, &operator.view().await?, [&committed]).await;
     let offsets = window.page(&committed).missing(logs.failed_brokers()).map(|(partition, committed)| {
         let (log, owner) = (logs.found.get(partition), group.owner(partition));
         json!({
@@ -72,18 +83,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Respo
             "host": owner.map(|member| &member.client_host),
         })
     });
-    Ok(Response::json(&json!({
-        "id": id,
-        "state": group.state,
-        "type": group.kind,
-        "assignor": group.assignor,
-        "epoch": group.epochs.map(|(group_epoch, _)| group_epoch),
-        "coordinator": group.coordinator,
-        "lag": total_lag,
-        "members": group.members.iter().map(member_json).collect::<Vec<_>>(),
-        "offsets": offsets,
-        "history": operator.admin.lag_history.points(id),
-    })))
+    Ok((lag::total(&committed, &logs.found), json!({ "offsets": offsets })))
 }
 
 fn member_json(member: &GroupMember) -> Value {

@@ -38,7 +38,9 @@ pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response,
     let query = &request.query;
     let (id, target) = (query.needed("id")?, parse_target(query)?);
     let client = operator.client();
-    let committed = client.committed(id).await?;
+    let is_share = client.is_share_group(id).await?;
+    let committed =
+        if is_share { client.share_offsets(id).await?.to_committed() } else { client.committed(id).await? };
     let partitions: Vec<TopicPartition> = match query.get("topic") {
         None => committed.keys().cloned().collect(),
         Some(name) => {
@@ -55,6 +57,7 @@ pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response,
     }
     let leaders = kafka::leaders(&operator.view().await?, &partitions);
     let plan = client.plan_reset(&leaders, &partitions, &committed, &target).await.found;
+    let plan = if is_share { plan.for_share_group() } else { plan };
     let offsets = plan.partitions.iter().map(|(partition, reset)| {
         json!({
             "topic": partition.topic,
@@ -84,6 +87,7 @@ struct PartitionOffset {
 }
 
 /// `POST /v1/group/offsets?id=…`: `{"offsets": [{"topic": …, "partition": …, "offset": …}]}`. The group must have no members.
+/// With `type=share`, a missing group is created as a share group.
 pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CommitOffsets { offsets } = request.json().await?;
     let id = request.query.needed("id")?;
@@ -94,7 +98,14 @@ pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Res
     let offsets =
         offsets.into_iter().map(|entry| (TopicPartition::new(entry.topic, entry.partition), entry.offset));
     let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
-    if let Err(error) = operator.client().reset_offsets(id, &offsets).await {
+    let result = match request.query.get("type") {
+        None => operator.client().reset_offsets(id, &offsets).await,
+        Some("share") => operator.client().alter_share_offsets(id, &offsets).await,
+        Some(other) => {
+            return Err(Response::error(400, format!("parameter \"type\" must be share, got {other:?}")));
+        }
+    };
+    if let Err(error) = result {
         if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
             // Fails with the name of a missing topic.
             for topic in offsets.keys().map(|partition| &partition.topic).collect::<BTreeSet<_>>() {

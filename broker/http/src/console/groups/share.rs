@@ -1,0 +1,44 @@
+//! What the API reports differently for a share group.
+
+use std::collections::BTreeSet;
+
+use kafka_client::{GroupDescription, TopicPartition};
+use serde_json::{Value, json};
+
+use crate::console::kafka;
+use crate::console::list::Window;
+use crate::console::operator::Operator;
+use crate::http::Response;
+
+/// The total lag, and the fields that `GET /v1/group` has for a share group.
+pub async fn details(
+    operator: Operator<'_>,
+    group: &GroupDescription,
+    window: Window,
+) -> Result<(i64, Value), Response> {
+    let client = operator.client();
+    let (offsets, configs) = (client.share_offsets(&group.id).await?, client.share_configs(&group.id).await?);
+    let assigned = group.members.iter().flat_map(|member| &member.assignment);
+    let assigned = assigned
+        .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)));
+    let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(assigned).collect();
+    let page = window.page(&partitions);
+    let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
+    let page = page.missing(logs.failed_brokers()).map(|partition| {
+        let (log, offset) = (logs.found.get(partition), offsets.get(partition));
+        json!({
+            "topic": partition.topic,
+            "partition": partition.partition,
+            "committed": offset.start_offset,
+            "metadata": "",
+            "start_offset": log.map(|log| log.start),
+            "end_offset": log.map(|log| log.end),
+            "lag": offset.lag,
+            "client_id": null,
+            "host": null,
+            "member_count": group.assignees(partition).count(),
+        })
+    });
+    let (is_paused, topic) = (configs.is_paused(), configs.dead_letter_topic());
+    Ok((offsets.total_lag(), json!({ "offsets": page, "is_paused": is_paused, "dead_letter_topic": topic })))
+}
