@@ -34,6 +34,7 @@ mod old_versions;
 mod operations;
 mod process;
 mod protocol_docs;
+mod queue_tools;
 mod queues;
 mod quorum_recovery;
 mod quotas;
