@@ -21,6 +21,7 @@ from fallback import fallback
 from kafka import Kafka
 from machine import Discard, Machine, finished, settle
 from perf_test import perf_test
+from queues import queues
 from shards import shards
 from small import small
 from zookeeper import zookeeper
@@ -370,9 +371,9 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, queues, zookeeper)}
 # Not measured unless asked for: they need more than this project.
-USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "zookeeper")]
+USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "queues", "zookeeper")]
 
 
 def main():
@@ -382,13 +383,14 @@ def main():
     parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
     parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
     parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, perf_test and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, perf_test, queues and zookeeper run only if listed [default: {','.join(USUAL)}]")
     parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the kafka section")
     parser.add_argument("--perf-test-jars", help="directory with the jars of Kafka's tools, for the perf_test section")
     parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
     parser.add_argument("--zookeeper-classes", help="directory with the compiled load client, for the zookeeper section")
     parser.add_argument("--zookeeper-nodes", type=int, default=1_000_000, help="number of znodes created to measure memory usage [default: 1000000]")
     parser.add_argument("--tail-fill-seconds", type=int, help="seconds spent producing the data for the catch-up read [default: 10, more on a disk with slow writes]")
+    parser.add_argument("--queue-seconds", type=int, default=15, help="duration of each measurement of the queues section; it also scales the backlogs and the warm-up [default: 15]")
     parser.add_argument("--json", help="also write all values to this JSON file")
     options = parser.parse_args()
     unknown = set(options.only.split(",")) - set(SECTIONS)

@@ -46,6 +46,7 @@ class Kafka(Served):
                 f"default.replication.factor={len(voter_ports)}\nmin.insync.replicas={min(2, len(voter_ports))}\n"
                 f"log.dirs={os.path.join(self.folder, 'data')}\noffsets.topic.replication.factor={len(voter_ports)}\n"
                 "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n"
+                "share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n"
                 # With its default of 50, some of a thousand clients that connect at once are never answered.
                 "socket.listen.backlog.size=4096\n"
                 # The default of 64 KiB is no larger than one loopback segment, so each fetch of a follower waits for a TCP timer.

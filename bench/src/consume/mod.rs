@@ -8,11 +8,13 @@
 //! | `sequence` | whether records come once and in order |
 //! | `verification` | what was found wrong |
 //! | `run` | one consumer: connections, leaders, the end |
+//! | `share/` | consumers of a share group |
 
 mod isolation;
 mod run;
 mod sequence;
 mod session;
+mod share;
 mod tally;
 mod verification;
 
@@ -73,6 +75,8 @@ pub struct ConsumeArgs {
     give_up_after: Duration,
     #[command(flatten)]
     fetch: FetchArgs,
+    #[command(flatten)]
+    queue: share::ShareArgs,
     #[command(flatten)]
     limits: WithLimitsArgs,
     #[command(flatten)]
@@ -165,6 +169,18 @@ impl ConsumeArgs {
         self.warmup_seconds() * INTERVAL_NS + duration.as_nanos() as u64
     }
 
+    fn crew<'a>(&'a self, cores: Vec<usize>, sides: &'a [LiveLine]) -> Crew<'a> {
+        Crew {
+            cores,
+            spin: self.target.spin,
+            warmup_seconds: self.warmup_seconds(),
+            end_ns: self.end_ns(),
+            quiet: self.output.quiet,
+            sides,
+            broker_pids: &self.target.broker_pid,
+        }
+    }
+
     fn settings(&self) -> BTreeMap<&'static str, String> {
         let mut settings = self.target.settings();
         settings.insert("from", format!("{:?}", self.from).to_lowercase());
@@ -189,6 +205,7 @@ impl Worker for ConsumerSetup {
 
 pub fn run(args: &ConsumeArgs) -> Result<(), BenchError> {
     args.check()?;
+    let measure = if args.queue.share { share::measure } else { measure };
     measure_and_report(&args.output, &args.limits, false, || measure(args))
 }
 
@@ -201,15 +218,8 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     let consumers = args.consumers.map_or(cores.len(), usize::from);
     let shares = if args.fan_out { 1 } else { consumers.min(topic.partitions.len()) };
     let consumers = if args.fan_out { consumers } else { shares };
-    let crew = Crew {
-        cores,
-        spin: args.target.spin,
-        warmup_seconds: args.warmup_seconds(),
-        end_ns: args.end_ns(),
-        quiet: args.output.quiet,
-        sides: &[LiveLine { name: "", unit: "rec", latency }],
-        broker_pids: &args.target.broker_pid,
-    };
+    let sides = [LiveLine { name: "", unit: "rec", latency }];
+    let crew = args.crew(cores, &sides);
     let setup = |number| ConsumerSetup {
         target: args.target.clone(),
         brokers: brokers.clone(),

@@ -25,6 +25,9 @@ pub struct Verification {
     pub foreign: u64,
     /// The first thing that was wrong.
     pub first: Option<String>,
+    /// Whether any order is allowed, as in a share group.
+    #[serde(skip)]
+    pub is_unordered: bool,
 }
 
 impl Verification {
@@ -114,7 +117,8 @@ impl Verification {
             return "nothing to verify".to_owned();
         }
         if self.is_sound() {
-            return format!("{} records: none lost, duplicated, out of order or corrupt", self.checked);
+            let order = if self.is_unordered { "" } else { ", out of order" };
+            return format!("{} records: none lost, duplicated{order} or corrupt", self.checked);
         }
         format!(
             "{} records: {} LOST, {} DUPLICATED, {} OUT OF ORDER, {} FROM ABORTED TRANSACTIONS, {} CORRUPT, {} INVALID BATCHES; first error: {}",

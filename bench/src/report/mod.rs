@@ -166,6 +166,8 @@ pub struct Report {
     pub records_per_batch: f64,
     /// Latency, if it was measured; with transactions, from the beginning of each until it was committed.
     pub latency: Option<Latency>,
+    /// The latency of ShareAcknowledge requests, in a share group.
+    pub acknowledgement: Option<Latency>,
     /// How transactions ended, if the run wrote in some.
     pub transactions: Option<Transactions>,
     /// How many of the latencies are lower bounds: the records were never answered, or refused for good.
@@ -229,6 +231,7 @@ impl Report {
             requests_per_second: per_second(total.requests),
             records_per_batch: total.records as f64 / total.batches.max(1) as f64,
             latency: with_latency.then(|| Latency::from(&total.latency)),
+            acknowledgement: None,
             transactions: None,
             latency_lower_bounds: total.lower_bounds,
             largest_backlog: collector.largest_backlog(),

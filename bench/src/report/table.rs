@@ -80,6 +80,10 @@ fn rows(report: &Report, out: &mut String) {
             ),
         );
     }
+    if let Some(latency) = report.acknowledgement.as_ref().filter(|latency| latency.count > 0) {
+        let [p50, p99, max] = [latency.p50_ns, latency.p99_ns, latency.max_ns].map(units::nanos);
+        row("acknowledgement", format!("p50 {p50}   p99 {p99}   max {max}"));
+    }
     if report.target_rate.is_some() {
         row(
             "backlog",

@@ -1,0 +1,247 @@
+//! The share consumers of one core. They have common histograms, so that many consumers cost little more than one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use hdrhistogram::Histogram;
+use kafka_client::{
+    Acknowledgement, ClientError, ConsumeError, ShareConsumer, ShareFetchOptions, ShareRecord, TopicPartition,
+};
+use protocol::error::ErrorCode;
+
+use super::delivery::Delivery;
+use super::ledger::Ledger;
+use crate::client::{Brokers, Client, FramedSocket};
+use crate::clock::Clock;
+use crate::consume::{ConsumeArgs, ConsumerEnd, Start};
+use crate::cpu::{CpuCosts, CpuMark};
+use crate::crew::{Seconds, Worker};
+use crate::error::{BenchError, counted_name};
+use crate::payload;
+use crate::stats::{INTERVAL_NS, Interval, new_histogram};
+
+/// How often the end of the run is checked.
+const TICK_NS: u64 = INTERVAL_NS / 10;
+
+type Consumer = ShareConsumer<FramedSocket>;
+
+/// What all cores have in common.
+pub struct Plan {
+    pub args: ConsumeArgs,
+    pub brokers: Brokers,
+    pub group: String,
+    pub options: ShareFetchOptions,
+    /// The log end offsets before the run.
+    pub ends: BTreeMap<TopicPartition, i64>,
+    pub ledger: Mutex<Ledger>,
+}
+
+pub struct ShareWorker {
+    pub plan: Arc<Plan>,
+    pub consumers: usize,
+}
+
+pub struct ShareEnd {
+    pub consumed: ConsumerEnd,
+    pub acknowledgement: Histogram<u64>,
+    /// Excludes joining and leaving the group.
+    pub cpu: CpuCosts,
+    /// Whether the group has finished all records up to [`Plan::ends`].
+    pub is_drained: bool,
+    /// Whether a response with records may have been lost.
+    pub has_reconnected: bool,
+}
+
+impl Worker for ShareWorker {
+    type Ready = (Arc<Plan>, Vec<(Client, Consumer)>);
+    type End = ShareEnd;
+
+    async fn prepare(self) -> Result<Self::Ready, BenchError> {
+        let plan = self.plan;
+        let new = |_| {
+            let client = plan.brokers.client_with_retry_timeout(plan.args.give_up_after);
+            (client, Consumer::new(&plan.group, vec![plan.args.target.topic.clone()]))
+        };
+        let mut members: Vec<_> = (0..self.consumers).map(new).collect();
+        let joined = join_all(members.iter_mut().map(|(client, consumer)| consumer.join(&*client))).await;
+        if let Some(error) = joined.into_iter().find_map(Result::err) {
+            join_all(
+                members.into_iter().map(|(client, consumer)| async move { consumer.close(&client).await }),
+            )
+            .await;
+            return Err(error.into());
+        }
+        Ok((plan, members))
+    }
+
+    async fn run(
+        (plan, members): Self::Ready,
+        clock: Clock,
+        seconds: Seconds,
+    ) -> Result<ShareEnd, BenchError> {
+        let end = ShareEnd {
+            consumed: ConsumerEnd::default(),
+            acknowledgement: new_histogram(),
+            cpu: CpuCosts::default(),
+            is_drained: false,
+            has_reconnected: false,
+        };
+        let core = Rc::new(Core {
+            warmup_ns: plan.args.warmup_seconds() * INTERVAL_NS,
+            plan,
+            clock,
+            interval: RefCell::new(Interval::new(0)),
+            end: RefCell::new(end),
+            is_stopping: Cell::new(false),
+        });
+        broker_runtime::sleep(clock.until(0)).await;
+        let spawn =
+            |(client, consumer)| broker_runtime::spawn_task(Rc::clone(&core).consume(client, consumer));
+        let tasks: Vec<_> = members.into_iter().map(spawn).collect();
+        let supervised = core.supervise(&seconds).await;
+        core.is_stopping.set(true);
+        join_all(tasks).await.into_iter().collect::<Result<(), _>>().and(supervised)?;
+        Ok(Rc::into_inner(core).expect("the consumers have ended").end.into_inner())
+    }
+}
+
+struct Core {
+    plan: Arc<Plan>,
+    clock: Clock,
+    warmup_ns: u64,
+    interval: RefCell<Interval>,
+    end: RefCell<ShareEnd>,
+    is_stopping: Cell<bool>,
+}
+
+impl Core {
+    /// Hands over the seconds until the run is over.
+    async fn supervise(&self, seconds: &Seconds) -> Result<(), BenchError> {
+        let args = &self.plan.args;
+        let client = self.plan.brokers.client_with_retry_timeout(Duration::ZERO);
+        let (mut cpu_from, mut second) = (CpuMark::now(&args.target.broker_pid), 0);
+        while self.clock.now_ns() < seconds.end_ns()
+            && !self.is_stopping.get()
+            && !self.end.borrow().is_drained
+        {
+            let next_tick = (self.clock.now_ns() / TICK_NS + 1) * TICK_NS;
+            broker_runtime::sleep(self.clock.until(next_tick.min(seconds.end_ns()))).await;
+            while second < (self.clock.now_ns() / INTERVAL_NS).min(seconds.last()) {
+                second += 1;
+                seconds.hand_over(self.interval.replace(Interval::new(second)));
+                if second == args.warmup_seconds() {
+                    cpu_from = CpuMark::now(&args.target.broker_pid);
+                }
+            }
+            if args.from == Start::Beginning {
+                self.check_drained(&client).await?;
+            }
+        }
+        self.end.borrow_mut().cpu = CpuMark::now(&args.target.broker_pid).since(&cpu_from);
+        seconds.hand_over(self.interval.replace(Interval::new(second)));
+        Ok(())
+    }
+
+    async fn check_drained(&self, client: &Client) -> Result<(), BenchError> {
+        let offsets = match client.share_offsets(&self.plan.group).await {
+            Err(error) if error.is_retriable() => return Ok(()),
+            result => result?,
+        };
+        let mut end = self.end.borrow_mut();
+        end.is_drained =
+            self.plan.ends.iter().all(|(partition, end)| offsets.get(partition).start_offset >= Some(*end));
+        let silence = Duration::from_nanos(self.clock.now_ns() - end.consumed.last_arrival_ns);
+        if !end.is_drained && self.plan.args.duration.is_none() && silence > self.plan.args.give_up_after {
+            let (seconds, lag) = (silence.as_secs(), offsets.total_lag());
+            return Err(BenchError::Failed(format!(
+                "no record was accepted for {seconds} s, at a lag of {lag}"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn consume(self: Rc<Self>, client: Client, mut consumer: Consumer) -> Result<(), BenchError> {
+        let mut result = Ok(());
+        while result.is_ok() && !self.is_stopping.get() {
+            let reconnects = consumer.reconnects();
+            result = self.fetch_and_accept(&client, &mut consumer).await;
+            self.interval.borrow_mut().reconnects += consumer.reconnects() - reconnects;
+        }
+        self.is_stopping.set(true);
+        self.end.borrow_mut().has_reconnected |= consumer.reconnects() > 0;
+        // A failure shows when the group is deleted.
+        let _ = consumer.close(&client).await;
+        result
+    }
+
+    async fn fetch_and_accept(&self, client: &Client, consumer: &mut Consumer) -> Result<(), BenchError> {
+        let mut delivery = Delivery::default();
+        let accept = |acquired: ShareRecord<'_>| {
+            self.receive(&acquired, &mut delivery);
+            Ok::<_, Infallible>(Acknowledgement::Accept)
+        };
+        match consumer.poll(client, self.plan.options, accept).await {
+            Ok(()) => {}
+            Err(ConsumeError::Client(error)) => return Err(error.into()),
+            Err(error) => return Err(BenchError::Verification(error.to_string())),
+        }
+        let sent_ns = self.clock.now_ns();
+        let acknowledged = consumer.acknowledge().await;
+        Ok(self.settle(&delivery, sent_ns, acknowledged)?)
+    }
+
+    #[inline]
+    fn receive(&self, acquired: &ShareRecord<'_>, delivery: &mut Delivery) {
+        let arrived_ns = *delivery.arrived_ns.get_or_insert_with(|| self.clock.now_ns());
+        let consumed = &mut self.end.borrow_mut().consumed;
+        let stamp = match self.plan.args.fetch.no_verify {
+            true => payload::stamp(acquired.record.value.unwrap_or_default()),
+            false => delivery.verify(acquired, consumed),
+        };
+        match stamp {
+            None => consumed.unstamped += 1,
+            Some(_) if self.plan.args.from == Start::Beginning => {}
+            // It was produced while the consumers joined.
+            Some(stamp) if stamp.intended_unix_ns < self.clock.unix_ns(0) => return,
+            Some(stamp) => {
+                let latency_ns = self.clock.unix_ns(arrived_ns).saturating_sub(stamp.intended_unix_ns);
+                self.interval.borrow_mut().latency.saturating_record(latency_ns);
+            }
+        }
+        delivery.count(acquired);
+    }
+
+    fn settle(
+        &self,
+        delivery: &Delivery,
+        sent_ns: u64,
+        acknowledged: Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
+        let (now_ns, mut end, mut interval) =
+            (self.clock.now_ns(), self.end.borrow_mut(), self.interval.borrow_mut());
+        let mut ledger = self.plan.ledger.lock().expect("no worker panics");
+        for (sequence, numbers) in &delivery.numbers {
+            ledger.add(*sequence, numbers, acknowledged.is_ok(), &mut end.consumed.verification);
+        }
+        match acknowledged {
+            Ok(()) if delivery.records == 0 || self.is_stopping.get() => {}
+            Ok(()) => {
+                delivery.add_to(&mut interval);
+                end.consumed.last_arrival_ns = now_ns;
+                if now_ns >= self.warmup_ns {
+                    end.acknowledgement.saturating_record(now_ns - sent_ns);
+                }
+            }
+            Err(error) if error.is_retriable() || error.code() == Some(ErrorCode::INVALID_RECORD_STATE) => {
+                interval.count_error(counted_name(&error), delivery.records);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
