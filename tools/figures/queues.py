@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import signal
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,13 +12,14 @@ from machine import Machine, Served, finished, start
 
 CONSUMERS = (1, 20, 200)
 RECORDS = ["--size", "100", "--partitions", "1", "--warmup", "0s", "--drain", "120s"]
-# Topic, batch size, records per fetch, and backlog per second of --queue-seconds. The first has the Java clients' defaults.
+# Topic, batch size, records and bytes per fetch, and backlog per second of --queue-seconds.
+# Kafka's cost per fetch grows with the byte limit, so that is no larger than the records need.
 BACKLOGS = {
-    "16 KiB batches, 500 records per fetch": ("large", "16KiB", 500, 400_000),
-    "1 KiB batches, one per fetch": ("small", "1KiB", 1, 25_000),
+    "16 KiB batches, 500 records per fetch": ("large", "16KiB", 500, "64KiB", 400_000),
+    "1 KiB batches, one per fetch": ("small", "1KiB", 1, "1KiB", 25_000),
 }
 # Records per second, and linger.ms.
-RATES = {"200/s unbatched": (200, 0), "10,000/s with linger.ms=10": (10_000, 10)}
+RATES = {"100/s unbatched": (100, 0), "5,000/s with linger.ms=20": (5_000, 20)}
 PACED_TOPIC = "paced"
 # Consumers first work off what was produced while they joined.
 CATCH_UP = "3s"
@@ -28,8 +30,8 @@ def consume(served: Served, topic: str, consumers: int, seconds: int, *options: 
 
 
 def drain(served: Served, backlog: str, consumers: int, seconds: int) -> dict[str, Any]:
-    topic, _, max_records, _ = BACKLOGS[backlog]
-    return consume(served, topic, consumers, seconds, "--from", "beginning", "--max-records", str(max_records))
+    topic, _, max_records, max_bytes, _ = BACKLOGS[backlog]
+    return consume(served, topic, consumers, seconds, "--from", "beginning", "--max-records", str(max_records), "--fetch-max-bytes", max_bytes)
 
 
 @contextlib.contextmanager
@@ -45,10 +47,12 @@ def producing(served: Served, rate: int, linger_ms: int) -> Iterator[None]:
 def prepare(served: Served, seconds: int, warmup_seconds: int) -> None:
     """Writes the backlogs, and runs each kind of load so that the JVM compiles it."""
     served.bench("produce", *RECORDS, "--topic", PACED_TOPIC, "--rate", "100", "--duration", "1s")
-    for backlog, (topic, batch_bytes, _, rate) in BACKLOGS.items():
+    for backlog, (topic, batch_bytes, _, _, rate) in BACKLOGS.items():
         served.bench("produce", *RECORDS, "--topic", topic, "--batch-bytes", batch_bytes, "--linger-ms", "100", "--rate", str(rate), "--duration", f"{seconds}s")
         for consumers in CONSUMERS[:2]:
-            drain(served, backlog, consumers, warmup_seconds)
+            deadline = time.monotonic() + warmup_seconds
+            while time.monotonic() < deadline:
+                drain(served, backlog, consumers, warmup_seconds)
     with producing(served, 1000, 0):
         consume(served, PACED_TOPIC, CONSUMERS[1], warmup_seconds)
 

@@ -141,7 +141,8 @@ fn report(plan: &Plan, outcome: Outcome<ShareEnd>, started_unix_ms: u64) -> Repo
         }
         missing => consumed.verification.settle_lost(missing),
     }
-    let end_ns = if is_drained { consumed.last_arrival_ns } else { outcome.end_ns };
+    let end_ns =
+        if is_drained { consumed.last_arrival_ns } else { outcome.end_ns.max(consumed.last_arrival_ns) };
     let (warmup_ns, latency) = (plan.args.warmup_seconds() * INTERVAL_NS, plan.args.from == Start::Tail);
     let mut report =
         reading_report(&outcome.collectors[0], consumed, started_unix_ms, end_ns, warmup_ns, latency);

@@ -153,8 +153,11 @@ impl Core {
             result => result?,
         };
         let mut end = self.end.borrow_mut();
-        end.is_drained =
-            self.plan.ends.iter().all(|(partition, end)| offsets.get(partition).start_offset >= Some(*end));
+        end.is_drained = self.plan.ends.iter().all(|(partition, end)| {
+            // The start offset that Kafka reports trails the latest acknowledgement.
+            let progress = offsets.get(partition);
+            progress.lag == Some(0) || progress.start_offset >= Some(*end)
+        });
         let silence = Duration::from_nanos(self.clock.now_ns() - end.consumed.last_arrival_ns);
         if !end.is_drained && self.plan.args.duration.is_none() && silence > self.plan.args.give_up_after {
             let (seconds, lag) = (silence.as_secs(), offsets.total_lag());
