@@ -1,5 +1,6 @@
 // What franz-go has to show. usage: suite DATA NULLS | transactions | etl SECONDS | write TOPIC COMPRESSION DATA | read TOPIC | agent | load NAME TOPIC PARTITIONS RATE ACKLOG |
-// follow TOPIC PARTITIONS RACK LOG latest | copy NAME GROUP INPUT OUTPUT ABORTED LOG | login (FILE TOPIC)...
+// follow TOPIC PARTITIONS RACK LOG latest | copy NAME GROUP INPUT OUTPUT ABORTED LOG | login (FILE TOPIC)... | queues | share-latest | share-lags QUEUE |
+// worker NAME QUEUE LOG
 package main
 
 import (
@@ -59,6 +60,16 @@ func main() {
 		s.run()
 	case "transactions":
 		s.transactions()
+	case "queues":
+		s.queues()
+	case "share-latest":
+		s.test("a new share group receives new records", s.shareLatest)
+	case "share-lags":
+		for _, lag := range s.shareLags(args[1]) {
+			fmt.Println(lag)
+		}
+	case "worker":
+		s.work(args[1], args[2], args[3])
 	case "etl":
 		seconds, err := strconv.Atoi(args[1])
 		die(err)

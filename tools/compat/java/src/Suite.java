@@ -76,6 +76,11 @@ abstract class Suite implements AutoCloseable {
         String name = PREFIX + "-" + suffix;
         createTopic(name, partitions, REPLICATION_FACTOR, KEEP_EVERYTHING);
         // A partition that is not ready yet loses records with acks=0, and puts them out of order without idempotence.
+        awaitLeaders(name, partitions);
+        return name;
+    }
+
+    void awaitLeaders(String name, int partitions) throws Exception {
         Map<TopicPartition, OffsetSpec> ends = new HashMap<>();
         for (int p = 0; p < partitions; p++) ends.put(new TopicPartition(name, p), OffsetSpec.latest());
         eventually("the topic is ready", () -> {
@@ -85,7 +90,6 @@ abstract class Suite implements AutoCloseable {
                 return false;
             }
         });
-        return name;
     }
 
     static void check(boolean holds, String what) {
