@@ -32,11 +32,16 @@ SETTINGS = {
     "transaction.state.log.min.isr": 1,
     "group.initial.rebalance.delay.ms": 0,
     "group.consumer.assignment.interval.ms": 0,
+    "group.share.assignment.interval.ms": 0,
     "telemetry.max.bytes": 1000,
     "group.min.session.timeout.ms": 100,
     # On a busy machine, nothing may expire unless a case asks for it.
     "group.consumer.session.timeout.ms": 600_000,
     "group.consumer.max.session.timeout.ms": 600_000,
+    "group.share.session.timeout.ms": 600_000,
+    "group.share.max.session.timeout.ms": 600_000,
+    "group.share.record.lock.duration.ms": 600_000,
+    "group.share.max.record.lock.duration.ms": 600_000,
     "auto.leader.rebalance.enable": "false",
     "broker.session.timeout.ms": 120_000,
     "replica.lag.time.max.ms": 120_000,
@@ -48,14 +53,19 @@ KAFKA_SETTINGS = {
     # These make Kafka act at once where it would act a moment later.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 100,
     "group.consumer.assignor.offload.enable": "false",
+    "group.share.assignor.offload.enable": "false",
     "replica.fetch.wait.max.ms": 100,
     "replica.fetch.backoff.ms": 50,
     # Timeouts that a busy machine could reach.
     "initial.broker.registration.timeout.ms": START_SECONDS * 1000,
     "offsets.commit.timeout.ms": 60_000,
+    "share.coordinator.write.timeout.ms": 60_000,
     "controller.quorum.fetch.timeout.ms": 60_000,
     "controller.quorum.request.timeout.ms": 60_000,
     # Less memory and disk.
+    "share.coordinator.state.topic.num.partitions": 1,
+    "share.coordinator.state.topic.replication.factor": 1,
+    "share.coordinator.state.topic.min.isr": 1,
     "log.cleaner.dedupe.buffer.size": 2 << 20,
     "log.index.size.max.bytes": 1 << 16,
 }

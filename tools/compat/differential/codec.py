@@ -64,7 +64,7 @@ def parse_versions(text: str | None) -> range:
 
 def parse_schema(*names: str) -> dict[str, Api]:
     apis: dict[str, Api] = {}
-    for line in (line for name in names for line in (REPOSITORY / "protocol/schema" / name).read_text().splitlines()):
+    for line in (line for name in names for line in (REPOSITORY / "protocol/schema" / name).read_text().partition("\nmodule ")[0].splitlines()):
         line = line.partition("#")[0]
         match line.split():
             case ["api", name, key, *_] if line[0] != " ":
@@ -82,7 +82,7 @@ def parse_schema(*names: str) -> dict[str, Api]:
     return apis
 
 
-APIS = parse_schema("core.txt", "groups.txt", "admin.txt", "transactions.txt", "security.txt", "telemetry.txt")
+APIS = parse_schema("core.txt", "groups.txt", "admin.txt", "transactions.txt", "security.txt", "telemetry.txt", "share.txt")
 ERROR_NAMES = {int(code): name for name, code in re.findall(r"(?m)^\s*([A-Z_]+) = (-?\d+)", (REPOSITORY / "protocol/src/error.rs").read_text())}
 
 

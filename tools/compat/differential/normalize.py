@@ -9,7 +9,7 @@ from codec import NO_UUID, Message
 CASE_PREFIX = "case-"
 # Member ids that a case chooses start like this. All others were generated.
 CHOSEN_MEMBER_PREFIX = "member-"
-DROPPED = {"error_message", "batch_index_error_message", "documentation", "cluster_id", "controller_id"}
+DROPPED = {"error_message", "acknowledge_error_message", "batch_index_error_message", "documentation", "cluster_id", "controller_id"}
 # Only whether these are positive is compared.
 AMOUNTS = {"throttle_time_ms", "transaction_start_time_ms", "last_timestamp", "log_append_time_ms", "timestamp", "port"}
 # These are compared relative to the first one seen.

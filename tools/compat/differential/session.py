@@ -22,6 +22,7 @@ TRANSIENT_ERRORS = {"CONCURRENT_TRANSACTIONS", "COORDINATOR_LOAD_IN_PROGRESS"}
 GROUP_APIS = {
     "OffsetCommit", "OffsetFetch", "OffsetDelete", "TxnOffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "DescribeGroups", "ListGroups",
     "DeleteGroups", "ConsumerGroupHeartbeat", "ConsumerGroupDescribe",
+    "ShareGroupHeartbeat", "ShareGroupDescribe", "DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets",
 }
 TRANSACTION_APIS = {"InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "DescribeTransactions", "ListTransactions"}
 
