@@ -1,6 +1,7 @@
 """A cluster of three that runs the program of an older build gets today's, one node after the other, beside the clients of restarts.py.
 
 Every acknowledged record is delivered once and in order, and all groups go on after the upgrade of each node. The upgrade is then finalized, all nodes are restarted, and the old program must refuse the data.
+Share groups work only once the upgrade is finalized.
 
 What the first released build cannot do is kept out: while it leads, a consumer that has begun at the end of a partition and has read nothing there since may be told
 that its position is lost. So every consumer has read a record of every partition before the first node is stopped.
@@ -9,8 +10,10 @@ usage: upgrade.py --old PROGRAM [--first] [--rate N]
 
 import argparse
 import os
+import subprocess
 import sys
 from functools import partial
+from pathlib import Path
 
 from confluent_kafka import Producer
 
@@ -46,6 +49,12 @@ def refuses_transactions(report: Report, old: str) -> None:
     refuses(report, broker, old, "a directory with transactions", "a checkpoint record of unknown form")
 
 
+def share_consumer(bootstrap: str) -> str:
+    """The outcome of consuming and accepting a record in a new share group."""
+    command = [str(Path(__file__).parents[1] / "franz-go/run"), "share-latest"]
+    return subprocess.run(command, env=os.environ | {"BOOTSTRAP": bootstrap}, check=False, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--old", required=True, help="the program that the cluster begins with")
@@ -68,10 +77,14 @@ def main() -> int:
             clients.settle(f"the upgrade of node {node}")
             if not clients.look(f"the upgrade of node {node}"):
                 break
+        outcome = share_consumer(cluster.bootstrap)
+        report.check("UNSUPPORTED_VERSION" in outcome, f"share groups are refused before finalizing: {outcome.removeprefix('FAILED ')}")
         finalized = operate("cluster", "finalize")
         report.check("raised share.version" in finalized and "raised streams.version" in finalized, "finalizing enables share groups and streams groups")
         clients.settle("finalizing")
         clients.look("finalizing")
+        outcome = share_consumer(cluster.bootstrap)
+        report.check(outcome.startswith("ok "), f"share groups work after finalizing, without a restart: {outcome}")
     clients.conclude()
     for broker in cluster.brokers.values():
         broker.stop()
