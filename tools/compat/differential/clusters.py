@@ -33,6 +33,8 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": 0,
     "group.consumer.assignment.interval.ms": 0,
     "group.share.assignment.interval.ms": 0,
+    "group.streams.assignment.interval.ms": 0,
+    "group.streams.initial.rebalance.delay.ms": 0,
     "telemetry.max.bytes": 1000,
     "group.min.session.timeout.ms": 100,
     # On a busy machine, nothing may expire unless a case asks for it.
@@ -42,6 +44,8 @@ SETTINGS = {
     "group.share.max.session.timeout.ms": 600_000,
     "group.share.record.lock.duration.ms": 600_000,
     "group.share.max.record.lock.duration.ms": 600_000,
+    "group.streams.session.timeout.ms": 600_000,
+    "group.streams.max.session.timeout.ms": 600_000,
     "auto.leader.rebalance.enable": "false",
     "broker.session.timeout.ms": 120_000,
     "replica.lag.time.max.ms": 120_000,

@@ -82,7 +82,7 @@ def parse_schema(*names: str) -> dict[str, Api]:
     return apis
 
 
-APIS = parse_schema("core.txt", "groups.txt", "admin.txt", "transactions.txt", "security.txt", "telemetry.txt", "share.txt")
+APIS = parse_schema("core.txt", "groups.txt", "admin.txt", "transactions.txt", "security.txt", "telemetry.txt", "share.txt", "streams.txt")
 ERROR_NAMES = {int(code): name for name, code in re.findall(r"(?m)^\s*([A-Z_]+) = (-?\d+)", (REPOSITORY / "protocol/src/error.rs").read_text())}
 
 

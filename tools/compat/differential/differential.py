@@ -12,11 +12,11 @@ from pathlib import Path
 import clusters
 import compare
 import listed
-from cases import acls, classic, client_metrics, cluster, consumer, quotas, replicas, share, transactions
+from cases import acls, classic, client_metrics, cluster, consumer, offset_ids, quotas, replicas, share, streams, transactions
 from compare import Difference
 from runner import Outcome, run_cases
 
-MODULES = (transactions, classic, consumer, share, acls, quotas, replicas, cluster, client_metrics)
+MODULES = (transactions, classic, consumer, offset_ids, share, streams, acls, quotas, replicas, cluster, client_metrics)
 CASES = {f"{module.__name__.removeprefix('cases.')}/{name}": case for module in MODULES for name, case in module.CASES.items()}
 
 

@@ -17,6 +17,7 @@ GROUP_EPOCHS = {"member_epoch", "group_epoch", "assignment_epoch"}
 SORT_KEYS = (
     "name", "topic", "topic_name", "topic_id", "partition_index", "index", "group_id", "member_id", "transactional_id", "producer_id", "key", "user",
     "node_id", "broker_id", "resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission_type", "entity_type", "entity",
+    "subtopology_id",
 )
 
 
