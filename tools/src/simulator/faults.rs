@@ -1,10 +1,15 @@
 //! What goes wrong, and when: how rough a run is differs from seed to seed, because with constant faults little is ever committed.
 
 use coord::types::BrokerId;
+use protocol::partitioner::partition_of_group;
+use storage::PartitionId;
 use storage::disk::sim::SimOp;
 
 use super::data_loss::Tampering;
+use super::message::OFFSETS_TOPIC;
+use super::queues;
 use super::random::Random;
+use super::settings::SESSION_TIMEOUT;
 use super::world::{Event, World};
 
 /// The character of a run.
@@ -133,6 +138,9 @@ impl World {
                 let until_us = for_a_while(&mut self.random);
                 self.fault(Fault::FullDisk(node, until_us));
             }
+            8 if !self.oracle.truth.group_configs(queues::GROUP).is_empty() => {
+                self.isolate_with_coordinator(a)
+            }
             8..=11 => self.fault(Fault::Break(a, b)),
             16 => {
                 let ops = [SimOp::Write, SimOp::Sync, SimOp::Meta];
@@ -187,6 +195,19 @@ impl World {
             .collect();
         let Some((leader, others)) = self.random.pick(&partitions).cloned() else { return };
         self.topple(leader, &others, (20_000, 150_000));
+    }
+
+    /// A broker reaches only the share group's coordinator, for so long that it is replaced as a leader without noticing.
+    fn isolate_with_coordinator(&mut self, broker: BrokerId) {
+        let home = PartitionId(partition_of_group(queues::GROUP, 2));
+        let coordinator =
+            self.oracle.truth.topic(OFFSETS_TOPIC).and_then(|topic| Some(topic.partition(home)?.leader));
+        for peer in (0..self.nodes.len() as i32)
+            .map(BrokerId)
+            .filter(|peer| *peer != broker && Some(*peer) != coordinator)
+        {
+            self.block(peer, broker, self.now_us + 3 * SESSION_TIMEOUT.as_micros() as u64);
+        }
     }
 
     /// A transaction is about to end: what is written then may be lost with its leader.

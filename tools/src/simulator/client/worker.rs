@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coord::share::partition::AckType;
+use coord::types::BrokerId;
 use protocol::partitioner::partition_of_group;
 use storage::TopicIdPartition;
 
@@ -12,6 +13,8 @@ use crate::simulator::oracle::Oracle;
 use crate::simulator::queues::{self, GROUP, LOCK_MS};
 
 const HEARTBEAT_INTERVAL_US: u64 = 400_000;
+/// This member renews its locks for a second or two before it finishes records.
+const SLOW_MEMBER: usize = 3;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -20,6 +23,8 @@ pub struct Worker {
     /// A request is about a partition, or about the group.
     base: Base<Option<TopicIdPartition>>,
     held: BTreeMap<TopicIdPartition, BTreeSet<i64>>,
+    /// Where the held records are locked. Acknowledgements go there even if the leader has changed.
+    sources: BTreeMap<TopicIdPartition, BrokerId>,
     next_heartbeat_us: u64,
     /// What the coordinator reported last.
     finished: Vec<(TopicIdPartition, i64)>,
@@ -54,13 +59,17 @@ impl Worker {
             self.next_heartbeat_us = env.now_us + HEARTBEAT_INTERVAL_US;
             self.send(&home, queues::Request::Heartbeat, env);
         }
-        for partition in self.base.metadata.data_partitions().cloned().collect::<Vec<_>>() {
+        for mut partition in self.base.metadata.data_partitions().cloned().collect::<Vec<_>>() {
             if !self.base.asked.values().any(|(_, asked)| *asked == Some(partition.id)) {
                 let request = self.choose(partition.id, env);
+                if matches!(request, queues::Request::Fetch { .. }) {
+                    self.sources.insert(partition.id, partition.leader);
+                }
+                partition.leader = self.sources[&partition.id];
                 self.send(&partition, request, env);
             }
         }
-        let stalls = !env.is_ending && env.random.one_in(40);
+        let stalls = !env.is_ending && self.number != SLOW_MEMBER && env.random.one_in(40);
         env.now_us + env.random.between(10_000, if stalls { 3_000 * LOCK_MS } else { 90_000 })
     }
 
@@ -76,12 +85,14 @@ impl Worker {
         if held.is_empty() {
             let records = if env.is_ending { 30 } else { env.random.between(1, 12) as i32 };
             return queues::Request::Fetch { id, records, is_strict: env.random.one_in(2) };
-        } else if !env.is_ending && env.random.one_in(40) {
+        } else if !env.is_ending && self.number != SLOW_MEMBER && env.random.one_in(40) {
             held.clear();
             return queues::Request::Disconnect;
         }
+        let is_busy = self.number == SLOW_MEMBER && !env.random.one_in(20);
         let mut kind = || match env.random.below(12) {
             _ if env.is_ending => AckType::Accept,
+            _ if is_busy => AckType::Renew,
             0 | 1 => AckType::Release,
             2 => AckType::Reject,
             3 => AckType::Renew,
