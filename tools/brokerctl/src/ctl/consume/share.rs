@@ -20,6 +20,11 @@ use crate::ctl::signals::stop_on_signals;
 
 /// Without `--follow`, how long to wait for unfinished records that are not delivered.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Fetches are sized so that printing one takes at most this long, which is well within the shortest lock of 15 s.
+const PRINT_TARGET: Duration = Duration::from_secs(1);
+/// If the output slows down and a fetch takes this long, its other records are released.
+const PRINT_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_FETCH_RECORDS: u64 = 16;
 
 /// Joins `group`, prints and acknowledges records, and leaves.
 pub fn read(
@@ -43,6 +48,7 @@ pub fn read(
         consumer: ShareConsumer::new(group, topics.keys().cloned().collect()),
         partitions: topics.values().flat_map(Topic::topic_partitions).collect(),
         printed: 0,
+        fetch_records: FIRST_FETCH_RECORDS,
         first_record_at: None,
         idle_since: None,
     };
@@ -58,6 +64,7 @@ struct ShareReader<'a> {
     consumer: BlockingShareConsumer,
     partitions: Vec<TopicPartition>,
     printed: u64,
+    fetch_records: u64,
     first_record_at: Option<Instant>,
     idle_since: Option<Instant>,
 }
@@ -70,7 +77,7 @@ impl ShareReader<'_> {
             if matches!(polled, Err(CtlError::Io { .. })) {
                 return polled;
             }
-            out.flush().map_err(CtlError::stdout)?;
+
             // A record that was released now would come back at once, until it is out of deliveries.
             let acknowledged = if self.args.release { Ok(()) } else { self.acknowledge(client) };
             polled.and(acknowledged)?;
@@ -79,21 +86,25 @@ impl ShareReader<'_> {
     }
 
     fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
-        let mut options = ShareFetchOptions::default();
-        if let Some(count) = self.args.count {
-            options.max_records =
-                options.max_records.min(i32::try_from(count - self.printed).unwrap_or(i32::MAX));
-            options.record_limit = true;
-        }
+        let wanted = self.fetch_records.min(self.args.count.map_or(u64::MAX, |count| count - self.printed));
+        let options =
+            ShareFetchOptions { max_records: wanted as i32, record_limit: true, ..Default::default() };
+        let (printed_before, mut began) = (self.printed, None);
         let result = client.poll_share(&mut self.consumer, options, |delivery| {
-            if self.args.count == Some(self.printed) {
+            if self.args.count == Some(self.printed)
+                || began.get_or_insert_with(Instant::now).elapsed() > PRINT_TIMEOUT
+            {
                 return Ok(Acknowledgement::Release);
             }
             self.first_record_at.get_or_insert_with(Instant::now);
             self.printer.print(delivery.partition, delivery.record, Some(delivery.delivery_count), out)?;
+            out.flush().map_err(CtlError::stdout)?;
             self.printed += 1;
             Ok::<_, CtlError>(self.args.acknowledgement())
         });
+        if let Some(began) = began {
+            self.fetch_records = next_fetch_records(self.printed - printed_before, began.elapsed());
+        }
         match result {
             Err(ConsumeError::Client(error @ ClientError::NoLeader { .. })) if self.args.follow => {
                 eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
@@ -138,9 +149,26 @@ impl ShareReader<'_> {
         let has_timed_out = self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_TIMEOUT;
         if has_timed_out && left > 0 {
             eprintln!(
-                "brokerctl: stopping at a lag of {left}; those records are locked, delayed, paused, or assigned to other members"
+                "brokerctl: stopping at a lag of {left}; those records are locked, delayed, paused, assigned to other members, or waiting for their dead letters"
             );
         }
         Ok(has_timed_out || left <= 0 && lags.len() == self.partitions.len())
+    }
+}
+
+/// Grows by doubling, because a pipe's buffer hides the speed of its reader at first.
+fn next_fetch_records(printed: u64, elapsed: Duration) -> u64 {
+    let fitting = (printed as f64 * PRINT_TARGET.div_duration_f64(elapsed)) as u64;
+    fitting.min(2 * printed).clamp(1, ShareFetchOptions::default().max_records as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fetch_size_follows_the_speed_of_the_output() {
+        let next = |printed, ms| next_fetch_records(printed, Duration::from_millis(ms));
+        assert_eq!([next(16, 0), next(400, 1), next(400, 4_000), next(1, 9_000)], [32, 500, 100, 1]);
     }
 }

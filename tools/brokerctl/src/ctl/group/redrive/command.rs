@@ -100,6 +100,7 @@ fn write_summary(summary: &Summary, executed: bool, out: &mut dyn Write) -> std:
         .map(|(to, count)| vec![to.topic.clone(), to.partition.to_string(), count.to_string()]);
     write_table(out, &["TOPIC", "PARTITION", "RECORDS"], &rows.collect::<Vec<_>>())?;
     writeln!(out, "Every consumer of these topics sees redriven records, not only this group.")?;
+    writeln!(out, "In a compacted topic, they replace newer values of their keys.")?;
     match executed {
         true => writeln!(out, "Sent {}.", count_text(summary.sent.values().sum(), "record")),
         false => writeln!(out, "No changes were made. Add --execute to apply them."),
