@@ -48,7 +48,7 @@ pub enum PlantedBug {
     TaskTwiceInProcess,
     /// An acknowledgement is confirmed before it is durable.
     ShareAckBeforeDurable,
-    /// The coordinator accepts the writes of a replaced leader.
+    /// A stale leader keeps its share partitions, and the coordinator accepts its writes.
     ShareWriterNotFenced,
     /// A new leader takes records that were locked for finished.
     ShareHoleTakenForGap,

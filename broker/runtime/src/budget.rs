@@ -54,6 +54,12 @@ impl Permit {
         self.overdraft = self.overdraft.take().or(other.overdraft);
     }
 
+    /// Gives back what it holds of its own budget beyond `bytes`.
+    pub fn at_most(mut self, bytes: usize) -> Self {
+        drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
+        self
+    }
+
     /// Whether its holder takes what it still needs without asking.
     #[inline]
     pub fn is_overdrawn(&self) -> bool {

@@ -6,13 +6,24 @@ use protocol::messages::share_log::{ShareStateValue, StateRange};
 
 use super::ranges::Ranges;
 
+/// Why a record is given up, numbered as it is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// By a consumer.
+    Rejected = 3,
+    /// Out of deliveries.
+    Exhausted = 5,
+    /// Older than the TTL.
+    Expired = 6,
+}
+
 /// How far a record is. Locks are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
     /// To be delivered, after this many failed deliveries.
     Available(i16),
     /// Waits for its dead letter, after this many deliveries.
-    Archiving(i16),
+    Archiving(i16, Cause),
     /// Accepted or archived.
     Finished,
 }
@@ -58,7 +69,7 @@ impl ShareState {
             let (state, delivery_count) = match progress {
                 Progress::Available(count) => (0, count),
                 Progress::Finished => (2, 0),
-                Progress::Archiving(count) => (3, count),
+                Progress::Archiving(count, cause) => (cause as i8, count),
             };
             StateRange { end_offset: range.end, state, delivery_count, ..Default::default() }
         });
@@ -77,7 +88,9 @@ impl ShareState {
         for range in &value.ranges {
             records.update(records.end()..range.end_offset, |_, _| match range.state {
                 2 => Progress::Finished,
-                3 => Progress::Archiving(range.delivery_count),
+                3 => Progress::Archiving(range.delivery_count, Cause::Rejected),
+                5 => Progress::Archiving(range.delivery_count, Cause::Exhausted),
+                6 => Progress::Archiving(range.delivery_count, Cause::Expired),
                 _ => Progress::Available(range.delivery_count),
             });
         }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use coord::share::config::ShareConfig;
+use coord::share::state::Cause;
 use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
 use storage::partition::ReadOutcome;
 
@@ -22,13 +23,12 @@ const INCOMPLETE: &str = "__dlq.errors.incomplete";
 const RECORD_OVERHEAD: usize = 24;
 const HEADER_OVERHEAD: usize = 8;
 
-#[derive(Clone)]
 pub(super) struct DeadLetters {
     pub group: String,
     pub topic: String,
     pub partition: i32,
     /// Offsets and their delivery counts.
-    pub due: Vec<(Range<i64>, i16)>,
+    pub due: Vec<(Range<i64>, i16, Cause)>,
     /// Retention has deleted the due records below this offset.
     pub read_from: i64,
     pub read: ReadOutcome,
@@ -40,18 +40,20 @@ impl DeadLetters {
     /// The batch, and the offset below which it covers all due records.
     pub fn build(&self, max_bytes: usize) -> Result<(BatchBuilder, i64), BatchError> {
         let (mut builder, end) = (BatchBuilder::new(BatchOptions::default()), self.read.next_offset.0);
-        let due =
-            self.due.iter().flat_map(|(range, deliveries)| range.clone().map(|offset| (offset, *deliveries)));
-        let mut due = due.take_while(|(offset, _)| *offset < end).peekable();
+        let due = self
+            .due
+            .iter()
+            .flat_map(|(range, deliveries, cause)| range.clone().map(|offset| (offset, *deliveries, *cause)));
+        let mut due = due.take_while(|(offset, ..)| *offset < end).peekable();
         for batch in self.read.slices.iter().flat_map(|slice| records::iter_batches(slice)) {
             let batch = batch?;
-            if due.peek().is_none_or(|(offset, _)| *offset > batch.last_offset()) {
+            if due.peek().is_none_or(|(offset, ..)| *offset > batch.last_offset()) {
                 continue;
             }
             let payload = records::decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
             for record in RecordIter::new(&batch, &payload) {
                 let record = record?;
-                while let Some(letter) = due.next_if(|(offset, _)| *offset <= record.offset) {
+                while let Some(letter) = due.next_if(|(offset, ..)| *offset <= record.offset) {
                     let own = Some(&record)
                         .filter(|record| record.offset == letter.0 && record.offset >= self.read_from);
                     if !self.add(&mut builder, letter, own, max_bytes) {
@@ -61,28 +63,23 @@ impl DeadLetters {
             }
         }
         let left_out = due.find(|letter| !self.add(&mut builder, *letter, None, max_bytes));
-        Ok((builder, left_out.map_or(end, |(offset, _)| offset)))
+        Ok((builder, left_out.map_or(end, |(offset, ..)| offset)))
     }
 
     /// Returns false if the batch is full. A dead letter that is too large by itself loses its key and value, and then its own headers.
     fn add(
         &self,
         builder: &mut BatchBuilder,
-        (offset, deliveries): (i64, i16),
+        (offset, deliveries, cause): (i64, i16, Cause),
         record: Option<&Record<'_>>,
         max_bytes: usize,
     ) -> bool {
-        let is_too_old = |record: &Record<'_>| {
-            self.config.ttl_ms > 0 && self.timestamp_ms.saturating_sub(record.timestamp) > self.config.ttl_ms
-        };
-        let message = match deliveries {
-            // A gap in a compacted batch that has expired.
-            0 if record.is_none() && offset >= self.read_from => return true,
-            _ if deliveries >= self.config.delivery_limit => "Offset delivery count exceeded the threshold.",
-            _ if deliveries == 0 || record.is_some_and(is_too_old) => {
-                "Record is older than share.record.ttl.ms."
-            }
-            _ => "Offset rejected by client.",
+        let message = match cause {
+            Cause::Rejected => "Offset rejected by client.",
+            // A gap in a compacted batch.
+            _ if record.is_none() && offset >= self.read_from => return true,
+            Cause::Exhausted => "Offset delivery count exceeded the threshold.",
+            Cause::Expired => "Record is older than share.record.ttl.ms.",
         };
         let values: [&str; 6] = [
             &self.topic,

@@ -1,12 +1,14 @@
 //! Copies the records that a queue has given up to the group's dead-letter topic (KIP-1191). A record is archived only when its copy is durable.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coord::planted::PlantedBug;
 use coord::share::SHARE_VERSION;
-use coord::share::config::{DEAD_LETTERS_ENABLED, is_true};
+use coord::share::config::{DEAD_LETTERS_ENABLED, ShareConfig, is_true};
 use coord::share::partition::SharePartition;
+use coord::share::state::Cause;
 use protocol::ErrorCode;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
@@ -44,6 +46,9 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         );
         host.sleep(backoff).await;
         backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
+        // A reset may have made the records available again.
+        let write = queue.change(&*host, SharePartition::force_write).unwrap_or(0);
+        queue.written.wait_until(|| queue.confirmed_write.get() >= write || queue.is_closed.get()).await;
     }
 }
 
@@ -56,7 +61,7 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
     };
     let archive_below = |end: i64| {
         let ranges =
-            due.iter().map(|(range, _)| range.start..range.end.min(end)).filter(|range| !range.is_empty());
+            due.iter().map(|(range, ..)| range.start..range.end.min(end)).filter(|range| !range.is_empty());
         queue.change(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
     };
     let Some(name) = config.dead_letter_topic.clone() else {
@@ -65,32 +70,15 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
     };
     host.prepare_dead_letter_topic(&name).await?;
     let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
-    let _memory = host.response_budget().acquire(2 * READ_BYTES).await;
-    let offsets = queue.log.offsets();
-    let from = Offset(due[0].0.start).max(offsets.log_start_offset);
-    let read = queue
-        .log
-        .read(from, offsets.high_watermark, READ_BYTES, true)
-        .await
-        .map_err(|error| error.to_string())?;
-    if read.next_offset.0 <= due[0].0.start {
-        return Err("the records are above this leader's high watermark".to_owned());
-    }
-    let letters = DeadLetters {
-        group: queue.group.to_string(),
-        topic: queue.log.topic().to_string(),
-        partition: queue.log.id().partition.0,
-        due: due.clone(),
-        read_from: from.0,
-        read,
-        config,
-        timestamp_ms: host.wall_clock_ms().0,
-    };
     loop {
-        let letters = letters.clone();
+        let budget = &host.queues().dead_letter_budget;
+        let building = budget.acquire(2 * READ_BYTES).await;
+        let letters = read_letters(&**host, queue, due.clone(), config.clone()).await?;
         let (builder, end) =
             host.offload(move || letters.build(max_bytes)).await.map_err(|error| error.to_string())?;
         let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
+        // The append may wait for seconds, and needs only the batch.
+        let _appending = building.at_most(bytes);
         if count > 0 {
             match peers::append(host, target, builder.build().map_err(|error| error.to_string())?).await {
                 Ok(()) => host.queues().dead_letters.add(count as u64),
@@ -102,12 +90,45 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
                     max_bytes = bytes / 8 * 7;
                     continue;
                 }
+                Err(ErrorCode::INVALID_RECORD) => {
+                    return Err(format!(
+                        "topic {name} rejects the records; if it is compacted, each needs a copied key"
+                    ));
+                }
                 Err(code) => return Err(format!("topic {name}: {}", code.message())),
             }
         }
         archive_below(end);
         return Ok(());
     }
+}
+
+async fn read_letters<H: ShareHost>(
+    host: &H,
+    queue: &Queue<H::Disk>,
+    due: Vec<(Range<i64>, i16, Cause)>,
+    config: ShareConfig,
+) -> Result<DeadLetters, String> {
+    let offsets = queue.log.offsets();
+    let from = Offset(due[0].0.start).max(offsets.log_start_offset);
+    let read = queue
+        .log
+        .read(from, offsets.high_watermark, READ_BYTES, true)
+        .await
+        .map_err(|error| error.to_string())?;
+    if read.next_offset.0 <= due[0].0.start {
+        return Err("the records are above this leader's high watermark".to_owned());
+    }
+    Ok(DeadLetters {
+        group: queue.group.to_string(),
+        topic: queue.log.topic().to_string(),
+        partition: queue.log.id().partition.0,
+        due,
+        read_from: from.0,
+        read,
+        config,
+        timestamp_ms: host.wall_clock_ms().0,
+    })
 }
 
 /// The partition for the dead letters of `source`, and its largest batch. The broker writes without any client's permissions, so the topic must allow it.

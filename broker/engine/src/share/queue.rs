@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use coord::planted::PlantedBug;
 use coord::replica::Role;
 use coord::share::config::ShareConfig;
 use coord::share::partition::{HolderId, SharePartition};
@@ -215,7 +216,9 @@ impl<D: Disk> Queue<D> {
             && host.store().partition(&id).is_some_and(|log| log.is_same(&self.log))
             && (!self.log.is_replicated()
                 || host.replicas().get(&id).is_some_and(|replica| {
-                    matches!(replica.role(), Role::Leader { .. }) && !replica.is_stale_leader()
+                    let is_unfenced = host.replicas().planted().has(PlantedBug::ShareWriterNotFenced);
+                    matches!(replica.role(), Role::Leader { .. })
+                        && (!replica.is_stale_leader() || is_unfenced)
                 }));
         if !leads || host.is_closing() {
             self.close(host);

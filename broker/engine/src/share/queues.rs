@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use coord::share::partition::Event;
 use protocol::ErrorCode;
@@ -19,6 +20,8 @@ use crate::node::share_sessions::Holder;
 const LOGGER: &str = "broker::share";
 /// Queues may take this fraction of a shard's memory.
 const MEMORY_FRACTION: u64 = 16;
+/// The same for dead letters in flight.
+const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
 type OfGroup<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
 
@@ -27,6 +30,8 @@ pub struct Queues<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, OfGroup<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
+    /// Apart from the budget of requests, so that a slow dead-letter topic does not stall other clients.
+    pub(super) dead_letter_budget: Budget,
     pub(super) events: [Counter; Event::NAMES.len()],
     pub(super) dead_letters: Counter,
     pub(super) dead_letter_failures: Counter,
@@ -40,6 +45,7 @@ impl<D: Disk> Queues<D> {
             groups: RefCell::default(),
             bytes: Cell::new(0),
             bytes_max: (shard_memory_bytes / MEMORY_FRACTION) as usize,
+            dead_letter_budget: Budget::new(shard_memory_bytes / DEAD_LETTER_MEMORY_FRACTION),
             events: Default::default(),
             dead_letters: Counter::default(),
             dead_letter_failures: Counter::default(),

@@ -15,10 +15,11 @@ use storage::LeaderEpoch;
 use super::queue::Queue;
 use super::{ShareHost, dead_letters, peers};
 
+const LOGGER: &str = "broker::share";
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How often an idle queue checks its leadership and configs.
 const CHECK_INTERVAL_MS: i64 = 1_000;
-/// How often a queue without sessions checks that its group still exists.
+/// How often a queue checks that its state was not reset or deleted.
 const VALIDATION_INTERVAL_MS: i64 = 60_000;
 
 pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
@@ -35,10 +36,12 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
             }
             _ => None,
         });
-        if let Ok(state) = loaded {
-            break state;
+        match loaded {
+            Ok(state) => break state,
+            // Any client can name a group that does not exist.
+            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::FENCED_LEADER_EPOCH) => {}
+            Err(code) => report_failure(&*host, &queue, code),
         }
-        host.queues().state_failures.increment();
         if queue.load_error.get().is_some() {
             queue.wake_all();
             host.sleep(RETRY_BACKOFF).await;
@@ -55,6 +58,18 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     host.spawn(Box::pin(write_changes(Rc::clone(&host), Rc::clone(&queue))));
     host.spawn(Box::pin(dead_letters::run(Rc::clone(&host), Rc::clone(&queue))));
     host.spawn(Box::pin(run_timers(Rc::clone(&host), queue)));
+}
+
+fn report_failure<H: ShareHost>(host: &H, queue: &Queue<H::Disk>, code: ErrorCode) {
+    host.queues().state_failures.increment();
+    let (group, topic, partition) = (&*queue.group, &**queue.log.topic(), queue.log.id().partition.0);
+    broker_log::warn!(
+        group,
+        topic,
+        partition,
+        reason = code.message(),
+        "cannot load or store a share partition; retrying"
+    );
 }
 
 /// A new share partition's start offset is stored by the load, so a failover cannot resolve `latest` again and skip records.
@@ -112,8 +127,8 @@ async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
                 queue.written.notify_all();
             }
             Err(ErrorCode::FENCED_STATE_EPOCH) => queue.close(&*host),
-            Err(_) => {
-                host.queues().state_failures.increment();
+            Err(code) => {
+                report_failure(&*host, &queue, code);
                 queue.change(&*host, |core| core.write_failed(&changes));
                 host.sleep(RETRY_BACKOFF).await;
             }
@@ -130,9 +145,7 @@ async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         queue.timer_at.set(now + CHECK_INTERVAL_MS);
         queue.is_dry.set(false);
         let is_unused = queue.change(&*host, |core| {
-            if queue.has_holders() {
-                validated_at = now;
-            } else if now - validated_at >= VALIDATION_INTERVAL_MS {
+            if now - validated_at >= VALIDATION_INTERVAL_MS {
                 validated_at = now;
                 core.force_write();
             }

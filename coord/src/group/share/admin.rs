@@ -18,7 +18,7 @@ use storage::TopicIdPartition;
 /// The records of one reset must fit in a batch of the default `max.message.bytes`.
 const RESET_BYTES_MAX: usize = 1_000_000;
 /// One of them, without the group id.
-const RESET_RECORD_BYTES: usize = 64;
+const RESET_RECORD_BYTES: usize = 68;
 
 impl GroupCoordinator {
     /// A share group with its members.
@@ -74,7 +74,13 @@ impl GroupCoordinator {
                 .extend((!self.groups.contains_key(group_id)).then(|| group_record(group_id, Some((1, 0)))));
             let token = self.new_share_token();
             let state = |start| ShareState { token, leader_epoch: -1, records: Ranges::new(start) };
-            records.extend(offsets.iter().map(|(id, start)| snapshot(group_id, *id, &state(*start))));
+            // As in Kafka, the partitions that a topic's first reset leaves out count as added.
+            let first_added = |topic_id| self.share.first_added(group_id, topic_id).unwrap_or(0);
+            records.extend(
+                offsets
+                    .iter()
+                    .map(|(id, start)| snapshot(group_id, *id, &state(*start), first_added(id.topic_id))),
+            );
             offsets.keys().map(|id| id.topic_id).collect()
         });
         Output { records, ..Output::reply(context.token, GroupReply::ShareOffsets(reply)) }

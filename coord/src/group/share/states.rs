@@ -16,6 +16,7 @@ use crate::planted::PlantedBug;
 use crate::share::ranges::Ranges;
 use crate::share::state::{Progress, ShareState, StateRequest};
 use storage::{PartitionId, TopicIdPartition};
+use uuid::Uuid;
 
 /// The estimated memory of a state, with room for [`FREE_RUNS`].
 pub(super) const STATE_BYTES: usize = 512;
@@ -29,6 +30,8 @@ struct Stored {
     update: Ranges<Progress>,
     /// The runs of all updates since the snapshot.
     written_runs: usize,
+    /// Partitions of the topic from this index on were added after the group began to consume it. They start at offset 0, so that no record is skipped.
+    first_added: i32,
 }
 
 impl Stored {
@@ -62,6 +65,12 @@ impl ShareStates {
         self.groups.get(group_id)?.get(&id)
     }
 
+    /// All states of one group and topic have the same.
+    pub(super) fn first_added(&self, group_id: &str, topic_id: Uuid) -> Option<i32> {
+        let id = |index| TopicIdPartition::new(topic_id, PartitionId(index));
+        Some(self.groups.get(group_id)?.range(id(0)..=id(i32::MAX)).next()?.1.first_added)
+    }
+
     pub(super) fn contains(&self, group_id: &str, id: TopicIdPartition) -> bool {
         self.get(group_id, id).is_some()
     }
@@ -76,6 +85,7 @@ impl ShareStates {
             state: ShareState::from_value(value),
             update: Ranges::new(0),
             written_runs: 0,
+            first_added: value.first_added,
         });
         self.bytes += stored.as_ref().map_or(0, Stored::bytes);
         let replaced = match stored {
@@ -129,8 +139,13 @@ fn partition_of(key: &ShareStateKey<'_>) -> TopicIdPartition {
     TopicIdPartition::new(key.topic_id, PartitionId(key.partition))
 }
 
-pub(super) fn snapshot(group_id: &str, id: TopicIdPartition, state: &ShareState) -> GroupRecord<'static> {
-    GroupRecord::ShareSnapshot(key(group_id, id), Some(state.to_value()))
+pub(super) fn snapshot(
+    group_id: &str,
+    id: TopicIdPartition,
+    state: &ShareState,
+    first_added: i32,
+) -> GroupRecord<'static> {
+    GroupRecord::ShareSnapshot(key(group_id, id), Some(ShareStateValue { first_added, ..state.to_value() }))
 }
 
 impl GroupCoordinator {
@@ -150,9 +165,14 @@ impl GroupCoordinator {
         self.advance_clock(now);
         let mut records = Vec::new();
         let reply = match request {
-            StateRequest::Load { initial, checked_epoch, epoch_end } => self
-                .load_share_state(group_id, id, initial, (checked_epoch, epoch_end))
-                .inspect(|state| records.extend((state.token != 0).then(|| snapshot(group_id, id, state)))),
+            StateRequest::Load { initial, checked_epoch, epoch_end } => {
+                self.load_share_state(group_id, id, initial, (checked_epoch, epoch_end)).inspect(|state| {
+                    records.extend(
+                        (state.token != 0)
+                            .then(|| snapshot(group_id, id, state, self.first_added(group_id, id))),
+                    )
+                })
+            }
             StateRequest::Write(changes) => {
                 self.write_share_state(group_id, id, &changes.records, changes.token).map(|record| {
                     records.extend(record);
@@ -161,6 +181,12 @@ impl GroupCoordinator {
             }
         };
         Output { records, ..Output::reply(token, GroupReply::ShareState(reply)) }
+    }
+
+    fn first_added(&self, group_id: &str, id: TopicIdPartition) -> i32 {
+        let partition_count =
+            || Some(self.topics().topic(self.topics().name(id.topic_id)?)?.partition_count as i32);
+        self.share.first_added(group_id, id.topic_id).or_else(partition_count).unwrap_or(0)
     }
 
     pub(super) fn new_share_token(&mut self) -> i64 {
@@ -193,7 +219,11 @@ impl GroupCoordinator {
                 } else if !self.admits(Pool::Offsets, Growth::Existing(STATE_BYTES), group_id) {
                     return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
                 }
-                initial.records
+                if id.partition.0 >= self.first_added(group_id, id) {
+                    Ranges::new(0)
+                } else {
+                    initial.records
+                }
             }
         };
         records.truncate(epoch_end);
@@ -212,7 +242,8 @@ impl GroupCoordinator {
             .share
             .get(group_id, id)
             .filter(|stored| stored.state.token == token || planted.has(PlantedBug::ShareWriterNotFenced));
-        let Stored { state, update, written_runs } = stored.ok_or(ErrorCode::FENCED_STATE_EPOCH)?;
+        let Stored { state, update, written_runs, first_added } =
+            stored.ok_or(ErrorCode::FENCED_STATE_EPOCH)?;
         if changes.end() <= state.records.start() {
             return Ok(None);
         }
@@ -231,7 +262,7 @@ impl GroupCoordinator {
             update.clone()
         });
         Ok(Some(match after.records.run_count() <= written_runs + update.records.run_count() {
-            true => snapshot(group_id, id, &after),
+            true => snapshot(group_id, id, &after, *first_added),
             false => GroupRecord::ShareUpdate(key(group_id, id), Some(update.to_value())),
         }))
     }

@@ -158,3 +158,25 @@ fn a_reset_needs_an_empty_group_and_a_deletion_leaves_nothing() {
     assert_eq!((compacted(&harness).log.len(), harness.coordinator.share.bytes), (0, 0));
     assert_eq!(load(&mut harness, 0, 0, 10), Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
 }
+
+#[test]
+fn only_partitions_that_are_added_later_start_at_their_first_record() {
+    let mut harness = joined();
+    load(&mut harness, 0, 0, 10).unwrap();
+    let mut harness = compacted(&harness);
+    let grown = TopicView { id: ID.topic_id, partition_count: 4, racks: Vec::new() };
+    let _ = harness
+        .coordinator
+        .metadata_changed(&Rc::new(TopicsView::new(2, [("t".into(), grown)])), harness.now());
+    for index in [3, 1, 2] {
+        let initial = ShareState { records: Ranges::new(10), ..Default::default() };
+        let request = StateRequest::Load { initial, checked_epoch: 0, epoch_end: 10 };
+        let id = TopicIdPartition::new(ID.topic_id, PartitionId(index));
+        harness.call(0, |coordinator, context| {
+            coordinator.share_state(("q", id), request, context.now, context.token)
+        });
+    }
+    let starts: Vec<_> =
+        harness.coordinator.share.of_group("q").map(|(_, state)| state.records.start()).collect();
+    assert_eq!(starts, [10, 10, 0, 0]);
+}

@@ -6,6 +6,7 @@ use protocol::ErrorCode;
 use storage::MonotonicMs;
 
 use super::window::{Event, HolderId, SharePartition, Slot};
+use crate::share::state::Cause;
 
 /// More runs than a window can have.
 const RUNS_MAX: usize = 1 << 15;
@@ -105,7 +106,7 @@ impl SharePartition {
                     self.set(range, Slot::Finished);
                 }
                 AckType::Release => self.release(range, deliveries, Event::Released, now),
-                AckType::Reject => self.give_up(range, deliveries, Event::Rejected),
+                AckType::Reject => self.give_up(range, deliveries, Cause::Rejected),
                 AckType::Renew => self.set(
                     range,
                     Slot::Acquired { deliveries, holder: by, until: now + i64::from(self.config.lock_ms) },

@@ -2,13 +2,20 @@
 
 use std::ops::Range;
 
+use storage::MonotonicMs;
+
 use super::window::{Event, HolderId, SharePartition, Slot};
 use crate::coordinator::Now;
+use crate::share::state::Cause;
 
 /// Rounding up to the end of a batch exceeds the limit on unfinished records by at most this many.
 const OVERSHOOT_MAX: i64 = 4_096;
 /// The delivery delay follows the wall clock, which may jump, so it is checked again after this time.
 const DELAY_CHECK_MS: i64 = 10_000;
+/// How often a batch is checked that has expired only by an unproven wall clock.
+const EXPIRY_CHECK_MS: i64 = 500;
+/// The proven clock is updated periodically. Waiting for that would stall a queue whose backlog is as old as its TTL.
+const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
 
 /// What one fetch may still acquire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +57,10 @@ impl SharePartition {
     }
 
     /// The first run within `offsets` that can be acquired.
-    pub fn wanted(&self, offsets: Range<i64>) -> Option<Range<i64>> {
+    pub fn wanted(&self, mut offsets: Range<i64>) -> Option<Range<i64>> {
+        if let Some((first_delayed, _)) = self.delayed_until {
+            offsets.end = offsets.end.min(first_delayed).max(offsets.start);
+        }
         let end = self.slots.end();
         let available =
             self.slots.within(offsets.clone()).find(|(_, slot)| matches!(slot, Slot::Available { .. }));
@@ -93,7 +103,12 @@ impl SharePartition {
     ) -> bool {
         let is_expired = self.config.ttl_ms > 0
             && batch.timestamp_ms >= 0
-            && now.proven.since(batch.timestamp_ms) > self.config.ttl_ms;
+            && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
+        // After a long outage or a jump of the clock, neither delivering nor dropping the batch is known to be right.
+        if is_expired && now.wall.0 - now.proven.0 > PROVEN_CLOCK_LAG_MS {
+            self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
+            return false;
+        }
         let mut has_acquired = false;
         for (mut range, deliveries) in self.available(batch.offsets.clone()) {
             if range.start == self.slots.end() {
@@ -103,7 +118,7 @@ impl SharePartition {
                 break;
             }
             if is_expired || deliveries >= self.config.delivery_limit {
-                self.give_up(range, deliveries, if is_expired { Event::Expired } else { Event::Exhausted });
+                self.give_up(range, deliveries, if is_expired { Cause::Expired } else { Cause::Exhausted });
                 continue;
             }
             range.end = range.start + self.take(range.end - range.start, deliveries, demand);
@@ -129,11 +144,16 @@ impl SharePartition {
         has_acquired
     }
 
+    fn delay(&mut self, from: i64, until: MonotonicMs) {
+        let earlier = self.delayed_until.unwrap_or((from, until));
+        self.delayed_until = Some((from.min(earlier.0), until.min(earlier.1)));
+    }
+
     /// How many records of a batch may enter the window.
     fn admit(&mut self, batch: &Batch, demand: &Demand, now: Now) -> i64 {
         let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
         if self.config.delay_ms > 0 && early_ms > 0 {
-            self.delayed_until = Some(now.monotonic + early_ms.min(DELAY_CHECK_MS));
+            self.delay(self.slots.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
         }
         match self.room() {
             room if room <= 0 || demand.is_strict => room,

@@ -11,7 +11,7 @@ use crate::coordinator::Now;
 use crate::group::GroupConfig;
 use crate::share::config::ShareConfig;
 use crate::share::ranges::Ranges;
-use crate::share::state::{Progress, ShareState};
+use crate::share::state::{Cause, Progress, ShareState};
 
 const LOG_END: i64 = 100;
 const NOT_HELD: Result<(), ErrorCode> = Err(ErrorCode::INVALID_RECORD_STATE);
@@ -21,6 +21,7 @@ struct Leader {
     partition: SharePartition,
     stored: Ranges<Progress>,
     now: MonotonicMs,
+    unproven_ms: i64,
 }
 
 impl Leader {
@@ -28,12 +29,15 @@ impl Leader {
         let mut config = ShareConfig::of(&BTreeMap::new(), &GroupConfig::default());
         configure(&mut config);
         let (stored, now) = (Ranges::new(0), MonotonicMs(0));
-        Leader { partition: SharePartition::new(&stored, config, now), stored, now }
+        Leader { partition: SharePartition::new(&stored, config, now), stored, now, unproven_ms: 0 }
     }
 
     fn fetch_as(&mut self, holder: u64, records: i64, is_strict: bool) -> Vec<(Range<i64>, i16)> {
-        let now =
-            Now { monotonic: self.now, wall: WallClockMs(self.now.0), proven: ProvenWallClockMs(self.now.0) };
+        let now = Now {
+            monotonic: self.now,
+            wall: WallClockMs(self.now.0),
+            proven: ProvenWallClockMs(self.now.0 - self.unproven_ms),
+        };
         let mut demand =
             Demand { holder: HolderId(holder), records, is_strict, batch_size: 20, is_first: true };
         let (mut acquired, mut from) = (Vec::new(), 0);
@@ -149,7 +153,36 @@ fn a_poison_record_is_isolated_and_its_dead_letter_survives_a_failover() {
         leader.write();
     }
     leader.fail_over();
-    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 5)]);
+    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 5, Cause::Exhausted)]);
+}
+
+#[test]
+fn a_reject_on_the_last_delivery_is_stored_as_a_reject() {
+    let mut leader =
+        Leader::new(|config| (config.dead_letter_topic, config.delivery_limit) = (Some("dlq.t".into()), 2));
+    for kind in [Release, Reject] {
+        leader.fetch(1);
+        leader.ack(1, 0..1, kind).unwrap();
+        leader.write();
+    }
+    leader.fail_over();
+    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 2, Cause::Rejected)]);
+}
+
+#[test]
+fn records_that_expired_during_an_outage_wait_until_the_clock_is_proven() {
+    let mut leader = Leader::new(|config| config.ttl_ms = 1_000);
+    leader.fetch(5);
+    leader.unproven_ms = 7_200_000;
+    leader.pass(7_200_000);
+    assert_eq!(
+        (leader.fetch(50), leader.partition.wanted(0..LOG_END), leader.partition.unfinished()),
+        (vec![], None, 5)
+    );
+    leader.unproven_ms = 0;
+    leader.pass(1_000);
+    assert_eq!(leader.fetch(50), []);
+    assert_eq!(leader.partition.take_events()[Event::Expired as usize], 100);
 }
 
 #[test]
@@ -204,7 +237,7 @@ proptest! {
                     accepted.extend((kind == Accept).then_some(offset));
                 },
                 7 | 8 => {
-                    for (range, _) in leader.partition.dead_letters().collect::<Vec<_>>() {
+                    for (range, ..) in leader.partition.dead_letters().collect::<Vec<_>>() {
                         prop_assert!(range.clone().all(|offset| accepted.insert(offset)));
                         leader.partition.archive(range);
                     }

@@ -6,7 +6,7 @@ use storage::MonotonicMs;
 
 use crate::share::config::ShareConfig;
 use crate::share::ranges::Ranges;
-use crate::share::state::Progress;
+use crate::share::state::{Cause, Progress};
 
 /// Identifies the share session that holds a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +31,7 @@ pub(super) enum Slot {
     /// Its dead letter is due once `write` is durable.
     Archiving {
         deliveries: i16,
+        cause: Cause,
         write: u64,
     },
     Finished,
@@ -75,8 +76,8 @@ pub struct SharePartition {
     pub(super) config: ShareConfig,
     pub(super) slots: Ranges<Slot>,
     pub(super) unfinished: i64,
-    /// No record above the window is due before this time.
-    pub(super) delayed_until: Option<MonotonicMs>,
+    /// No record from this offset on is due before this time.
+    pub(super) delayed_until: Option<(i64, MonotonicMs)>,
     /// What the next write has to store.
     changes: Option<Ranges<Progress>>,
     next_write: u64,
@@ -106,7 +107,7 @@ impl SharePartition {
                     write: 0,
                     until: now + partition.config.retry_delay_ms(deliveries, now.0),
                 },
-                Progress::Archiving(deliveries) => Slot::Archiving { deliveries, write: 0 },
+                Progress::Archiving(deliveries, cause) => Slot::Archiving { deliveries, cause, write: 0 },
                 Progress::Finished => Slot::Finished,
             };
             partition.set(range, slot);
@@ -160,7 +161,7 @@ impl SharePartition {
         let progress = match slot {
             Slot::Available { .. } | Slot::Acquired { .. } => None,
             Slot::Waiting { deliveries, .. } => Some(Progress::Available(deliveries)),
-            Slot::Archiving { deliveries, .. } => Some(Progress::Archiving(deliveries)),
+            Slot::Archiving { deliveries, cause, .. } => Some(Progress::Archiving(deliveries, cause)),
             Slot::Finished => Some(Progress::Finished),
         };
         if let Some(progress) = progress {
@@ -184,15 +185,20 @@ impl SharePartition {
     pub(super) fn release(&mut self, range: Range<i64>, deliveries: i16, cause: Event, now: MonotonicMs) {
         self.count(cause, &range);
         if deliveries >= self.config.delivery_limit {
-            return self.give_up(range, deliveries, Event::Exhausted);
+            return self.give_up(range, deliveries, Cause::Exhausted);
         }
         let until = now + self.config.retry_delay_ms(deliveries, now.0);
         self.set(range, Slot::Waiting { deliveries, write: self.next_write, until });
     }
 
-    pub(super) fn give_up(&mut self, range: Range<i64>, deliveries: i16, cause: Event) {
-        self.count(cause, &range);
-        let archiving = Slot::Archiving { deliveries, write: self.next_write };
+    pub(super) fn give_up(&mut self, range: Range<i64>, deliveries: i16, cause: Cause) {
+        let event = match cause {
+            Cause::Rejected => Event::Rejected,
+            Cause::Exhausted => Event::Exhausted,
+            Cause::Expired => Event::Expired,
+        };
+        self.count(event, &range);
+        let archiving = Slot::Archiving { deliveries, cause, write: self.next_write };
         self.set(range, if self.config.dead_letter_topic.is_some() { archiving } else { Slot::Finished });
     }
 
@@ -217,8 +223,9 @@ impl SharePartition {
 
     /// Expires locks, backoffs and the delivery delay. Returns when to call it next.
     pub fn tick(&mut self, now: MonotonicMs) -> MonotonicMs {
-        self.delayed_until.take_if(|until| *until <= now);
-        let (mut next, mut due) = (self.delayed_until.unwrap_or(MonotonicMs::NEVER), Vec::new());
+        self.delayed_until.take_if(|(_, until)| *until <= now);
+        let (mut next, mut due) =
+            (self.delayed_until.map_or(MonotonicMs::NEVER, |(_, until)| until), Vec::new());
         for (range, slot) in self.slots.iter() {
             match self.deadline_of(slot) {
                 deadline if deadline <= now => due.push((range, slot)),
@@ -236,9 +243,11 @@ impl SharePartition {
     }
 
     /// The records whose dead letters are due, with their delivery counts.
-    pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16)> {
+    pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16, Cause)> {
         self.slots.iter().filter_map(|(range, slot)| match slot {
-            Slot::Archiving { deliveries, write } if write <= self.durable_write => Some((range, deliveries)),
+            Slot::Archiving { deliveries, cause, write } if write <= self.durable_write => {
+                Some((range, deliveries, cause))
+            }
             _ => None,
         })
     }
