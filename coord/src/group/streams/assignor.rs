@@ -63,6 +63,7 @@ pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, u
     slots.iter_mut().for_each(|slot| slot.claims.sort_unstable());
     assign_active(&mut slots, &mut loads);
     assign_standbys(&mut slots, &mut loads);
+    while balance_standbys(&mut slots, &mut loads) {}
     let mut targets = vec![Tasks::default(); members.len()];
     for Slot { task, holders, .. } in slots {
         for &member in &holders[1..] {
@@ -117,6 +118,22 @@ fn assign_standbys(slots: &mut [Slot], loads: &mut Loads) {
             loads.give(slot, loads.least_loaded_for(slot));
         }
     }
+}
+
+/// Moves standbys to members with at least two tasks fewer. Returns whether any moved.
+fn balance_standbys(slots: &mut [Slot], loads: &mut Loads) -> bool {
+    let mut has_moved = false;
+    for slot in slots {
+        for _ in 1..slot.copies {
+            let former = slot.holders.remove(1);
+            loads.add(former, -1);
+            let least = loads.least_loaded_for(slot);
+            let moves = loads.tasks[least] < loads.tasks[former];
+            loads.give(slot, if moves { least } else { former });
+            has_moved |= moves;
+        }
+    }
+    has_moved
 }
 
 #[derive(Default)]
@@ -179,12 +196,16 @@ impl Loads {
 
     fn give(&mut self, slot: &mut Slot, member: usize) {
         slot.holders.push(member);
+        self.add(member, 1);
+    }
+
+    fn add(&mut self, member: usize, tasks: isize) {
         let index = self.process_of[member];
         let process = &mut self.processes[index];
         self.ranking.remove(&(process.rank(), index));
         process.members.remove(&(self.tasks[member], member));
-        self.tasks[member] += 1;
-        process.tasks += 1;
+        self.tasks[member] = self.tasks[member].strict_add_signed(tasks);
+        process.tasks = process.tasks.strict_add_signed(tasks);
         process.members.insert((self.tasks[member], member));
         self.ranking.insert((process.rank(), index));
     }

@@ -77,10 +77,13 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
     }
     let mut partition_counts = propagate(topology, |name| existing(name).unwrap_or(0));
     let mut task_counts = Counts::new();
+    let input_counts: BTreeSet<usize> = partition_counts.values().copied().collect();
     for (id, subtopology) in &topology.subtopologies {
-        // Any count is correct for these. Kafka's choice depends on iteration order, and topics that it sized must stay usable.
+        // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must stay usable.
         let flexible = subtopology.repartition_sources.iter().filter(|(_, topic)| topic.partitions.is_none());
-        partition_counts.extend(flexible.filter_map(|(name, _)| Some((name.clone(), existing(name)?))));
+        partition_counts.extend(flexible.filter_map(|(name, _)| {
+            Some((name.clone(), existing(name).filter(|count| input_counts.contains(count))?))
+        }));
         copartition(subtopology, &mut partition_counts)?;
         let tasks = subtopology.inputs().filter_map(|name| partition_counts.get(name)).max();
         task_counts.insert(id.clone(), tasks.copied().unwrap_or(0));

@@ -59,3 +59,20 @@ fn a_standby_takes_over_from_a_member_that_leaves() {
     let after = run(&["a".into(), "b".into()], &[Tasks::default(), standby.clone()], 1, 1);
     assert_eq!((&after[0], &after[1].active), (&standby, &standby.standby));
 }
+
+#[test]
+fn instances_that_join_one_by_one_get_their_share_of_standbys() {
+    for (count, threads) in [(12, 1), (12, 2), (4, 2)] {
+        let (mut processes, mut tasks) = (Vec::new(), Vec::new());
+        for process in ["a", "b", "c"] {
+            processes.extend(vec![process.to_owned(); threads]);
+            tasks = run(&processes, &tasks, count, 1);
+        }
+        let loads: BTreeSet<_> = tasks.iter().map(|tasks| tasks.iter().count()).collect();
+        assert!(
+            loads.last().unwrap() - loads.first().unwrap() <= 1,
+            "{count} tasks, {threads} threads: {loads:?}"
+        );
+        assert_eq!(run(&processes, &tasks, count, 1), tasks);
+    }
+}

@@ -61,10 +61,15 @@ fn copartitioned_sources_must_agree() {
 }
 
 #[test]
-fn an_existing_repartition_topic_keeps_its_count_and_a_changelog_must_match() {
-    let with = |changelog| {
-        task_counts(&word_count().subtopologies, &[("topic", 4), ("words", 2), ("changelog", changelog)])
-    };
+fn an_existing_repartition_topic_may_have_the_count_of_any_input() {
+    let merge = [subtopology("0", &["a", "b"], &[], &["r"]), subtopology("1", &[], &["r"], &[])];
+    let with = |count| task_counts(&merge, &[("a", 2), ("b", 4), ("r", count)]);
     assert_eq!(with(2), Ok(vec![4, 2]));
-    assert_eq!(with(4).unwrap_err(), "Internal topic changelog has 4 partitions, but needs 2.");
+    assert_eq!(with(1).unwrap_err(), "Internal topic r has 1 partitions, but needs 4.");
+}
+
+#[test]
+fn a_changelog_must_match_its_tasks() {
+    let counts = task_counts(&word_count().subtopologies, &[("topic", 2), ("words", 2), ("changelog", 4)]);
+    assert_eq!(counts.unwrap_err(), "Internal topic changelog has 4 partitions, but needs 2.");
 }

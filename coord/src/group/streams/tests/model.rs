@@ -34,8 +34,9 @@ impl World {
             }
             33 | 34 => self.restart(index, number),
             35 => {
-                let (sources, changelog) = (1 + self.below(5), if self.below(5) == 0 { 1 } else { 4 });
-                self.harness.set_topics(&[("topic", sources), ("words", 4), ("changelog", changelog)]);
+                let sources = 1 + self.below(5);
+                let changelog = if self.below(5) == 0 { 1 } else { sources };
+                self.harness.set_topics(&[("topic", sources), ("words", sources), ("changelog", changelog)]);
             }
             36 => {
                 let before = self.harness.coordinator.streams_group(GROUP).cloned();
@@ -131,7 +132,7 @@ fn run(seed: u64, planted: Planted) -> Result<(), &'static str> {
         world.step(number);
         world.check()?;
     }
-    world.harness.set_topics(&[("topic", 3), ("words", 4), ("changelog", 4)]);
+    world.harness.set_topics(&[("topic", 4), ("words", 4), ("changelog", 4)]);
     for index in (0..THREADS.len()).cycle().take(80) {
         world.heartbeat(index, true);
         world.adopt(index);
@@ -143,7 +144,7 @@ fn run(seed: u64, planted: Planted) -> Result<(), &'static str> {
         |role: fn(&Tasks) -> usize| world.threads.iter().map(|thread| role(&thread.tasks)).sum::<usize>();
     assert_eq!(
         (count(|tasks| tasks.active.len()), count(|tasks| tasks.standby.len())),
-        (7, 4),
+        (8, 4),
         "seed {seed}"
     );
     Ok(())
