@@ -347,7 +347,13 @@ impl GroupCoordinator {
         });
         match still_exists {
             Some(true) => {}
-            Some(false) => self.forget_consumer_group(group_id),
+            Some(false) => {
+                self.forget_consumer_group(group_id);
+                // Offsets survive a conversion, and need a group in order to expire.
+                if self.offsets.group(group_id).is_some() {
+                    self.found_group(group_id);
+                }
+            }
             None if record.is_tombstone() => {}
             None => {
                 let mut group = ConsumerGroup::default();

@@ -283,4 +283,11 @@ fn committed_offsets_stay_when_the_protocol_changes() {
     shell.beat("new", -1, None);
     assert_eq!(shell.group_type(), GroupType::Classic);
     assert_eq!((committed(&shell.coordinator), committed(&shell.recovered())), (1, 1));
+
+    // A crash in the middle of a classic join leaves only the consumer group's tombstone.
+    shell.classic_leave(&classic);
+    shell.join("new", &["foo"]);
+    shell.beat("new", -1, None);
+    shell.classic_join(&eager(""));
+    assert!(shell.recovered().group(GROUP).is_some());
 }
