@@ -231,7 +231,8 @@ fn a_controller_joins_by_itself_and_is_forgotten_after_its_removal() {
     };
     assert_eq!([1, 2].map(unregister), [ErrorCode::INVALID_REQUEST; 2], "both are voters");
     brokerctl(broker, "quorum remove 2", "");
-    assert_eq!([2, 2].map(unregister), [ErrorCode::NONE, ErrorCode::CONTROLLER_ID_NOT_REGISTERED]);
+    brokerctl(broker, "quorum unregister 2", "");
+    assert_eq!(unregister(2), ErrorCode::CONTROLLER_ID_NOT_REGISTERED);
     assert_eq!(quorum(broker), (vec![1], vec![]));
 
     let (code, dir) = joined.terminate_keeping_data();

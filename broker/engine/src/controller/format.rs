@@ -12,18 +12,21 @@ use storage::data_dir::FormatVersion;
 use super::ControllerError;
 use super::host::ControllerHost;
 
-/// Fails unless every other node is up and supports `version`. Runs on shard 0 of the active controller.
+/// Fails unless all voters and brokers are up, and every node that is up supports `version`. Runs on shard 0 of the active controller.
 pub(super) async fn check_nodes<H: ControllerHost>(
     shard: &Rc<H>,
     version: FormatVersion,
 ) -> Result<(), ControllerError> {
     let members = shard.metadata().quorum().ok_or(ControllerError::NotActive)?.members();
     let brokers: Vec<_> = shard.image().brokers().map(|broker| broker.id).collect();
-    let mut nodes: BTreeSet<_> = [members.voters, members.learners, brokers].into_iter().flatten().collect();
+    let required: BTreeSet<_> = members.voters.into_iter().chain(brokers).collect();
+    let mut nodes: BTreeSet<_> = required.iter().copied().chain(members.learners).collect();
     nodes.remove(&shard.broker_id());
     let checks = nodes.into_iter().map(async |node| match shard.greet(node).await {
         Ok(greeting) if greeting.format_version >= version => None,
         Ok(_) => Some(format!("Node {node} runs an older release: upgrade it first.")),
+        // A retired controller, which can be unregistered only afterward.
+        Err(_) if !required.contains(&node) => None,
         Err(error) => {
             Some(format!("Node {node} is unreachable ({error}): start it, or remove it from the cluster."))
         }

@@ -2,7 +2,8 @@
 
 use protocol::messages::describe_quorum::{PartitionQuery, ReplicaState, TopicQuery};
 use protocol::messages::{
-    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, add_raft_voter,
+    AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterControllerRequest,
+    add_raft_voter,
 };
 use uuid::Uuid;
 
@@ -131,6 +132,18 @@ impl<T: Transport> Client<T> {
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
         check(|| format!("adding voter {id}"), response.error_code, response.error_message.as_deref())
+    }
+
+    /// Forgets a controller that is no longer a voter.
+    pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
+        let request = UnregisterControllerRequest { controller_id: id, ..Default::default() };
+        let mut connection = self.controller().await?;
+        let response = connection.call(&request).await?;
+        check(
+            || format!("unregistering controller {id}"),
+            response.error_code,
+            response.error_message.as_deref(),
+        )
     }
 
     /// Removes a voter from the quorum.

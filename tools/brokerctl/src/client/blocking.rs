@@ -246,6 +246,7 @@ blocking! {
     fn verify_log(broker: i32, partition: &TopicPartition) -> ClientResult<bool>;
     fn accept_log_loss(leader: &DamagedReplica, range: DamagedRange, force: bool, validate_only: bool) -> ClientResult<()>;
     fn unregister_broker(id: i32) -> ClientResult<()>;
+    fn unregister_controller(id: i32) -> ClientResult<()>;
     fn quorum() -> ClientResult<Option<Quorum>>;
     fn add_voter(id: i32, directory: Uuid, address: &str) -> ClientResult<()>;
     fn remove_voter(id: i32, directory: Uuid) -> ClientResult<()>;

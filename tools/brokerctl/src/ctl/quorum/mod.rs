@@ -21,6 +21,8 @@ pub enum QuorumCommand {
     Add(AddArgs),
     /// Remove a voter, before shutting it down permanently or after it has lost its disk
     Remove(RemoveArgs),
+    /// Forget a controller-only node that was removed from the voters and shut down
+    Unregister(RemoveArgs),
     /// Rebuild the quorum from one stopped node, after a majority of the voters is lost for good
     Recover(recover::RecoverArgs),
 }
@@ -33,7 +35,7 @@ pub struct AddArgs {
     id: i32,
 }
 
-/// Options of `quorum remove`.
+/// Options of `quorum remove` and `quorum unregister`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub struct RemoveArgs {
@@ -52,6 +54,10 @@ pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) ->
             client.add_voter(*id, member.directory, &address.unwrap_or_default())?;
             (*id, true)
         }
+        QuorumCommand::Unregister(RemoveArgs { id }) => {
+            global.client()?.unregister_controller(*id)?;
+            (*id, false)
+        }
         QuorumCommand::Remove(RemoveArgs { id }) => {
             let mut client = global.client()?;
             let member = member(&mut client, *id)?;
@@ -61,6 +67,7 @@ pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) ->
     };
     match (global.json, votes) {
         (true, _) => writeln!(out, "{}", json!({ "node": id, "votes": votes })),
+        _ if matches!(command, QuorumCommand::Unregister(_)) => writeln!(out, "unregistered controller {id}"),
         (false, true) => writeln!(out, "added node {id} as a voter of the metadata quorum"),
         (false, false) => writeln!(out, "removed node {id} from the voters of the metadata quorum"),
     }
