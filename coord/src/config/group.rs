@@ -17,6 +17,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "Minimum time between two assignments of a consumer group.",
     ),
     row(
+        "consumer.assignor.offload.enable",
+        ConfigType::Boolean,
+        "true",
+        Valid::Any,
+        "No effect: the coordinator computes assignments itself.",
+    ),
+    row(
         "consumer.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",

@@ -16,11 +16,16 @@ impl Config {
     /// The rows of [`BOUNDED`] with this broker's settings.
     pub fn bounded_group_configs(&self) -> [Bounded; BOUNDED.len()] {
         let number = |name: String| (find(&normalised(&name))?.text)(self)?.parse().ok();
-        BOUNDED.map(|Bounded { name, default, min, max }| Bounded {
-            name,
-            default: number(format!("group.{name}")).unwrap_or(default),
-            min: number(limit_setting(name, "min")).unwrap_or(min),
-            max: number(limit_setting(name, "max")).unwrap_or(max),
+        BOUNDED.map(|Bounded { name, default, min, max }| {
+            let default = number(format!("group.{name}")).unwrap_or(default);
+            // An unchanged limit makes room for the default: 0.2.0 accepted any, and Kafka 4.1 had wider ranges.
+            let changed = |end, usual| number(limit_setting(name, end)).filter(|limit| *limit != usual);
+            Bounded {
+                name,
+                default,
+                min: changed("min", min).unwrap_or(min.min(default)),
+                max: changed("max", max).unwrap_or(max.max(default)),
+            }
         })
     }
 
@@ -31,7 +36,9 @@ impl Config {
             let (low, high) = (limit_setting(name, "min"), limit_setting(name, "max"));
             let ceiling =
                 CEILINGS.iter().find(|(known, _)| *known == name).map_or(i32::MAX, |(_, ceiling)| *ceiling);
-            if default < 0 {
+            if default > ceiling {
+                return Err(format!("group.{name} = {default} must not be greater than {ceiling}"));
+            } else if default < usual.min.min(1) {
                 return Err(format!("group.{name} = {default} is too small"));
             } else if min < usual.min.min(1) {
                 return Err(format!("{low} = {min} is too small"));
@@ -73,5 +80,22 @@ mod tests {
             .check_bounded_group_configs()
         };
         assert_eq!([10, 20, 1001].map(|limit| check(limit).is_ok()), [false, true, false]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unchanged_limit_makes_room_for_the_default() {
+        let mut config = Config {
+            group_share_partition_max_record_locks: 5_000,
+            group_streams_heartbeat_interval_ms: 1_000,
+            ..Config::default()
+        };
+        assert_eq!(config.check_bounded_group_configs(), Ok(()));
+        config.group_streams_min_heartbeat_interval_ms = 2_000;
+        assert!(config.check_bounded_group_configs().is_err_and(|error| error.contains("min.heartbeat")));
     }
 }
