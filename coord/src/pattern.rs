@@ -24,7 +24,7 @@ impl NamePattern {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(format!("pattern is longer than {MAX_PATTERN_BYTES} bytes"));
         }
-        let pattern = unquote(pattern);
+        let pattern = translate(pattern);
         // On its own first, so that nothing in it can reach out of the brackets around it.
         let own = build(&pattern)?;
         let whole = build(&format!(r"\A(?:{})\z", own.as_str()))?;
@@ -54,8 +54,8 @@ fn build(pattern: &str) -> Result<Regex, String> {
         })
 }
 
-/// The pattern with `\Q…\E` replaced by escapes.
-fn unquote(pattern: &str) -> String {
+/// The pattern with `\Q…\E` replaced by escapes, and with the ASCII classes of Java and RE2J.
+fn translate(pattern: &str) -> String {
     let mut plain = String::with_capacity(pattern.len());
     let mut rest = pattern;
     while let Some(at) = rest.find('\\') {
@@ -67,7 +67,13 @@ fn unquote(pattern: &str) -> String {
             rest = after;
         } else {
             let end = escape.chars().take(2).map(char::len_utf8).sum();
-            plain.push_str(&escape[..end]);
+            plain.push_str(match &escape[..end] {
+                r"\w" => "[[:word:]]",
+                r"\W" => "[[:^word:]]",
+                r"\d" => "[0-9]",
+                r"\D" => "[^0-9]",
+                other => other,
+            });
             rest = &escape[end..];
         }
     }
@@ -89,6 +95,12 @@ mod tests {
         assert_eq!(matches("foo|foobar", &["foo", "foobar"]), ["foo", "foobar"]);
         assert_eq!(matches("foo.*", &["foo", "foobar", "barfoo"]), ["foo", "foobar"]);
         assert_eq!(matches("^foo$", &["foo", "foo2"]), ["foo"]);
+    }
+
+    #[test]
+    fn classes_are_ascii_also_in_brackets() {
+        assert_eq!(matches(r"\w{1,200}", &["a_1", "é"]), ["a_1"]);
+        assert_eq!(matches(r"[\w-.]+\d", &["a-b.1", "a,1"]), ["a-b.1"]);
     }
 
     #[test]

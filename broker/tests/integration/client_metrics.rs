@@ -13,9 +13,18 @@ use crate::harness::{RunningBroker, sum_of, wait_until};
 
 /// OpenTelemetry's `MetricsData` with one gauge, whose name is short.
 fn gauge(name: &str, value: f64) -> Vec<u8> {
+    metric(name, value, 5, &[])
+}
+
+/// The same with a cumulative, monotonic sum.
+fn counter(name: &str, value: f64) -> Vec<u8> {
+    metric(name, value, 7, &[0x10, 2, 0x18, 1])
+}
+
+fn metric(name: &str, value: f64, kind: u8, flags: &[u8]) -> Vec<u8> {
     let field = |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
     let point = [&[0x21][..], &value.to_le_bytes()].concat();
-    let metric = [field(1, name.as_bytes()), field(5, &field(1, &point))].concat();
+    let metric = [field(1, name.as_bytes()), field(kind, &[&field(1, &point), flags].concat())].concat();
     field(1, &field(2, &field(2, &metric)))
 }
 
@@ -115,12 +124,22 @@ fn instances_series_and_subscriptions_are_limited() {
 }
 
 #[test]
-fn the_requests_are_not_advertised_when_client_metrics_are_disabled() {
-    let broker = RunningBroker::start(&["--set=client_metrics_enable=false"]);
-    let keys = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(|key| key as i16);
-    Client::new(&broker).call(&ApiVersionsRequest::default(), 0, |response| {
-        assert!(response.api_keys.iter().all(|api| !keys.contains(&api.api_key)));
-    });
+fn the_requests_are_advertised_only_if_enabled_and_with_a_subscription() {
+    for (setting, expected) in
+        [("--set=client_metrics_enable=false", 0), ("--set=client_metrics_enable=true", 2)]
+    {
+        let broker = RunningBroker::start(&[setting]);
+        let keys = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(|key| key as i16);
+        let advertised = || {
+            Client::new(&broker).call(&ApiVersionsRequest::default(), 0, |response| {
+                response.api_keys.iter().filter(|api| keys.contains(&api.api_key)).count()
+            })
+        };
+        assert_eq!(advertised(), 0);
+        let subscription = json!({ "name": "s", "configs": { "interval.ms": "60000" } });
+        assert_eq!(post(&broker, "/v1/client-metrics/subscriptions", &subscription).0, 200);
+        assert_eq!(advertised(), expected);
+    }
 }
 
 #[test]
@@ -144,4 +163,18 @@ fn the_console_shows_the_clients_of_other_brokers() {
     assert_eq!(http(console, "GET", "/v1/client-metrics/instances/unknown", &[], "").status, 404);
     assert_eq!(delete(console, "/v1/client-metrics/subscription?name=s"), 200);
     assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([]));
+}
+
+#[test]
+fn a_push_that_omits_series_keeps_only_the_counters() {
+    let broker = &RunningBroker::start(&[]);
+    brokerctl(broker, "config set client-metrics s metrics=*", "");
+    let payload = [gauge("lag", 7.0), counter("sent.total", 3.0)].concat();
+    let first = new_push(broker, &payload);
+    let last =
+        PushTelemetryRequest { terminating: true, metrics: gauge("other", 1.0).into(), ..first.clone() };
+    assert_eq!([&first, &last].map(|push| send(broker, push)), [ErrorCode::NONE; 2]);
+    let page = page(broker);
+    assert_eq!(sum_of(&page, "kafka_client_sent_total"), 3.0);
+    assert!(page.contains("kafka_client_other") && !page.contains("kafka_client_lag"), "{page}");
 }

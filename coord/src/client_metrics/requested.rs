@@ -56,8 +56,9 @@ impl Subscriptions {
             matching.iter().map(|subscription| subscription.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
         let union: BTreeSet<String> =
             matching.iter().flat_map(|subscription| &subscription.prefixes).cloned().collect();
-        let prefixes =
-            if union.contains(ALL_METRICS) { vec![ALL_METRICS.to_owned()] } else { Vec::from_iter(union) };
+        // franz-go takes `*` for an ordinary prefix.
+        let all = if client.software_name == "kgo" { "" } else { ALL_METRICS };
+        let prefixes = if union.contains(ALL_METRICS) { vec![all.to_owned()] } else { Vec::from_iter(union) };
         let hashed = format!("{},{interval_ms},{}", client.id, prefixes.join(","));
         Requested {
             subscription_id: XxHash32::oneshot(0, hashed.as_bytes()).cast_signed(),

@@ -66,10 +66,14 @@ pub struct Served {
 impl Served {
     /// Whether a node with these settings lets clients know of it.
     pub fn is_offered(&self, config: &Config) -> bool {
-        match self.key {
-            ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => config.client_metrics_enable,
-            _ => self.is_stable || config.unstable_api_versions_enable,
+        match self.is_telemetry() {
+            true => config.client_metrics_enable,
+            false => self.is_stable || config.unstable_api_versions_enable,
         }
+    }
+
+    pub(super) fn is_telemetry(&self) -> bool {
+        matches!(self.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
     }
 
     /// Whether it needs no permission other than to describe.

@@ -13,7 +13,7 @@ pub(super) const INSTANCE_LABELS: [&str; 2] = ["client_id", "client_instance_id"
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Identifies a series within its client instance.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SeriesKey {
     pub name: Box<str>,
     /// As [`format_labels`] writes them.

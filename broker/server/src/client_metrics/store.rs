@@ -69,6 +69,7 @@ struct SeriesReport {
     value: Option<f64>,
 }
 
+#[derive(Clone, Copy)]
 struct Sample {
     value: f64,
     is_counter: bool,
@@ -81,13 +82,14 @@ struct Instance {
     /// Further labels of [`INFO_METRIC`].
     info_labels: String,
     series: BTreeMap<SeriesKey, Sample>,
+    subscription_id: i32,
     bytes: usize,
     pushed: MonotonicMs,
     expires: MonotonicMs,
 }
 
 impl Instance {
-    fn new(info: InstanceInfo, pushed: MonotonicMs, retention_ms: i64) -> Instance {
+    fn new(info: InstanceInfo, pushed: MonotonicMs, requested: &Requested) -> Instance {
         let labels = format_labels(INSTANCE_LABELS.into_iter().zip([&*info.client_id, &*info.id]));
         let details =
             [("software", &*info.software), ("address", &*info.address), ("principal", &*info.principal)];
@@ -100,16 +102,25 @@ impl Instance {
             series: BTreeMap::new(),
             bytes,
             pushed,
-            expires: pushed + retention_ms,
+            expires: pushed + requested.retention_ms(),
+            subscription_id: requested.subscription_id,
         }
     }
 
-    /// Adds the point, unless the instance would exceed `bytes_max`.
-    fn add(&mut self, point: &otlp::Point<'_>, bytes_max: usize) {
-        let Some(key) = SeriesKey::of(point) else { return };
+    /// Keeps the counters that a push omits: franz-go sends only those that have changed.
+    fn inherit_counters(&mut self, previous: &Instance, bytes_max: usize) {
+        for (key, sample) in previous.series.iter().filter(|(_, sample)| sample.is_counter) {
+            if !self.series.contains_key(key) && (self.series.len() as u64) < POINTS_MAX {
+                self.add(key.clone(), *sample, bytes_max);
+            }
+        }
+    }
+
+    /// Adds the series, unless the instance would exceed `bytes_max`.
+    fn add(&mut self, key: SeriesKey, sample: Sample, bytes_max: usize) {
         // The name may also need a TYPE line.
         let bytes = SERIES_OVERHEAD_BYTES + 2 * key.name.len() + key.labels.len() + self.labels.len();
-        let sample = Sample { value: point.value, is_counter: point.is_counter };
+
         if self.bytes + bytes <= bytes_max && self.series.insert(key, sample).is_none() {
             self.bytes += bytes;
         }
@@ -156,11 +167,14 @@ impl Store {
         let Push { info, requested, compression, payload } = push;
         let bytes_of_others = self.bytes - self.instances.get(&info.id).map_or(0, |previous| previous.bytes);
         let bytes_max = self.bytes_max - bytes_of_others;
-        let (mut instance, mut points) = (Instance::new(info, now, requested.retention_ms()), 0);
+        let (mut instance, mut points) = (Instance::new(info, now, &requested), 0);
         let decoded = self.decode(compression, &payload, |point| {
             points += 1;
-            if points <= POINTS_MAX && requested.includes(point.name) {
-                instance.add(&point, bytes_max);
+            if points <= POINTS_MAX
+                && requested.includes(point.name)
+                && let Some(key) = SeriesKey::of(&point)
+            {
+                instance.add(key, Sample { value: point.value, is_counter: point.is_counter }, bytes_max);
             }
         });
         if let Err((code, error)) = decoded {
@@ -170,6 +184,11 @@ impl Store {
         }
         self.pushes += 1;
         self.dropped_series += points - instance.series.len() as u64;
+        if let Some(previous) = self.instances.get(&instance.info.id)
+            && previous.subscription_id == instance.subscription_id
+        {
+            instance.inherit_counters(previous, bytes_max);
+        }
         if instance.bytes <= bytes_max {
             self.bytes = bytes_of_others + instance.bytes;
             self.instances.insert(instance.info.id.clone(), instance);

@@ -63,8 +63,13 @@ fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCod
 
 /// What this node serves.
 fn list(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'static> {
-    let is_served =
-        |served: &Served| is_served_here(&call.shard, served) && served.is_offered(call.shard.config());
+    // librdkafka logs a line as soon as telemetry is advertised, and all clients poll.
+    let has_subscriptions = call.shard.image().subscriptions().next().is_some();
+    let is_served = |served: &Served| {
+        is_served_here(&call.shard, served)
+            && served.is_offered(call.shard.config())
+            && (has_subscriptions || !served.is_telemetry())
+    };
     response(error, &call.shard.image(), version, is_served)
 }
 
