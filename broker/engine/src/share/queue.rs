@@ -217,8 +217,7 @@ impl<D: Disk> Queue<D> {
             && (!self.log.is_replicated()
                 || host.replicas().get(&id).is_some_and(|replica| {
                     let is_unfenced = host.replicas().planted().has(PlantedBug::ShareWriterNotFenced);
-                    matches!(replica.role(), Role::Leader { .. })
-                        && (!replica.is_stale_leader() || is_unfenced)
+                    matches!(replica.role(), Role::Leader { .. }) || is_unfenced
                 }));
         if !leads || host.is_closing() {
             self.close(host);
