@@ -227,7 +227,7 @@ pub static OF_BROKERS: &[Alert] = &[
         "UnprocessedRecordsDeleted",
         "increase(broker_share_records_total{event=\"deleted\"}[1h]) > 0",
         "0s",
-        "records were deleted before a share group had processed them; add consumers or raise the topic's retention",
+        "records were deleted before a share group had processed them (reported at its next fetch, so also watch the lag); add consumers or raise the topic's retention",
     ),
     alert(
         "TransactionsLate",
