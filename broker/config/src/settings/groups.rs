@@ -79,13 +79,8 @@ mod tests {
             }
             .check_bounded_group_configs()
         };
-        assert_eq!([10, 20, 1001].map(|limit| check(limit).is_ok()), [false, true, false]);
+        assert_eq!([15, 20, 1001].map(|limit| check(limit).is_ok()), [false, true, false]);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn only_an_unchanged_limit_makes_room_for_the_default() {
