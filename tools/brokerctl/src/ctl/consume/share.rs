@@ -22,8 +22,6 @@ use crate::ctl::signals::stop_on_signals;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Fetches are sized so that printing one takes at most this long, which is well within the shortest lock of 15 s.
 const PRINT_TARGET: Duration = Duration::from_secs(1);
-/// If the output slows down and a fetch takes this long, its other records are released.
-const PRINT_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_FETCH_RECORDS: u64 = 16;
 
 /// Joins `group`, prints and acknowledges records, and leaves.
@@ -91,12 +89,10 @@ impl ShareReader<'_> {
             ShareFetchOptions { max_records: wanted as i32, record_limit: true, ..Default::default() };
         let (printed_before, mut began) = (self.printed, None);
         let result = client.poll_share(&mut self.consumer, options, |delivery| {
-            if self.args.count == Some(self.printed)
-                || began.get_or_insert_with(Instant::now).elapsed() > PRINT_TIMEOUT
-            {
+            if self.args.count == Some(self.printed) {
                 return Ok(Acknowledgement::Release);
             }
-            self.first_record_at.get_or_insert_with(Instant::now);
+            self.first_record_at.get_or_insert(*began.get_or_insert_with(Instant::now));
             self.printer.print(delivery.partition, delivery.record, Some(delivery.delivery_count), out)?;
             out.flush().map_err(CtlError::stdout)?;
             self.printed += 1;
