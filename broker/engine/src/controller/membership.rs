@@ -36,6 +36,8 @@ const UPDATE_VOTER_VERSION: i16 = 0;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long one attempt looks for the active controller.
 const ATTEMPT: Duration = Duration::from_secs(2);
+/// How long a registration may fail before a warning. A healthy quorum can need several election timeouts, if its votes split.
+const REGISTRATION_WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// What this broker knows of its own registration; lives on shard 0.
 #[derive(Default)]
@@ -111,7 +113,7 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
                 "the active controller rejected this broker's registration; retrying"
             ),
             Err(error) => {
-                if !is_told && shard.now_ms() - began_ms > millis(ATTEMPT) {
+                if !is_told && shard.now_ms() - began_ms > millis(REGISTRATION_WARNING_DELAY) {
                     is_told = true;
                     let voters: Vec<_> = shard.controller_config().voters.iter().map(|id| id.0).collect();
                     broker_log::warn!(
