@@ -42,6 +42,9 @@ pub struct Arguments {
     /// Print the full trace of --seed instead of the last lines about the failing partition.
     #[arg(long)]
     trace: bool,
+    /// Print the brokers' log messages that match this filter, such as "warn" or "storage=debug".
+    #[arg(long, value_name = "FILTER", requires = "seed")]
+    log: Option<String>,
     /// Disable one protocol rule to verify that the checks detect it.
     #[cfg(feature = "planted-bugs")]
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
@@ -100,6 +103,10 @@ impl Totals {
 /// Runs what the arguments ask for. Fails if an invariant does not hold.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if let Some(Err(error)) = arguments.log.as_ref().map(|filter| broker_log::subscriber::start(filter, false)) {
+        eprintln!("simulate: --log: {error}");
+        return ExitCode::FAILURE;
+    }
     let seeds = arguments.seed.map_or(arguments.seeds.clone(), |seed| seed..seed + 1);
     let began = Instant::now();
     let next = AtomicU64::new(seeds.start);
