@@ -30,8 +30,8 @@ use broker_config::values::{HostPort, ProcessRoles, Value};
 use broker_config::voters::{QuorumVoter, QuorumVoters};
 use broker_config::{Config, SecurityProtocol, identity};
 use broker_runtime as runtime;
+use broker_server::api::own_requests;
 use broker_server::shard::Shard;
-use broker_server::zookeeper::commands;
 use protocol::messages::add_raft_voter::AddRaftVoterRequest;
 use protocol::{ErrorCode, uuid_text};
 
@@ -338,7 +338,7 @@ pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
                 voter_directory_id: own.directory_id,
                 ..Default::default()
             };
-            let asked = commands::ask(&shard, &request, ADD_VOTER_VERSION, |response| {
+            let asked = own_requests::ask(&shard, &request, ADD_VOTER_VERSION, |response| {
                 vec![(response.error_code, response.error_message.as_ref().map(ToString::to_string))]
             });
             match asked.await.as_deref() {

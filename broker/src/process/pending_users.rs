@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime as runtime;
+use broker_server::api::own_requests;
 use broker_server::shard::Shard;
-use broker_server::zookeeper::commands;
 use coord::security::{ScramCredential, UserLine};
 use protocol::ErrorCode;
 use protocol::messages::alter_user_scram_credentials::{
@@ -124,7 +124,7 @@ async fn replace(shard: &Rc<Shard>, user: &PendingUser) -> Result<(), String> {
         ..Default::default()
     };
     let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
-    let outcomes = commands::ask(shard, &request, ALTER_CREDENTIALS_VERSION, |response| {
+    let outcomes = own_requests::ask(shard, &request, ALTER_CREDENTIALS_VERSION, |response| {
         let results = response.results.iter();
         results
             .map(|result| (result.error_code, result.error_message.as_deref().map(str::to_owned)))

@@ -103,7 +103,9 @@ impl Totals {
 /// Runs what the arguments ask for. Fails if an invariant does not hold.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(Err(error)) = arguments.log.as_ref().map(|filter| broker_log::subscriber::start(filter, false)) {
+    if let Some(Err(error)) =
+        arguments.log.as_ref().map(|filter| broker_log::subscriber::start(filter, false))
+    {
         eprintln!("simulate: --log: {error}");
         return ExitCode::FAILURE;
     }

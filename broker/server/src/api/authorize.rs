@@ -138,6 +138,20 @@ impl Call {
         }
     }
 
+    /// Finds a topic whose records the client may read.
+    pub fn find_readable_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        name: TopicName<'_>,
+    ) -> Result<&'i TopicImage, ErrorCode> {
+        let topic = self.find_topic(image, Operation::Read, name)?;
+        // Its records hold every znode, whatever the znode's ACL, and the secret behind session passwords.
+        if &*topic.name == coord::metadata::names::ZNODES_TOPIC {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        Ok(topic)
+    }
+
     /// The table of requests says what each of them needs: a handler that asks for something else makes it wrong.
     fn note_right(&self, operation: Operation, resource_type: ResourceType) {
         debug_assert!(

@@ -19,6 +19,7 @@ mod merge;
 mod old_versions;
 pub(crate) mod operator;
 pub mod operator_links;
+pub mod own_requests;
 mod records;
 mod repair;
 mod security;

@@ -8,8 +8,8 @@ use coord::share::config::DEAD_LETTERS_ENABLED;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
+use crate::api::own_requests;
 use crate::shard::Shard;
-use crate::zookeeper::commands;
 
 impl ShareHost for Shard {
     fn queues(&self) -> &Queues<Self::Disk> {
@@ -51,7 +51,7 @@ impl ShareHost for Shard {
             configs,
             ..Default::default()
         };
-        match commands::request_topic(self, topic).await? {
+        match own_requests::request_topic(self, topic).await? {
             (ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS, _) => Ok(()),
             (code, reason) => {
                 Err(format!("cannot create topic {name}: {}", reason.as_deref().unwrap_or(code.message())))

@@ -4,11 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use broker_transport::net::LENGTH_BYTES;
-use bytes::Bytes;
 use coord::types::BrokerId;
 use coord::znode::Asked;
-use protocol::frame::{decode_response, encode_request};
+use protocol::ErrorCode as KafkaError;
 use protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
 use protocol::messages::alter_partition_reassignments::{
@@ -23,10 +21,8 @@ use protocol::messages::create_topics::{
 use protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use protocol::zookeeper::ErrorCode;
-use protocol::{ErrorCode as KafkaError, Request};
 
-use crate::api::operator;
-use crate::security::Session;
+use crate::api::own_requests::{Outcomes, ask};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::commands";
@@ -54,9 +50,6 @@ pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode
         _ => ErrorCode::BAD_ARGUMENTS,
     })
 }
-
-/// Error codes, with what is said of them.
-pub type Outcomes = Vec<(i16, Option<String>)>;
 
 fn said(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>) {
     (code, message.as_ref().map(ToString::to_string))
@@ -211,43 +204,4 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
             .await
         }
     }
-}
-
-/// Has this broker answer a request of its own, or pass it on to the active controller.
-///
-/// # Errors
-/// In words, why there is no answer.
-pub async fn ask<'q, Q: Request<'q>>(
-    shard: &Rc<Shard>,
-    request: &Q,
-    version: i16,
-    read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
-) -> Result<Outcomes, String> {
-    let segments =
-        encode_request(0, Some("zookeeper"), request, version).map_err(|error| error.to_string())?;
-    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
-    let answered =
-        operator::answer(shard, Session::of_node(), frame).await.map_err(|refusal| refusal.to_string())?;
-    let answer: Bytes = answered.into_iter().collect::<Vec<Bytes>>().concat().into();
-    let (_, response) =
-        decode_response::<Q::Response<'_>>(answer.get(LENGTH_BYTES..).unwrap_or_default(), version)
-            .map_err(|error| error.to_string())?;
-    Ok(read(response))
-}
-
-/// Creates a topic with this node's permissions. Returns the controller's error code and message.
-pub async fn request_topic(
-    shard: &Rc<Shard>,
-    topic: CreatableTopic<'_>,
-) -> Result<(protocol::ErrorCode, Option<String>), String> {
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
-    let outcomes = ask(shard, &request, 7, |response| {
-        response
-            .topics
-            .iter()
-            .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
-            .collect()
-    });
-    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
-    Ok((protocol::ErrorCode(code), reason))
 }

@@ -7,7 +7,7 @@
 //! - `inner`: the console's sessions.
 
 pub mod chroots;
-pub mod commands;
+pub(crate) mod commands;
 mod connection;
 mod gate;
 pub mod inner;

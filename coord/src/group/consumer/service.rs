@@ -337,7 +337,9 @@ impl GroupCoordinator {
             }
             self.remove_classic_group(group_id);
         }
-        if matches!(self.groups.get(group_id), Some(Group::Streams(_))) && !record.is_tombstone() {
+        if matches!(self.groups.get(group_id), Some(Group::Streams(_) | Group::Share(_)))
+            && !record.is_tombstone()
+        {
             // Compaction has removed its tombstone.
             self.groups.remove(group_id);
         }
@@ -349,10 +351,7 @@ impl GroupCoordinator {
             Some(true) => {}
             Some(false) => {
                 self.forget_consumer_group(group_id);
-                // Offsets survive a conversion, and need a group in order to expire.
-                if self.offsets.group(group_id).is_some() {
-                    self.found_group(group_id);
-                }
+                self.keep_offsets_of(group_id);
             }
             None if record.is_tombstone() => {}
             None => {

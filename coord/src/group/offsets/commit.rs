@@ -180,6 +180,13 @@ impl GroupCoordinator {
         self.offsets.set(&key.group, &key.topic, key.partition, OffsetAndMetadata::from(value));
     }
 
+    /// A group was removed. Its offsets survive a conversion, and need a group in order to expire.
+    pub(in crate::group) fn keep_offsets_of(&mut self, group_id: &str) {
+        if self.offsets.group(group_id).is_some() {
+            self.found_group(group_id);
+        }
+    }
+
     /// Whoever commits offsets under a name that no group has founds one.
     pub(in crate::group) fn found_group(&mut self, group_id: &str) {
         if !self.groups.contains_key(group_id) {

@@ -46,10 +46,7 @@ impl GroupCoordinator {
                 if exists {
                     self.groups.remove(group_id);
                 }
-                // Offsets survive a conversion, and need a group in order to expire.
-                if self.offsets.group(group_id).is_some() {
-                    self.found_group(group_id);
-                }
+                self.keep_offsets_of(group_id);
             }
             GroupRecord::StreamsGroupMemberMetadata(key, None) => {
                 self.forget_streams_member(group_id, &key.member_id)

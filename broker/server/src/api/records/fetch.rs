@@ -24,8 +24,6 @@ use broker_runtime::budget::{self, Permit};
 use broker_runtime::{self as runtime, clock};
 use bytes::Bytes;
 use coord::metadata::MetadataImage;
-use coord::metadata::names::ZNODES_TOPIC;
-use coord::security::Operation;
 use coord::security::quotas::QuotaKey;
 use coord::types::BrokerId;
 use futures::FutureExt;
@@ -260,11 +258,7 @@ fn find_readable(
     image: &MetadataImage,
     partition: &FetchPartition,
 ) -> Result<HeldPartition, ErrorCode> {
-    let topic = call.find_topic(image, Operation::Read, topic_name(&partition.topic))?;
-    // Its records hold every znode, whatever the znode's ACL, and the secret behind session passwords.
-    if &*topic.name == ZNODES_TOPIC {
-        return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    }
+    let topic = call.find_readable_topic(image, topic_name(&partition.topic))?;
     let held = partitions::find_held(&call.shard, topic, partition.partition)?;
     partitions::check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
     let may_follow = call.version >= FIRST_VERSION_WITH_RACKS;

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
-use coord::metadata::names::ZNODES_TOPIC;
 use coord::security::{Operation, ResourceType};
 use coord::share::SHARE_VERSION;
 use protocol::ErrorCode;
@@ -27,11 +26,7 @@ pub(super) fn check_named_group(call: &Call, operation: Operation, group_id: &st
 /// A partition that the client may read and this broker leads.
 pub(super) fn find_led(call: &Call, id: TopicIdPartition) -> Result<LedPartition, ErrorCode> {
     let image = call.shard.image();
-    let topic = call.find_topic(&image, Operation::Read, TopicName::Id(id.topic_id))?;
-    // As in Fetch: its records hold every znode, whatever the znode's ACL.
-    if &*topic.name == ZNODES_TOPIC {
-        return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    }
+    let topic = call.find_readable_topic(&image, TopicName::Id(id.topic_id))?;
     partitions::find_led(&call.shard, topic, id.partition.0)
 }
 

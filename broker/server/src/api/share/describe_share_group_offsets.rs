@@ -50,7 +50,21 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             .collect()
     };
     let states = coordinate::read(call, &group.group_id, summarize).await?;
-    let ends = lag::ends(&call.shard, states.keys().copied().collect()).await;
+    let with_lag = match &group.topics {
+        _ if call.version == 0 => BTreeSet::new(),
+        None => states.keys().copied().collect(),
+        Some(named) => {
+            let image = call.shard.image();
+            let topics = named
+                .iter()
+                .filter_map(|named| Some((image.topic(&named.topic_name)?.id, &named.partitions)));
+            let ids = topics.flat_map(|(id, indexes)| {
+                indexes.iter().map(move |index| TopicIdPartition::new(id, PartitionId(*index)))
+            });
+            ids.filter(|id| states.contains_key(id)).collect()
+        }
+    };
+    let ends = lag::ends(&call.shard, with_lag).await;
     let image = call.shard.image();
     let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
         let error = call.check(Operation::Describe, ResourceType::Topic, &topic_name).err();
