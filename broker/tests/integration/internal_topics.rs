@@ -57,10 +57,14 @@ fn internal_topics_grow_with_the_cluster() {
         });
     }
     drop(first);
+    let created = znodes::create(&mut znodes::connect(&others[0]), "/app", "", 0);
+    assert_eq!(
+        created,
+        Err(protocol::zookeeper::ErrorCode::NODE_EXISTS),
+        "a session opens during the failover"
+    );
     wait_until(|| {
         let group = try_brokerctl(&others[0], "--json group describe billing", "").unwrap_or_default();
         group.contains(r#""committed":1"#)
     });
-    let created = znodes::create(&mut znodes::connect(&others[0]), "/app", "", 0);
-    assert_eq!(created, Err(protocol::zookeeper::ErrorCode::NODE_EXISTS));
 }

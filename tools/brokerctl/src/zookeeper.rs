@@ -17,6 +17,9 @@ use crate::socket::Socket;
 
 /// Longer frames of a server are not believed.
 const FRAME_BYTES_MAX: usize = 256 << 20;
+/// A server closes new connections during a leader election.
+const CONNECT_RETRIES: u32 = 15;
+const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why something did not work.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +97,17 @@ impl Zookeeper {
             password: &[],
             read_only: Some(false),
         };
-        Self::open(connector, address, &nobody, timeout)
+        let mut retries = 0..CONNECT_RETRIES;
+        loop {
+            match Self::open(connector, address, &nobody, timeout) {
+                Err(ZookeeperError::Connection { source, .. })
+                    if source.kind() == io::ErrorKind::UnexpectedEof && retries.next().is_some() =>
+                {
+                    std::thread::sleep(CONNECT_PAUSE)
+                }
+                opened => return opened,
+            }
+        }
     }
 
     /// Takes the session up again over another connection, maybe to another server. The error is SESSION_EXPIRED if it is over.

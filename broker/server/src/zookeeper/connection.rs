@@ -42,6 +42,8 @@ const WORD_ANSWER: Duration = Duration::from_secs(10);
 /// After the last answer the client has so long to close the connection.
 const FAREWELL: Duration = Duration::from_secs(2);
 
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
 /// How a connection ends.
 #[derive(Debug, thiserror::Error)]
 enum End {
@@ -247,12 +249,18 @@ fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
 async fn find_tree(shard: &Rc<Shard>, first: &[u8]) -> Result<Upstream, End> {
     let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
     let granted_ms = config_timeout_ms(shard, asked_ms);
-    let upstream = match locate::find(shard, Duration::from_millis(granted_ms / 3)).await {
-        Some(Place::Here(owner)) => Upstream::Shard(owner),
-        Some(Place::There(node)) => Upstream::Node(relay::to(shard, node).await.ok_or(End::NoTree)?),
-        None => return Err(End::NoTree),
-    };
-    Ok(upstream)
+    let (began, timeout) = (Instant::now(), Duration::from_millis(granted_ms / 3));
+    loop {
+        let left = timeout.checked_sub(began.elapsed()).ok_or(End::NoTree)?;
+        match locate::find(shard, left).await.ok_or(End::NoTree)? {
+            Place::Here(owner) => return Ok(Upstream::Shard(owner)),
+            Place::There(node) => match relay::to(shard, node).await {
+                Some(upward) => return Ok(Upstream::Node(upward)),
+                // The metadata names a failed leader until that is fenced.
+                None => runtime::sleep(REDIAL_PAUSE).await,
+            },
+        }
+    }
 }
 
 fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {
