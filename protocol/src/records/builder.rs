@@ -119,6 +119,18 @@ impl BatchBuilder {
         Ok(builder)
     }
 
+    /// An empty batch without a producer that has the offsets, the leader epoch and the largest timestamp of `batch`.
+    pub fn placeholder_for(batch: &BatchView<'_>) -> Self {
+        let mut builder = Self::new(BatchOptions {
+            base_offset: batch.base_offset(),
+            partition_leader_epoch: batch.leader_epoch(),
+            ..BatchOptions::default()
+        });
+        builder.last_offset_delta = batch.last_offset_delta();
+        builder.max_timestamp = batch.max_timestamp();
+        builder
+    }
+
     /// Appends a record at the next offset. `timestamp` in ms.
     ///
     /// # Panics

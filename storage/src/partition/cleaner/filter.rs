@@ -11,6 +11,9 @@
 //!
 //! Unlike with Kafka, no tombstone and no marker goes while a replica is out of sync: that one would keep the deleted key, or the open transaction, for ever.
 //!
+//! The first batch of a leader epoch leaves an empty batch too. A replica that copies the log learns from it where the epoch began.
+//! As leader, it would otherwise accept a follower's uncommitted records of the previous epoch within the gap.
+//!
 //! What transactions add to that is told in `outcomes`.
 
 use super::{
@@ -191,7 +194,14 @@ pub fn filter(rules: &FilterRules, progress: &mut Progress, bytes: &Bytes) -> Re
         Filtered { bytes: Vec::with_capacity(bytes.len()), is_unchanged: true, ..Filtered::default() };
     filtered.stats.bytes_read = bytes.len() as u64;
     each_batch(bytes, |batch| {
-        match filter_batch(rules, progress, batch, &mut filtered.stats)? {
+        let fate = match (
+            progress.begins_epoch(batch),
+            filter_batch(rules, progress, batch, &mut filtered.stats)?,
+        ) {
+            (true, Fate::Drop) => epoch_placeholder(batch)?,
+            (_, fate) => fate,
+        };
+        match fate {
             Fate::Keep => filtered.push(batch.bytes()),
             Fate::Replace(with) => {
                 filtered.is_unchanged = false;
@@ -281,6 +291,14 @@ fn filter_batch(
 /// What is left of a batch without records.
 fn emptied(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
     Ok(Fate::Replace(BatchBuilder::replacing(batch, None)?.build()?))
+}
+
+/// An empty batch with the offsets and the leader epoch of `batch`. It has no producer, so it opens no transaction.
+fn epoch_placeholder(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
+    if batch.record_count() == 0 && !batch.has_producer_id() {
+        return Ok(Fate::Keep);
+    }
+    Ok(Fate::Replace(BatchBuilder::placeholder_for(batch).build()?))
 }
 
 /// What becomes of a marker whose transaction has no batches any more. The last one of a producer tells its epoch, and the last batch of the pass where that ended.

@@ -48,9 +48,18 @@ pub struct Progress {
     amid_transaction: AHashSet<i64>,
     /// Markers of aborted transactions that still had batches. In order.
     aborted_with_batches: Vec<Offset>,
+    /// Of the previous batch.
+    leader_epoch: Option<i32>,
 }
 
 impl Progress {
+    /// Whether the previous batch has an earlier leader epoch.
+    pub fn begins_epoch(&mut self, batch: &BatchView<'_>) -> bool {
+        self.leader_epoch
+            .replace(batch.leader_epoch())
+            .is_some_and(|previous| previous < batch.leader_epoch())
+    }
+
     /// Batches come in order. Of a marker it answers whether its transaction still had some.
     pub fn note(&mut self, batch: &BatchView<'_>) -> bool {
         let producer = batch.producer_id();

@@ -288,3 +288,28 @@ fn damage_is_not_copied() {
     assert!(matches!(bad, BadBatch { at: found, error: BatchError::CrcMismatch { .. } } if found == at));
     assert!(note_keys(&mut rules(&[], 0).map, &r.outcomes, &damaged, Offset(0)).is_err());
 }
+
+#[test]
+fn the_start_of_a_leader_epoch_survives_as_an_empty_batch() {
+    let later = |base| BatchOptions { partition_leader_epoch: 4, ..at(base) };
+    let transactional = BatchOptions {
+        producer_id: 5,
+        producer_epoch: 0,
+        base_sequence: 0,
+        is_transactional: true,
+        ..later(11)
+    };
+    let all = [
+        batch(at(10), &[("a", Some("1"))]),
+        batch(transactional, &[("b", Some("2")), ("b", Some("3"))]),
+        batch(later(13), &[("b", Some("4"))]),
+        batch(later(14), &[("b", Some("5"))]),
+    ];
+    let filtered = run(&rules(&all, 15), &all);
+    let left = iter_batches(&filtered.bytes).flatten();
+    let left: Vec<_> = left
+        .map(|b| (b.base_offset()..b.next_offset(), b.leader_epoch(), b.record_count(), b.is_transactional()))
+        .collect();
+    assert_eq!(left, [(10..11, 3, 1, false), (11..13, 4, 0, false), (14..15, 4, 1, false)]);
+    assert!(run(&rules(&all, 15), &[filtered.bytes]).is_unchanged);
+}
