@@ -314,12 +314,21 @@ impl Oracle {
     }
 
     /// A replica shows transactions that have ended below its high watermark, up to the first one that has not.
-    pub fn stable(&mut self, id: TopicIdPartition, node: BrokerId, offsets: &LogOffsets) {
+    pub fn stable(&mut self, id: TopicIdPartition, node: BrokerId, offsets: &LogOffsets, content: &Content) {
         let LogOffsets { high_watermark, last_stable_offset, log_start_offset, .. } = *offsets;
         let expected = self.transactions.last_stable_offset(id, high_watermark);
         // Of a transaction whose first records were deleted a replica that has come later knows what is left, or nothing.
         let expected = expected.filter(|offset| *offset >= log_start_offset);
-        if expected.is_some_and(|expected| expected != last_stable_offset) {
+        // Nor does it know the first records of a transaction that its leader has compacted away.
+        let has_start = |start| {
+            content
+                .from(start)
+                .first()
+                .is_some_and(|first| first.span.base_offset == start && first.view().is_transactional())
+        };
+        if expected.is_some_and(|expected| {
+            last_stable_offset < expected || last_stable_offset > expected && has_start(expected)
+        }) {
             let text = format!(
                 "broker {node}: the last stable offset is {last_stable_offset} instead of {expected:?}; {high_watermark} is committed"
             );

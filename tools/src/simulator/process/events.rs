@@ -107,8 +107,10 @@ impl Process {
         known.shown = known.shown.max(high_watermark);
         let offsets = env.shard.log(id).map(|log| log.offsets());
         // It may have gone on since.
-        if let Some(offsets) = offsets.filter(|offsets| offsets.high_watermark == high_watermark) {
-            env.oracle.stable(id, self.id, &offsets);
+        if let Some(offsets) = offsets.filter(|offsets| offsets.high_watermark == high_watermark)
+            && let Some(known) = env.shard.known(id)
+        {
+            env.oracle.stable(id, self.id, &offsets, &known.memory);
         }
     }
 
