@@ -76,7 +76,7 @@ fn temporary_name(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// The topic id that a directory belongs to. `None` without a readable metadata file: a crash came before anything was in it.
+/// The topic id that a directory belongs to. `None` if its metadata file is missing or corrupt.
 pub(crate) async fn read_metadata<D: Disk>(disk: &D, directory: &Path) -> DiskResult<Option<Uuid>> {
     let path = directory.join(METADATA_FILE);
     let file = match disk.open(&path, OpenMode::READ).await {
@@ -86,22 +86,15 @@ pub(crate) async fn read_metadata<D: Disk>(disk: &D, directory: &Path) -> DiskRe
     };
     let bytes = file.read_at(0, 256).await?;
     file.close().await?;
-    metadata_in(directory, &bytes).map(Some)
-}
-
-/// The topic id in the metadata file of a directory.
-pub(crate) fn metadata_in(directory: &Path, bytes: &[u8]) -> DiskResult<Uuid> {
-    parse_metadata(bytes).ok_or_else(|| {
-        let what = io::Error::new(io::ErrorKind::InvalidData, "invalid partition.metadata file: no topic id");
-        DiskError::new("read", &directory.join(METADATA_FILE), what)
-    })
+    Ok(parse_metadata(&bytes))
 }
 
 fn metadata_text(topic_id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}\n", uuid_text(topic_id))
 }
 
-fn parse_metadata(bytes: &[u8]) -> Option<Uuid> {
+/// The topic id in a metadata file.
+pub(crate) fn parse_metadata(bytes: &[u8]) -> Option<Uuid> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut lines = text.lines();
     if lines.next()? != "version: 0" {

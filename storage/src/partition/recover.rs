@@ -8,7 +8,7 @@ use crate::{
         aborted,
         cleaner::swap,
         damaged_files::{DAMAGED_ENDING, is_salvaged},
-        directory::{METADATA_FILE, metadata_in, remove_directory, remove_index, remove_segment},
+        directory::{METADATA_FILE, parse_metadata, remove_directory, remove_index, remove_segment},
         log::LogInner,
         recycle::MARK_FILE,
         scan::{ScanEnd, scan_batches},
@@ -184,7 +184,7 @@ impl<D: Disk> LogInner<D> {
         let directory = self.directory();
         // The checkpoint says whose segments these are.
         let is_known = checkpoint.is_some_and(|checkpoint| checkpoint.active.is_some());
-        match found.content.and_then(|bytes| metadata_in(&directory, &bytes).ok()) {
+        match found.content.and_then(|bytes| parse_metadata(&bytes)) {
             Some(id) if id == self.id.topic_id => {}
             Some(other) if !is_known && (self.shared.config.topic_status)(other) == TopicStatus::Gone => {
                 remove_directory(disk, &directory, other).await?;

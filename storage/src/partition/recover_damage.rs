@@ -10,6 +10,7 @@ use crate::{
         directory::write_file,
         log::LogInner,
         recover::LogFault,
+        scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
         state::LogState,
     },
@@ -17,7 +18,7 @@ use crate::{
     types::{LeaderEpoch, Offset},
 };
 use protocol::records::iter_batches;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 impl<D: Disk> LogInner<D> {
     /// Makes `segments`, the files that were found, agree with the checkpoint. One that is absent or has another size is corrupt.
@@ -225,14 +226,47 @@ impl<D: Disk> LogInner<D> {
             fresh
         };
         self.state.replace(fresh);
+        self.set_aside_segments().await?;
+        self.mark_incomplete(why);
+        Ok(())
+    }
+
+    /// Makes the directory that of an empty log. Its segments are kept as damaged files.
+    pub(crate) async fn set_aside_segments(&self) -> Result<(), StorageError> {
         // The next start would complete an interrupted swap, over the segments of the new log.
         let is_of_segment = |name: &str| {
             is_of_swap(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
         };
         self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
-        self.restore_directory().await?;
-        self.mark_incomplete(why);
-        Ok(())
+        self.restore_directory().await
+    }
+
+    /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond its end. Replication cannot
+    /// detect that, because the log ends in the right epoch.
+    pub(crate) async fn was_truncated_after(
+        &self,
+        checkpoint: &PartitionCheckpoint,
+    ) -> Result<bool, StorageError> {
+        let (Some(active), Some(last)) = (checkpoint.active, checkpoint.epochs.last()) else {
+            return Ok(false);
+        };
+        let is_suspect = {
+            let state = self.state.borrow();
+            state.is_online()
+                && state.can_start_over()
+                && state.leader_epochs.epoch_for_offset(checkpoint.flushed_end) > Some(last.epoch)
+        };
+        if !is_suspect {
+            return Ok(false);
+        }
+        let file =
+            self.shared.disk.open(&self.segment_file(active.base_offset, "log"), OpenMode::READ).await?;
+        let scanned =
+            scan_batches(&file, 0, active.size, |_, batch| match batch.leader_epoch() > last.epoch.0 {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            });
+        Ok(scanned.await.is_ok_and(|scanned| scanned.end == ScanEnd::Stopped))
     }
 
     /// Records may have followed the end of the log.

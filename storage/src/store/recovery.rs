@@ -17,7 +17,7 @@ use crate::{
     journal::{CommitSeq, EntryKind, Scan, ScannedEntry},
     partition::{
         damaged_files::{SALVAGED_SUFFIX, is_salvaged},
-        directory::{METADATA_FILE, metadata_in, remove_directory, write_file},
+        directory::{METADATA_FILE, parse_metadata, remove_directory, write_file},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
         recover::LogFault,
@@ -46,6 +46,7 @@ use std::{collections::BTreeMap, rc::Rc};
 const PARTITIONS_AT_ONCE: usize = 64;
 /// Directories that are looked into at once.
 const DIRECTORIES_AT_ONCE: usize = 512;
+const LOST_TRUNCATION: &str = "the checkpoints have lost a truncation of the log";
 
 /// Exists in a journal's directory from the moment that the journal is found lost until the checkpoints say so. New journal files
 /// are created in between.
@@ -109,6 +110,23 @@ pub(crate) async fn recover_logs<D: Disk>(
         shared.disk.sync_dir(&shared.topics_dir()).await?;
     }
     Ok(with_salvaged)
+}
+
+/// Marks all logs as incomplete. Without the journal, nothing shows whether the checkpoints have lost their end, too.
+pub(crate) async fn recover_without_journal<D: Disk>(
+    shared: &Shared<D>,
+    checkpoints: &Checkpoints,
+) -> Result<(), StorageError> {
+    let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
+    for log in logs {
+        match checkpoints.partitions.get(&log.id) {
+            Some(checkpoint) if log.was_truncated_after(checkpoint).await? => {
+                log.start_over(LOST_TRUNCATION).await?
+            }
+            _ => log.mark_incomplete("the shard's journal is missing"),
+        }
+    }
+    Ok(())
 }
 
 /// A log and the files of its directory, if it has one.
@@ -228,7 +246,7 @@ async fn discard<D: Disk>(
 ) -> Result<Option<Surveyed>, StorageError> {
     let directory = log.directory();
     let metadata = found.as_ref().and_then(|found| found.content.as_deref());
-    if metadata.and_then(|bytes| metadata_in(&directory, bytes).ok()) != Some(log.id.topic_id) {
+    if metadata.and_then(parse_metadata) != Some(log.id.topic_id) {
         return Ok(found);
     }
     remove_directory(&log.shared.disk, &directory, log.id.topic_id).await?;
@@ -284,7 +302,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             for entry in commit.entries {
                 if let Some(log) = self.contradicted_by(&entry) {
                     // Its other entries are skipped from now on.
-                    log.start_over("the checkpoints have lost a truncation of the log").await?;
+                    log.start_over(LOST_TRUNCATION).await?;
                     self.shared.dirty.borrow_mut().remove(log.index);
                     self.salvage.remove(&log.index);
                 }

@@ -20,7 +20,10 @@ use crate::{
         config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
         flusher, large_batches,
         layout::Layout,
-        recovery::{JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, release},
+        recovery::{
+            JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs,
+            recover_without_journal, release,
+        },
         shared::Shared,
     },
     types::{LeaderEpoch, Offset, TopicIdPartition},
@@ -135,12 +138,7 @@ impl<D: Disk> ShardStore<D> {
         let mut scans: Vec<_> = old_scans.iter_mut().chain([&mut scan]).collect();
         let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
-            shared
-                .logs
-                .borrow()
-                .iter()
-                .flatten()
-                .for_each(|log| log.mark_incomplete("the shard's journal is missing"));
+            recover_without_journal(&shared, &checkpoints).await?;
         }
         let mut replay = Replay::new(&shared, &mut report);
         for old_scan in &mut old_scans {
@@ -218,7 +216,11 @@ impl<D: Disk> ShardStore<D> {
             return Ok(log);
         }
         let directory = self.shared.topics_dir().join(directory_name(&spec.topic, spec.partition));
-        let owner = read_metadata(&self.shared.disk, &directory).await?;
+        let has_files = match self.shared.disk.list(&directory).await {
+            Err(error) if error.is_not_found() => false,
+            listed => !listed?.is_empty(),
+        };
+        let owner = if has_files { read_metadata(&self.shared.disk, &directory).await? } else { None };
         if let Some(other) = owner.filter(|id| *id != spec.topic_id) {
             if (self.shared.config.topic_status)(other) != TopicStatus::Gone {
                 return Err(StorageError::ForeignDirectory { path: directory, topic_id: other });
@@ -232,6 +234,9 @@ impl<D: Disk> ShardStore<D> {
         let log = insert_log(&self.shared, &spec);
         if owner == Some(spec.topic_id) {
             adopt(&log).await?;
+        } else if has_files && owner.is_none() {
+            let _writing = log.writing().await;
+            log.set_aside_segments().await?;
         }
         Ok(PartitionLog { inner: log })
     }

@@ -80,3 +80,23 @@ fn what_belongs_to_another_shard_or_to_an_unknown_topic_is_left_to_others() {
     assert_eq!(moved, []);
     assert!(disk.files().iter().any(|path| path.to_string_lossy().contains("/orders-0/")));
 }
+
+#[test]
+fn a_leftover_with_a_corrupt_metadata_file_stops_neither_the_start_nor_its_partition() {
+    let disk = with_both(true);
+    disk.corrupt(
+        disk.files().iter().find(|path| path.ends_with("orders-0/partition.metadata")).unwrap(),
+        0,
+        1,
+    );
+    let mut run = Run::open(&disk, small_store_config(0, 1), wanted(&[1])).unwrap();
+    run.pool.run_until(run.store.remove_moved(is_held(&[1]), |_| true)).unwrap();
+
+    let log = run.pool.run_until(run.store.create_partition(wanted(&[0]).remove(0))).unwrap();
+    assert!(log.has_damaged_files(), "its former records are kept");
+    append(&log, &batch(Default::default(), 77, 3, 100, NOW)).unwrap();
+    run.pool.run_until(run.store.all_durable()).unwrap();
+    let run =
+        Run::open(&disk.crash(Survival::Nothing, 3), small_store_config(0, 1), wanted(&[0, 1])).unwrap();
+    assert_eq!(run.log(&wanted(&[0])[0]).offsets().log_end_offset, Offset(3));
+}

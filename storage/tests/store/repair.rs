@@ -620,7 +620,20 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
     replicate(&mut run, &log, 2..6, 2);
     assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
 
-    let disk = disk.crash(Survival::Everything, 1);
+    let with_journal = disk.crash(Survival::Everything, 1);
+    run.pool.run_until(run.store.flush()).unwrap();
+    let without_journal = disk.crash(Survival::Everything, 1);
+    write(&without_journal, &path, &before);
+    for file in without_journal
+        .files()
+        .iter()
+        .filter(|file| file.extension().is_some_and(|ending| ending == "journal"))
+    {
+        remove(&without_journal, file);
+    }
+    assert_eq!(open(&without_journal).1.leader_epochs(), []);
+
+    let disk = with_journal;
     write(&disk, &path, &before);
     let (mut run, log) = open(&disk);
     assert!(log.damage().is_incomplete);
