@@ -101,7 +101,10 @@ impl Zookeeper {
         loop {
             match Self::open(connector, address, &nobody, timeout) {
                 Err(ZookeeperError::Connection { source, .. })
-                    if source.kind() == io::ErrorKind::UnexpectedEof && retries.next().is_some() =>
+                    if matches!(
+                        source.kind(),
+                        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+                    ) && retries.next().is_some() =>
                 {
                     std::thread::sleep(CONNECT_PAUSE)
                 }

@@ -28,8 +28,7 @@ pub async fn ask<'q, Q: Request<'q>>(
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
 ) -> Result<Outcomes, String> {
-    let segments =
-        encode_request(0, Some("zookeeper"), request, version).map_err(|error| error.to_string())?;
+    let segments = encode_request(0, Some("broker"), request, version).map_err(|error| error.to_string())?;
     let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
     let answered =
         operator::answer(shard, Session::of_node(), frame).await.map_err(|refusal| refusal.to_string())?;

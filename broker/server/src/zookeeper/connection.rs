@@ -41,7 +41,6 @@ const FIRST_BYTES: Duration = Duration::from_secs(30);
 const WORD_ANSWER: Duration = Duration::from_secs(10);
 /// After the last answer the client has so long to close the connection.
 const FAREWELL: Duration = Duration::from_secs(2);
-
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// How a connection ends.
@@ -68,6 +67,21 @@ pub enum Upstream {
 }
 
 impl Upstream {
+    /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is retried.
+    pub async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
+        let began = Instant::now();
+        let left = || timeout.checked_sub(began.elapsed()).filter(|_| !*shard.is_draining.borrow());
+        loop {
+            match locate::find(shard, left()?).await? {
+                Place::Here(owner) => return Some(Upstream::Shard(owner)),
+                Place::There(node) => match runtime::timeout(left()?, relay::to(shard, node)).await? {
+                    Some(upward) => return Some(Upstream::Node(upward)),
+                    None => runtime::sleep(REDIAL_PAUSE).await,
+                },
+            }
+        }
+    }
+
     /// Passes on what comes from the connection.
     pub fn tell(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: Incoming) {
         match self {
@@ -249,18 +263,7 @@ fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
 async fn find_tree(shard: &Rc<Shard>, first: &[u8]) -> Result<Upstream, End> {
     let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
     let granted_ms = config_timeout_ms(shard, asked_ms);
-    let (began, timeout) = (Instant::now(), Duration::from_millis(granted_ms / 3));
-    loop {
-        let left = timeout.checked_sub(began.elapsed()).ok_or(End::NoTree)?;
-        match locate::find(shard, left).await.ok_or(End::NoTree)? {
-            Place::Here(owner) => return Ok(Upstream::Shard(owner)),
-            Place::There(node) => match relay::to(shard, node).await {
-                Some(upward) => return Ok(Upstream::Node(upward)),
-                // The metadata names a failed leader until that is fenced.
-                None => runtime::sleep(REDIAL_PAUSE).await,
-            },
-        }
-    }
+    Upstream::connect(shard, Duration::from_millis(granted_ms / 3)).await.ok_or(End::NoTree)
 }
 
 fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {

@@ -12,8 +12,7 @@ use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Request, Writer};
 use storage::WakeSignal;
 
 use super::connection::Upstream;
-use super::locate::{self, Place};
-use super::relay;
+use super::locate;
 use crate::shard::Shard;
 
 /// How long the whole may take.
@@ -52,11 +51,10 @@ pub async fn ask(
     mut requests: Requests,
     creates: bool,
 ) -> Option<Vec<Vec<u8>>> {
-    let place = if creates { locate::find(shard, PATIENCE).await } else { locate::place(shard) };
-    let upstream = match place? {
-        Place::Here(owner) => Upstream::Shard(owner),
-        Place::There(node) => Upstream::Node(relay::to(shard, node).await?),
-    };
+    if !creates {
+        locate::place(shard)?;
+    }
+    let upstream = Upstream::connect(shard, PATIENCE).await?;
     let heard = Rc::new(Heard::default());
     let id = shard.znodes.fronts.next_id(shard.id);
     let hearing = Rc::clone(&heard);
