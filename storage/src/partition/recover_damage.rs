@@ -226,19 +226,15 @@ impl<D: Disk> LogInner<D> {
             fresh
         };
         self.state.replace(fresh);
-        self.set_aside_segments().await?;
-        self.mark_incomplete(why);
-        Ok(())
-    }
 
-    /// Makes the directory that of an empty log. Its segments are kept as damaged files.
-    pub(crate) async fn set_aside_segments(&self) -> Result<(), StorageError> {
         // The next start would complete an interrupted swap, over the segments of the new log.
         let is_of_segment = |name: &str| {
             is_of_swap(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
         };
         self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
-        self.restore_directory().await
+        self.restore_directory().await?;
+        self.mark_incomplete(why);
+        Ok(())
     }
 
     /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond its end. Replication cannot

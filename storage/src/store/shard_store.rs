@@ -8,7 +8,7 @@ use crate::{
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
     partition::{
         config::LogConfig,
-        directory::{read_metadata, remove_directory, write_file},
+        directory::{METADATA_FILE, read_metadata, remove_directory, write_file},
         log::{LogInner, PartitionLog, directory_name},
         read_cold,
         recover::LogFault,
@@ -216,11 +216,23 @@ impl<D: Disk> ShardStore<D> {
             return Ok(log);
         }
         let directory = self.shared.topics_dir().join(directory_name(&spec.topic, spec.partition));
-        let has_files = match self.shared.disk.list(&directory).await {
-            Err(error) if error.is_not_found() => false,
-            listed => !listed?.is_empty(),
+        let files = match self.shared.disk.list(&directory).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            listed => listed?,
         };
-        let owner = if has_files { read_metadata(&self.shared.disk, &directory).await? } else { None };
+        let owner =
+            if files.is_empty() { None } else { read_metadata(&self.shared.disk, &directory).await? };
+        if owner.is_none()
+            && files.iter().any(|file| !file.name.starts_with(METADATA_FILE))
+            && self.partition(&spec.id()).is_none()
+        {
+            super::strays::set_aside_unidentified(
+                &self.shared.disk,
+                &self.shared.config.data_dir,
+                &directory,
+            )
+            .await?;
+        }
         if let Some(other) = owner.filter(|id| *id != spec.topic_id) {
             if (self.shared.config.topic_status)(other) != TopicStatus::Gone {
                 return Err(StorageError::ForeignDirectory { path: directory, topic_id: other });
@@ -234,9 +246,6 @@ impl<D: Disk> ShardStore<D> {
         let log = insert_log(&self.shared, &spec);
         if owner == Some(spec.topic_id) {
             adopt(&log).await?;
-        } else if has_files && owner.is_none() {
-            let _writing = log.writing().await;
-            log.set_aside_segments().await?;
         }
         Ok(PartitionLog { inner: log })
     }

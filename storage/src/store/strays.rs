@@ -76,6 +76,27 @@ pub async fn next_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<u64, Stor
     Ok(names.iter().filter_map(|name| name.parse::<u32>().ok()).max().map_or(1, |last| u64::from(last) + 1))
 }
 
+/// Moves a partition directory without a readable topic id to a new [`strays_directory`], because a partition needs its name.
+pub(super) async fn set_aside_unidentified<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    directory: &Path,
+) -> Result<(), StorageError> {
+    let parent = data_dir.join(STRAYS).join(next_strays(disk, data_dir).await?.to_string());
+    let target = parent.join(directory.file_name().expect("a partition directory has a name"));
+    disk.create_dir_all(&parent).await?;
+    disk.rename(directory, &target).await?;
+    tracing::warn!(path = %target.display(), "set aside a partition directory without a valid partition.metadata");
+    sync_moves(disk, data_dir, &parent).await
+}
+
+async fn sync_moves<D: Disk>(disk: &D, data_dir: &Path, target: &Path) -> Result<(), StorageError> {
+    for directory in [target, &data_dir.join(STRAYS), data_dir, &data_dir.join("topics")] {
+        disk.sync_dir(directory).await?;
+    }
+    Ok(())
+}
+
 /// Whether any partition has a directory.
 ///
 /// # Errors
@@ -120,10 +141,8 @@ pub async fn set_aside_strays<D: Disk>(
             moved.push(target.join(&name));
         }
     }
-    for directory in
-        [target, &data_dir.join(STRAYS), data_dir, &topics].into_iter().filter(|_| !moved.is_empty())
-    {
-        disk.sync_dir(directory).await?;
+    if !moved.is_empty() {
+        sync_moves(disk, data_dir, target).await?;
     }
     Ok(moved)
 }

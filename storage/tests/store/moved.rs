@@ -93,7 +93,10 @@ fn a_leftover_with_a_corrupt_metadata_file_stops_neither_the_start_nor_its_parti
     run.pool.run_until(run.store.remove_moved(is_held(&[1]), |_| true)).unwrap();
 
     let log = run.pool.run_until(run.store.create_partition(wanted(&[0]).remove(0))).unwrap();
-    assert!(log.has_damaged_files(), "its former records are kept");
+    assert!(
+        disk.files().iter().any(|path| path.ends_with("strays/1/orders-0/00000000000000000000.log")),
+        "its former records are kept"
+    );
     append(&log, &batch(Default::default(), 77, 3, 100, NOW)).unwrap();
     run.pool.run_until(run.store.all_durable()).unwrap();
     let run =

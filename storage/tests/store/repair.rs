@@ -620,9 +620,10 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
     replicate(&mut run, &log, 2..6, 2);
     assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
 
-    let with_journal = disk.crash(Survival::Everything, 1);
+    let flushed = disk.crash(Survival::Everything, 1);
+    let (mut run, _) = open(&flushed);
     run.pool.run_until(run.store.flush()).unwrap();
-    let without_journal = disk.crash(Survival::Everything, 1);
+    let without_journal = flushed.crash(Survival::Everything, 1);
     write(&without_journal, &path, &before);
     for file in without_journal
         .files()
@@ -633,7 +634,7 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
     }
     assert_eq!(open(&without_journal).1.leader_epochs(), []);
 
-    let disk = with_journal;
+    let disk = disk.crash(Survival::Everything, 1);
     write(&disk, &path, &before);
     let (mut run, log) = open(&disk);
     assert!(log.damage().is_incomplete);
