@@ -140,6 +140,16 @@ impl<'a> BatchView<'a> {
         self.header.max_timestamp.get()
     }
 
+    /// The same, but -1 for a batch that compaction has emptied: no lookup could find its timestamp.
+    pub fn max_record_timestamp(&self) -> i64 {
+        if self.record_count() > 0 { self.max_timestamp() } else { -1 }
+    }
+
+    /// Whether it has neither records nor a producer, and only marks offsets and their leader epoch.
+    pub fn is_placeholder(&self) -> bool {
+        self.record_count() == 0 && !self.has_producer_id()
+    }
+
     /// Producer id, -1 for none.
     pub fn producer_id(&self) -> i64 {
         self.header.producer_id.get()

@@ -94,13 +94,13 @@ pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
 }
 
 impl IndexedBatch {
-    /// A batch that stands at `position`. One that compaction has emptied has no timestamp that a look-up could find.
+    /// A batch that stands at `position`.
     pub fn of(position: u64, batch: &BatchView<'_>) -> Self {
         Self {
             last_offset: Offset(batch.last_offset()),
             position,
             size: batch.size() as u32,
-            max_timestamp: if batch.record_count() > 0 { batch.max_timestamp() } else { -1 },
+            max_timestamp: batch.max_record_timestamp(),
         }
     }
 }

@@ -31,6 +31,24 @@ pub struct ReadOutcome {
     pub next_offset: Offset,
 }
 
+impl ReadOutcome {
+    fn without_placeholders(&self) -> Self {
+        let mut slices = Few::new();
+        for slice in &self.slices {
+            let (mut kept_from, mut at) = (0, 0);
+            for batch in protocol::records::iter_batches(slice).map_while(Result::ok) {
+                if batch.is_placeholder() {
+                    slices.extend((kept_from < at).then(|| slice.slice(kept_from..at)));
+                    kept_from = at + batch.size();
+                }
+                at += batch.size();
+            }
+            slices.extend((kept_from < slice.len()).then(|| slice.slice(kept_from..)));
+        }
+        ReadOutcome { bytes: slices.iter().map(Bytes::len).sum(), slices, next_offset: self.next_offset }
+    }
+}
+
 /// What a read needs to do next.
 enum Step {
     Done(ReadOutcome),
@@ -122,7 +140,33 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        self.read_wanted(Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false }).await
+        let wanted = Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false };
+        let read = self.read_wanted(wanted).await?;
+        let may_be_compacted = {
+            let state = self.inner.state.borrow();
+            state.config.cleanup_compact || from < state.gaps_below
+        };
+        if may_be_compacted { Box::pin(self.skip_placeholders(read, wanted)).await } else { Ok(read) }
+    }
+
+    /// Placeholders are for replicas: some clients stall or crash on empty batches. A consumer gets them only if nothing else
+    /// would move its position to `upper`.
+    async fn skip_placeholders(
+        &self,
+        mut read: ReadOutcome,
+        wanted: Wanted,
+    ) -> Result<ReadOutcome, ReadError> {
+        loop {
+            let rest = read.without_placeholders();
+            if rest.bytes > 0 || read.bytes == 0 {
+                return Ok(rest);
+            }
+            let next = self.read_wanted(Wanted { from: read.next_offset, ..wanted }).await?;
+            if next.bytes == 0 && next.next_offset >= wanted.upper {
+                return Ok(read);
+            }
+            read = next;
+        }
     }
 
     /// As [`read`](Self::read), for another replica: from [`first_batch_offset`](Self::first_batch_offset) on. A replica has to have what lies in one batch, or one

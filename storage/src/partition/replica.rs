@@ -61,7 +61,7 @@ impl<D: Disk> PartitionLog<D> {
         let content = BatchContent {
             bytes: batch.bytes(),
             record_count: batch.record_count().into(),
-            max_timestamp: batch.max_timestamp(),
+            max_timestamp: batch.max_record_timestamp(),
             producer: ProducerBatch::of(batch),
         };
         let commit = self.inner.place(&mut state, &entry, content, now_ms, |_| {})?;

@@ -42,7 +42,7 @@ impl<D: Disk> PartitionLog<D> {
                         add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
                         max_timestamp = iter_batches(&bytes)
                             .flatten()
-                            .map(|batch| batch.max_timestamp())
+                            .map(|batch| batch.max_record_timestamp())
                             .fold(max_timestamp, i64::max);
                     }
                     Stretch::Damage(position, what) => break Some(log.damaged(&segment, position, what)),

@@ -524,7 +524,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             tail: TailBatch {
                 base_offset: header.base_offset,
                 commit: self.sequence,
-                max_timestamp: batch.max_timestamp(),
+                max_timestamp: batch.max_record_timestamp(),
                 last_offset_delta: (header.last_offset - header.base_offset) as u32,
                 at: entry.location.start,
                 size: entry.location.len,

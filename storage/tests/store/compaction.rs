@@ -397,3 +397,43 @@ fn without_space_nothing_is_lost_and_cleaning_goes_on_later() {
     let found = run.rows(&log);
     model.check_clean(&found, report.clean_end, "with space");
 }
+
+#[test]
+fn replicas_get_the_start_of_each_leader_epoch_and_consumers_get_no_empty_batch() {
+    let mut run = open_compacted(&SimDisk::new(1), compacted());
+    let log = only_log(&run);
+    // Epochs, keys and sizes. Only the last two records survive.
+    for (epoch, key, size) in
+        [(0, 1, 9), (1, 1, 9), (1, 1, 9), (2, 1, 9), (3, 1, 9), (3, 1, 4000), (3, 2, 4000)]
+    {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(NOW + i64::from(epoch == 2), Some(&[key; 8]), Some(&vec![0; size]), &[]);
+        let batch = builder.build().unwrap();
+        let context = storage::AppendContext {
+            leader_epoch: storage::LeaderEpoch(epoch),
+            ..context(protocol::records::Origin::Client, 0)
+        };
+        let commit = log.append(&batch, &validated(&batch), context).unwrap().commit;
+        run.pool.run_until(run.store.durable(commit)).unwrap();
+    }
+    run.clean(NOW).unwrap().unwrap();
+    let bases = |read: storage::ReadOutcome| {
+        protocol::records::iter_batches(&read.slices.concat())
+            .map(|batch| batch.unwrap().base_offset())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        bases(run.pool.run_until(log.read_for_replica(Offset(0), Offset(5), 9999, true)).unwrap()),
+        [1, 3, 4]
+    );
+    for max_bytes in [1, 130, 9999] {
+        assert_eq!(bases(run.pool.run_until(log.read(Offset(0), Offset(6), max_bytes, true)).unwrap()), [5]);
+    }
+    assert_eq!(
+        bases(run.pool.run_until(log.read(Offset(0), Offset(5), 1, true)).unwrap()),
+        [4],
+        "nothing else follows"
+    );
+    run.pool.run_until(log.verify_segment(Offset(0), async |_| ())).unwrap();
+    assert_eq!(run.pool.run_until(log.max_timestamp()).unwrap().unwrap().offset, Offset(5));
+}

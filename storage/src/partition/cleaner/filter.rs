@@ -295,7 +295,7 @@ fn emptied(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
 
 /// An empty batch with the offsets and the leader epoch of `batch`. It has no producer, so it opens no transaction.
 fn epoch_placeholder(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
-    if batch.record_count() == 0 && !batch.has_producer_id() {
+    if batch.is_placeholder() {
         return Ok(Fate::Keep);
     }
     Ok(Fate::Replace(BatchBuilder::placeholder_for(batch).build()?))

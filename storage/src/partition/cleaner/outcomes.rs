@@ -49,15 +49,14 @@ pub struct Progress {
     /// Markers of aborted transactions that still had batches. In order.
     aborted_with_batches: Vec<Offset>,
     /// Of the previous batch.
-    leader_epoch: Option<i32>,
+    leader_epoch: i32,
 }
 
 impl Progress {
-    /// Whether the previous batch has an earlier leader epoch.
+    /// Whether records of an earlier leader epoch precede the batch, or once may have.
     pub fn begins_epoch(&mut self, batch: &BatchView<'_>) -> bool {
-        self.leader_epoch
-            .replace(batch.leader_epoch())
-            .is_some_and(|previous| previous < batch.leader_epoch())
+        std::mem::replace(&mut self.leader_epoch, batch.leader_epoch()) < batch.leader_epoch()
+            && batch.base_offset() > 0
     }
 
     /// Batches come in order. Of a marker it answers whether its transaction still had some.

@@ -85,10 +85,10 @@ impl LogState {
             last_offset: Offset(batch.last_offset()),
             position: active.size,
             size: batch.size() as u32,
-            max_timestamp: batch.max_timestamp(),
+            max_timestamp: batch.max_record_timestamp(),
         };
         log.active_index.note(active.base_offset, entry, log.config.index_interval_bytes);
-        active.note(batch.size() as u32, batch.max_timestamp(), active.modified_ms);
+        active.note(batch.size() as u32, batch.max_record_timestamp(), active.modified_ms);
         log.written_end = Offset(batch.last_offset()).next();
         log.log_end = log.written_end;
         log.check();

@@ -51,7 +51,10 @@ fn stopped_at(offset: i64) -> LastOfProducer {
 }
 
 fn run(rules: &FilterRules, batches: &[Vec<u8>]) -> Filtered {
-    filter(rules, &mut Progress::default(), &Bytes::from(batches.concat())).unwrap()
+    let (mut progress, bytes) = (Progress::default(), Bytes::from(batches.concat()));
+    // Their epoch began earlier.
+    progress.begins_epoch(&BatchView::parse(&bytes).unwrap());
+    filter(rules, &mut progress, &bytes).unwrap()
 }
 
 /// (offset, key, value) of every record.
