@@ -146,6 +146,10 @@ impl<D: Disk> ShardStore<D> {
         let _lock = log.lock_flushed().await?;
         let _writing = log.writing().await;
         log.state.borrow().check_available()?;
+        // Its copy may be complete by now.
+        if log.state.borrow().is_sealed {
+            return Err(ReadError::Deleted);
+        }
         assert!(
             !log.state.borrow().has_pending_large_batch(),
             "large batches are written before their commits"

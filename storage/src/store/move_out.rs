@@ -76,7 +76,7 @@ impl<D: Disk> PartitionLog<D> {
         state.is_online() && !state.is_damaged() && state.aside.is_none()
     }
 
-    /// A sealed log rejects appends and DeleteRecords like a deleted one.
+    /// A sealed log rejects appends, truncations and DeleteRecords like a deleted one.
     pub fn set_sealed(&self, is_sealed: bool) {
         self.inner.state.borrow_mut().seal_changed(is_sealed);
     }

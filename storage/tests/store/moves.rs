@@ -188,6 +188,11 @@ fn only_a_sealed_log_is_handed_over_and_only_to_a_disk_with_room() {
         append(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW)),
         Err(AppendError::Deleted)
     ));
+    let source = &mut node.0[0];
+    assert!(matches!(
+        source.pool.run_until(source.store.truncate_to(&log.id(), Offset(0))),
+        Err(storage::ReadError::Deleted)
+    ));
     disk.set_free_space(1 << 20);
     assert!(matches!(node.0[0].pool.run_until(copy.finish()), Err(MoveError::NoSpace)));
     let target = &mut node.0[1];
