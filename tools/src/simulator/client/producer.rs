@@ -25,6 +25,8 @@ pub fn sequence_after(sequence: i32, count: i32) -> i32 {
 
 #[derive(Debug)]
 struct Batch {
+    /// How many batches were made after it.
+    successors: usize,
     base_sequence: i32,
     bytes: Bytes,
     invoked_us: u64,
@@ -82,7 +84,10 @@ impl Producer {
             self.start_over(env);
         }
         let is_quiet = env.is_ending || self.quiet_from_us.is_some_and(|from_us| env.now_us >= from_us);
-        if !is_quiet && self.partition.is_some() && self.batches.len() < IN_FLIGHT {
+        // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still remember its batch.
+        let has_room = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT);
+        if !is_quiet && self.partition.is_some() && has_room {
+            self.batches.iter_mut().for_each(|batch| batch.successors += 1);
             let batch = self.make_batch(env);
             self.batches.push_back(batch);
         }
@@ -105,7 +110,7 @@ impl Producer {
             builder.append(env.now_us as i64 / 1_000, None, Some(&value), &[]);
         }
         let bytes = builder.build().expect("no codec is involved");
-        Batch { base_sequence, bytes, invoked_us: env.now_us, number: None }
+        Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, number: None }
     }
 
     /// Something went wrong: all batches that are not acknowledged go again, in order, after a rest and with fresh metadata.
