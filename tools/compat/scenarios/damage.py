@@ -27,7 +27,8 @@ FILES = [
 ]
 DIRECTORIES = [f"topics/{ARCHIVE}-0", "topics", "shards", "."]
 # What a broker writes beside these is temporary, or the remains of damage.
-KNOWN_KINDS = {Path(pattern).suffix or Path(pattern).name for pattern in FILES} | {".damaged", ".deleted", ".salvaged", ".new", ".tmp"}
+TRANSIENT_KINDS = {".aside", ".cleaned", ".damaged", ".deleted", ".new", ".salvaged", ".swap", ".tmp", "lost"}
+KNOWN_KINDS = {Path(pattern).suffix or Path(pattern).name for pattern in FILES} | TRANSIENT_KINDS
 
 
 def truncate(path: Path, chance: random.Random) -> None:
