@@ -516,10 +516,10 @@ fn the_former_log_is_restored_on_a_broker_that_missed_becoming_the_only_replica(
     });
     assert_eq!(leader.terminate(), Some(0));
 
-    let dir = follower.kill();
+    follower.suspend();
     run("partition elect t --unclean", "");
     run("partition move t --to 5 --no-wait", "");
-    let _follower = cluster.join_in(dir, 5, &[]);
+    let _follower = cluster.join_in(follower.kill(), 5, &[]);
     wait_until(|| {
         let described = try_brokerctl(cluster.node(1), "--json topic describe t", "");
         described.is_ok_and(|text| {

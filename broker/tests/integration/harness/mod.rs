@@ -133,6 +133,12 @@ impl RunningBroker {
         code
     }
 
+    /// Stops it with SIGSTOP. Its ports stay open, so the controller does not fence it at once.
+    pub fn suspend(&self) {
+        let pid = self.child.id().to_string();
+        assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("kill runs").success());
+    }
+
     /// Kills it without warning and hands back the folder for another start.
     pub fn kill(mut self) -> tempfile::TempDir {
         self.child.kill().expect("killed");
