@@ -226,3 +226,24 @@ fn four_letter_words_report_that_a_tree_below_its_minimum_isr_is_not_served() {
     wait_until(|| word(&first, "isro") == "null");
     assert!(word(&first, "srvr").contains("not currently serving requests"));
 }
+
+#[test]
+fn a_client_is_disconnected_from_a_hung_leader_and_keeps_its_session() {
+    let cluster = RunningCluster::start(3, &["zookeeper_listen=127.0.0.1:0"]);
+    create(&mut connect(cluster.node(1)), "/a", "", 0).expect("created");
+    cluster.wait_everywhere(|node| replicas(node, "__znodes").1);
+    let leader =
+        (1..=3).find(|id| word(cluster.node(*id), "srvr").contains("Mode: leader")).expect("one leads");
+    let other = cluster.node(leader % 3 + 1);
+    let mut client = connect(other);
+    create(&mut client, "/lock", "mine", 1).expect("created");
+    cluster.node(leader).suspend();
+    let outcome = client.ask(&Request::Ping, |_| ());
+    assert!(
+        matches!(&outcome, Err(ZookeeperError::Connection { source, .. }) if source.kind() == std::io::ErrorKind::UnexpectedEof),
+        "{outcome:?}"
+    );
+    wait_until(|| {
+        client.reconnect(&address(other)).is_ok_and(|mut client| get(&mut client, "/lock", false).is_ok())
+    });
+}

@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use broker_engine::links::dial;
 use broker_engine::znodes::front::Sink;
@@ -49,6 +50,7 @@ const DOWN_HEAD_BYTES: usize = 13;
 const PIECE_BYTES: usize = 512 << 10;
 /// Responses and events that may wait for one link. Bytes.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The way from a connection to a tree on another node.
 pub struct Upward {
@@ -104,7 +106,20 @@ pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
     let line = Line::new(link);
     shard.znode_relays.open.borrow_mut().insert(node, Rc::clone(&line));
     runtime::spawn(take_answers(Rc::clone(shard), Rc::clone(&line)));
+    runtime::spawn(end_with_leadership(Rc::clone(shard), Rc::clone(&line)));
     Some(Upward { line })
+}
+
+/// Ends the link when its peer no longer leads the tree. A hung node does not close it, so its clients would wait until their sessions expire.
+async fn end_with_leadership(shard: Rc<Shard>, line: Rc<Line>) {
+    while !line.is_over.get() {
+        // A running node gets one interval to send its last responses.
+        let was_leader = locate::place(&shard) == Some(Place::There(line.link.peer()));
+        runtime::sleep(LEADER_CHECK_INTERVAL).await;
+        if !was_leader {
+            line.end();
+        }
+    }
 }
 
 /// Gives clients of this node what they are told, until the link breaks.

@@ -120,9 +120,13 @@ impl RunningBroker {
         (self.stop(), self.dir.take().expect("handed back once"))
     }
 
+    fn signal(&self, signal: &str) {
+        let pid = self.child.id().to_string();
+        assert!(Command::new("kill").args([signal, &pid]).status().expect("kill runs").success());
+    }
+
     fn stop(&mut self) -> Option<i32> {
-        let killed = Command::new("kill").arg(self.child.id().to_string()).status().expect("kill runs");
-        assert!(killed.success());
+        self.signal("-TERM");
         let mut code = None;
         wait_until(|| {
             self.child.try_wait().expect("it can be asked").is_some_and(|status| {
@@ -135,8 +139,7 @@ impl RunningBroker {
 
     /// Stops it with SIGSTOP. Its ports stay open, so the controller does not fence it at once.
     pub fn suspend(&self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("kill runs").success());
+        self.signal("-STOP");
     }
 
     /// Kills it without warning and hands back the folder for another start.
