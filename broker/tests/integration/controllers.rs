@@ -257,3 +257,14 @@ fn a_voter_is_added_without_waiting_for_the_commit() {
     assert_eq!(Client::new(&observer).call(&request, 1, |response| response.error_code), 0);
     wait_until(|| quorum(cluster.node(1)).0 == [1, 2]);
 }
+
+#[test]
+fn a_wiped_seed_does_not_found_a_second_cluster() {
+    let mut cluster = RunningCluster::start(1, &SETTINGS);
+    let _joined = cluster.join(2, &["process_roles=controller", "controller_quorum_auto_join_enable=true"]);
+    wait_until(|| quorum(cluster.node(1)).0 == [1, 2]);
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.launch(1);
+    wait_until(|| cluster.log(1).contains("node 2 knows this node as a member of an existing cluster"));
+}

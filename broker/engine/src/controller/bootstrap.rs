@@ -28,6 +28,17 @@ pub(super) async fn find_cluster<H: ControllerHost>(
             journal::FILE
         )));
     }
+    let config = shard.controller_config();
+    if config.voters == [shard.broker_id()]
+        && !config.has_local_peers
+        && let Some(caller) = shard.wait_for_caller().await
+    {
+        return Err(Error::Unsuitable(format!(
+            "the data directory {} is empty, but node {caller} knows this node as a member of an existing cluster; to rejoin \
+             it, list its current voters in controller_quorum_voters; to found a new cluster, stop its nodes first",
+            data_dir.display()
+        )));
+    }
     let mut existing = rejoin::existing_cluster(shard, voters).await;
     if existing.is_none() && has_data && !voters.is_empty() {
         broker_log::warn!(

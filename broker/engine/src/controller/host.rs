@@ -71,6 +71,11 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// From now on rejects links from other clusters.
     fn set_cluster_id(&self, cluster_id: Uuid);
 
+    /// Waits until any running member of a cluster that expects this node must have dialed it, and returns the first one.
+    fn wait_for_caller(&self) -> impl Future<Output = Option<coord::types::BrokerId>> {
+        std::future::ready(None)
+    }
+
     /// Reads `meta.properties`; `None` if it does not exist.
     fn read_identity(&self) -> io::Result<Option<Identity>>;
 

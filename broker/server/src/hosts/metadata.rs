@@ -105,6 +105,12 @@ impl ControllerHost for Shard {
         self.cluster.know(cluster_id);
     }
 
+    async fn wait_for_caller(&self) -> Option<coord::types::BrokerId> {
+        let info = self.broker.cluster.as_ref()?;
+        broker_runtime::sleep(broker_transport::cluster::BACKOFF_MAX * 5 / 4).await;
+        info.first_caller.get().copied()
+    }
+
     fn read_identity(&self) -> io::Result<Option<Identity>> {
         identity::read(self.broker.data_dir())
     }

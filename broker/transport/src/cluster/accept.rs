@@ -127,6 +127,9 @@ impl Cluster {
         if stream.sealed.is_some() {
             info.tls_peers.insert(hello.from);
         }
+        if hello.to == info.me && !hello.cluster_id.is_nil() {
+            info.first_caller.get_or_init(|| hello.from);
+        }
         let handler = self.handler(hello.purpose);
         let verdict = match &handler {
             _ if !handshake::same_cluster(hello.cluster_id, cluster_id) => Verdict::OtherCluster,

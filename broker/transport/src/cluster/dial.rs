@@ -27,7 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The longest delay between two attempts to dial a node.
+pub const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// How long to wait before the next attempt: longer with each failure, and never quite the same.
 #[derive(Debug, Default)]

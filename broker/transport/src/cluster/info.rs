@@ -22,6 +22,8 @@ pub struct ClusterInfo {
     pub keys: Option<LinkKeys>,
     /// The nodes that are known to support encryption.
     pub tls_peers: TlsPeers,
+    /// The first authenticated member of a cluster that has dialed this node.
+    pub first_caller: std::sync::OnceLock<BrokerId>,
     /// Where the internal listener is, with the actual port.
     pub address: SocketAddr,
     /// Where others reach it.
@@ -61,6 +63,7 @@ pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String>
         tls,
         keys,
         tls_peers: TlsPeers::default(),
+        first_caller: Default::default(),
         address,
         advertised,
     })

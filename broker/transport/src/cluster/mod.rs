@@ -33,7 +33,7 @@ mod state;
 mod tests;
 
 pub use accept::listen;
-pub use dial::{Backoff, Greeting};
+pub use dial::{BACKOFF_MAX, Backoff, Greeting};
 pub use error::{LinkError, Verdict};
 pub use frame::Limits;
 pub use info::{ClusterInfo, info, listen_address};

@@ -59,6 +59,7 @@ impl Node {
             tls,
             keys,
             tls_peers: Default::default(),
+            first_caller: Default::default(),
             address,
             advertised: here.clone(),
         };
