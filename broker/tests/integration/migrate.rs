@@ -34,6 +34,12 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     brokerctl(&old, "records delete orders --before 2 --execute", "");
     brokerctl(&old, "group reset billing --topic orders:0 --to-latest --execute", "");
     brokerctl(&old, "group reset billing --topic orders:1 --to-offset 60 --execute", "");
+    brokerctl(
+        &old,
+        "config set group billing streams.num.standby.replicas=1 consumer.session.timeout.ms=50001",
+        "",
+    );
+    brokerctl(&new, "config set group billing consumer.session.timeout.ms=50002", "");
     let migrate = format!("migrate --from {}", old.kafka);
     let plan = brokerctl(&new, &format!("{migrate} --dry-run"), "");
     assert!(plan.contains("create and copy") && plan.ends_with("No changes were made.\n"), "{plan}");
@@ -41,6 +47,8 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     let done = brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
     assert!(done.contains("checked: 99 records identical in both clusters"), "{done}");
     assert_eq!(bounds(&new, "orders"), [(2, 3), (2, 100)]);
+    let configs = brokerctl(&new, "config get group billing", "");
+    assert!(configs.contains("streams.num.standby.replicas") && configs.contains("50002"), "{configs}");
 
     // The copy belongs to its original still.
     let (code, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("refused");

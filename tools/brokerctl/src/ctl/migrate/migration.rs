@@ -10,6 +10,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::PrepareArgs;
 use super::board::{Board, Copying, Ended};
 use super::copier::Worker;
+use super::group_configs::GroupConfigSync;
 use super::groups::{GroupState, GroupSync};
 use super::plan::{self, Planned, TopicState};
 use super::selection::SelectionArgs;
@@ -37,6 +38,7 @@ pub struct Migration<'a> {
     pub board: Arc<Board>,
     workers: usize,
     groups: GroupSync,
+    group_configs: GroupConfigSync,
     /// Somebody wants it to end.
     interrupted: Arc<AtomicBool>,
 }
@@ -71,6 +73,7 @@ impl<'a> Migration<'a> {
             board: Arc::default(),
             workers,
             groups: GroupSync::default(),
+            group_configs: GroupConfigSync::default(),
             interrupted: Arc::default(),
         })
     }
@@ -184,9 +187,12 @@ impl<'a> Migration<'a> {
         self.old.partition_sizes(&PartitionsByBroker::leaders(sources(), &partitions)).found
     }
 
-    /// Brings committed offsets over, and tells how the groups are.
+    /// Copies committed offsets and group configs, and returns the groups' states.
     pub fn sync_groups(&mut self) -> Result<Vec<GroupState>, ClientError> {
-        let outcome = self.groups.sync((&mut self.old, &mut self.new), &self.board, self.selection, true);
+        let outcome =
+            self.groups.sync((&mut self.old, &mut self.new), &self.board, self.selection, true).and_then(
+                |groups| self.group_configs.sync(&mut self.old, &mut self.new, &groups).map(|()| groups),
+            );
         if outcome.is_err() {
             self.old.reset();
             self.new.reset();

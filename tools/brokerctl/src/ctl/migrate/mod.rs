@@ -30,6 +30,7 @@ mod copier;
 mod cutover;
 mod finish;
 mod follow;
+mod group_configs;
 mod groups;
 mod migration;
 mod pace;
