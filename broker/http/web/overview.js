@@ -35,7 +35,7 @@ export async function show({ main, signal }) {
     await figuresOf();
     brokers.replaceChildren(h("h2", null, "Brokers"), table([
       { title: "Broker", cell: (broker) => [String(broker.id), broker.id === cluster.active_controller ? [" ", h("span", { class: "badge quiet" }, "active controller")] : null] },
-      { title: "State", cell: (broker) => (broker.is_up ? h("span", { class: "good" }, "up") : h("span", { class: "bad" }, "down")) },
+      { title: "State", cell: (broker) => [broker.is_up ? h("span", { class: "good" }, "up") : h("span", { class: "bad" }, "down"), cordon(broker)] },
       { title: "Address", cell: (broker) => (broker.host ? name(`${broker.host}:${broker.port}`) : "–") },
       { title: "Rack", cell: (broker) => (broker.rack ? name(broker.rack) : "") },
       { title: "Leaders", number: true, cell: (broker) => number(broker.leads) },
@@ -61,6 +61,10 @@ function lines({ points, interval_ms: interval }) {
       { title: "produce", of: (point) => point.produce.rate }, { title: "fetch", of: (point) => point.fetch.rate }, { title: "partition errors", of: (point) => point.refused },
     ], short, gap),
   ];
+}
+
+function cordon({ log_dirs: all, cordoned_log_dirs: cordoned }) {
+  return cordoned ? [" ", h("span", { class: "badge quiet" }, cordoned === all ? "cordoned" : `${cordoned} of ${all} directories cordoned`)] : null;
 }
 
 function health(cluster) {

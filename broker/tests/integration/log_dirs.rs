@@ -388,6 +388,10 @@ fn a_cordoned_directory_gets_no_new_replicas() {
         |value: &str| try_brokerctl(&broker, &format!("config set broker 1 cordoned.log.dirs={value}"), "");
     assert!(cordon("/elsewhere").unwrap_err().1.contains("Invalid entry /elsewhere"));
     cordon(&format!("{}/", primary.display())).unwrap();
+    assert!(
+        brokerctl(&broker, "cluster --verbose", "").contains(&format!("{} (cordoned)", primary.display()))
+    );
+    assert!(broker.http_get("/v1/cluster").1.contains("\"cordoned_log_dirs\":1"));
     let flags: Vec<bool> = Client::new(&broker).call(&DescribeLogDirsRequest::default(), 5, |response| {
         response.results.iter().map(|result| result.is_cordoned).collect()
     });

@@ -39,7 +39,7 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
             held.entry(partition.leader).or_default().1 += 1;
         }
     }
-    let brokers = view.brokers.iter().map(|broker| {
+    let brokers = view.brokers.iter().zip(&view.cordoned_dirs).map(|(broker, cordoned_dirs)| {
         let endpoint = broker.endpoint(&info.main_listener().name).or(broker.endpoints.first());
         let (replicas, leaders) = held.get(&broker.id).copied().unwrap_or_default();
         json!({
@@ -48,6 +48,8 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
             "port": endpoint.map(|endpoint| endpoint.port),
             "rack": broker.rack,
             "is_up": !broker.fenced,
+            "log_dirs": broker.log_dirs.count(),
+            "cordoned_log_dirs": cordoned_dirs,
             "partitions": replicas,
             "leads": leaders,
         })

@@ -30,6 +30,8 @@ pub struct View {
     pub controller: Option<BrokerId>,
     /// All registered brokers.
     pub brokers: Vec<BrokerRegistration>,
+    /// For each of them, how many directories are cordoned.
+    pub cordoned_dirs: Vec<usize>,
     /// All topics, by name.
     pub topics: Topics,
     /// The configs that topics have if they say nothing else.
@@ -51,10 +53,14 @@ impl Operator<'_> {
         let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
             let image = shard.image();
             let leader = shard.metadata.quorum().map(|quorum| quorum.status().leader);
+            let cordoned = |broker: &BrokerRegistration| {
+                (0..broker.log_dirs.count()).filter(|at| image.is_directory_cordoned(broker.id, *at)).count()
+            };
             std::future::ready(View {
                 cluster_id: image.cluster_id(),
                 controller: leader.filter(|leader| leader.is_some()),
                 brokers: image.brokers().cloned().collect(),
+                cordoned_dirs: image.brokers().map(cordoned).collect(),
                 topics: Topics::default(),
                 defaults: shard.live().topic_defaults.clone(),
                 format: shard.image().format_version(),

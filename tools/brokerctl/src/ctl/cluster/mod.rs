@@ -318,6 +318,7 @@ impl Cluster {
             json!({
                 "broker": dir.broker, "path": dir.path, "replicas": dir.replicas.len(), "bytes": used(dir),
                 "total_bytes": dir.total_bytes, "usable_bytes": dir.usable_bytes, "offline": dir.is_offline,
+                "cordoned": dir.is_cordoned,
             })
         };
         let partition = |health: &PartitionHealth| {
@@ -382,7 +383,11 @@ impl Cluster {
             let row = |dir: &LogDir| {
                 vec![
                     dir.broker.to_string(),
-                    if dir.is_offline { format!("{} (offline)", dir.path) } else { dir.path.clone() },
+                    match (dir.is_offline, dir.is_cordoned) {
+                        (true, _) => format!("{} (offline)", dir.path),
+                        (_, true) => format!("{} (cordoned)", dir.path),
+                        _ => dir.path.clone(),
+                    },
                     dir.replicas.len().to_string(),
                     bytes_text(used(dir)),
                     cell(dir.usable_bytes.map(bytes_text)),
