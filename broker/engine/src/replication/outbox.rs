@@ -393,7 +393,8 @@ impl Outbox {
         let throttles = throttles.iter().filter(|(applies, _)| *applies).map(|(_, pace)| *pace);
         let paces = is_cold.then_some(&replicas.pace).into_iter().chain(throttles.clone());
         if !next.is_probe {
-            if next.has_batches && !can_read {
+            // If retention has deleted all that the follower lacks, it only has to hear of the new start.
+            if next.has_batches && !can_read && next.from < hosted.log.offsets().log_end_offset {
                 return Next::Unreadable;
             }
             if !next.has_batches && !lone_too {
