@@ -8,6 +8,8 @@ use protocol::{ErrorCode, Records};
 use uuid::Uuid;
 
 use crate::client::Client;
+use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 use crate::security;
 use crate::streams_groups::find_coordinator;
@@ -342,4 +344,86 @@ fn a_session_loses_access_with_its_acl() {
         operator.remove_acls(&[acl]).unwrap();
         assert_eq!((member.poll(1, 0), member.heartbeat(0)), (Err(error), error.0));
     }
+}
+
+#[test]
+fn a_reset_reaches_a_session_that_adds_its_partition_again() {
+    let broker = start(1, &[]);
+    produce(&broker, 0, &["a"; 2]);
+    let mut member = Member::join(&broker, "a");
+    member.fetch(2);
+    member.acknowledge(&broker, 0, &[Accept; 2]);
+    member.epoch += 1;
+    let forgotten =
+        share_fetch::ForgottenTopic { topic_id: member.topic_id, partitions: vec![0], ..Default::default() };
+    let request = ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("a".into()),
+        share_session_epoch: member.epoch,
+        forgotten_topics_data: vec![forgotten],
+        ..Default::default()
+    };
+    assert_eq!(member.client.call(&request, 2, |response| response.error_code), 0);
+    member.heartbeat(-1);
+    produce(&broker, 0, &["skipped", "b"]);
+    brokerctl(&broker, "group reset g --topic t --to-offset 3 --execute", "");
+    member.heartbeat(0);
+    assert_eq!(member.fetch(9), [(3, 1)]);
+}
+
+#[test]
+fn locks_outlast_the_idle_timeout_of_connections() {
+    let broker = start(1, &[]);
+    produce(&broker, 0, &["a"]);
+    let broker = RunningBroker::start_in(
+        broker.kill(),
+        &[&FLAGS[..], &["--set", "connections.max.idle.ms=2000"]].concat(),
+    );
+    let mut member = Member::join(&broker, "a");
+    member.fetch(1);
+    let mut idle = std::net::TcpStream::connect(broker.kafka).unwrap();
+    assert_eq!(std::io::Read::read(&mut idle, &mut [0]).unwrap(), 0, "a younger connection is closed");
+    member.acknowledge(&broker, 0, &[Accept]);
+}
+
+#[test]
+fn deleted_records_are_reported_without_a_consumer() {
+    let broker = start(1, &[]);
+    produce(&broker, 0, &["a"; 5]);
+    brokerctl(&broker, "group reset g --share --topic t --to-offset 1 --execute", "");
+    assert_eq!(broker.metric("broker_share_deleted_unfinished_records"), 0.0);
+    brokerctl(&broker, "records delete t --before 4 --execute", "");
+    assert_eq!(broker.metric("broker_share_deleted_unfinished_records"), 3.0);
+    assert_eq!(Member::join(&broker, "a").fetch(9), [(4, 1)]);
+    wait_until(|| broker.metric("broker_share_deleted_unfinished_records") == 0.0);
+}
+
+#[test]
+fn a_hung_dead_letter_leader_takes_no_memory_from_requests() {
+    let cluster =
+        RunningCluster::start(1, &["offsets.topic.num.partitions=1", "broker.session.timeout.ms=600000"]);
+    let broker = cluster.node(1);
+    brokerctl(broker, "topic create t --partitions 8", "");
+    (0..8).for_each(|index| produce(broker, index, &["a"]));
+    let mut member = Member::join(broker, "a");
+    let hung = cluster.join(2, &[]);
+    brokerctl(broker, "config set broker 1 cordoned.log.dirs=*", "");
+    brokerctl(
+        broker,
+        "topic create dlq.t --replication-factor 1 --config errors.deadletterqueue.group.enable=true",
+        "",
+    );
+    assert_eq!(json(broker, "topic describe dlq.t")["partitions"][0]["leader"], 2);
+    configure(
+        broker,
+        GROUP,
+        "g",
+        &[DEAD_LETTERS[0], ("share.auto.offset.reset", "earliest"), ("share.record.ttl.ms", "1")],
+    );
+    hung.suspend();
+    wait_until(|| member.poll(9, 0) == Ok(vec![]) && broker.metric("broker_share_unfinished_records") == 8.0);
+    wait_until(|| {
+        assert!(broker.metric("broker_memory_budget_used_bytes") < f64::from(256 << 10));
+        broker.metric("broker_share_dead_letter_failures_total") > 0.0
+    });
 }

@@ -109,5 +109,7 @@ mod tests {
         assert_ne!(second.subscription_id, first.subscription_id);
         assert!(second.includes("z.rate") && !second.includes("w.z."));
         assert_eq!(subscribe("c", "*", "900", "").prefixes, ["*"]);
+        let franz_go = ClientInstance { software_name: "kgo", ..client };
+        assert_eq!(subscriptions.requested_of(&image, &franz_go).prefixes, [""]);
     }
 }

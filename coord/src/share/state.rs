@@ -44,6 +44,13 @@ impl Ranges<Progress> {
         self.skip(Progress::Finished);
     }
 
+    /// How many records below `offset` are not finished.
+    pub fn unfinished_below(&self, offset: i64) -> i64 {
+        let mut below = self.clone();
+        below.truncate(offset);
+        (offset - below.finished_count()).max(0)
+    }
+
     /// The start offset plus the finished records above it. The lag is the log's end minus this.
     pub fn finished_count(&self) -> i64 {
         let finished = self.iter().filter(|(_, progress)| *progress == Progress::Finished);

@@ -125,3 +125,24 @@ impl DeadLetters {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_record_becomes_a_dead_letter_and_a_compacted_one_does_not() {
+        let letters = DeadLetters {
+            group: "g".into(),
+            topic: "t".into(),
+            partition: 0,
+            due: vec![(0..5, 0, Cause::Expired)],
+            read_from: 2,
+            read: ReadOutcome { slices: Default::default(), bytes: 0, next_offset: storage::Offset(5) },
+            config: ShareConfig::of(&Default::default(), &Default::default()),
+            timestamp_ms: 1,
+        };
+        let (batch, end) = letters.build(1 << 20).unwrap();
+        assert_eq!((batch.record_count(), end), (2, 5));
+    }
+}

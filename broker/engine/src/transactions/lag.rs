@@ -11,6 +11,7 @@ use broker_runtime as runtime;
 use broker_runtime::metrics::Samples;
 use broker_runtime::placement::ShardId;
 use coord::group::GroupCoordinator;
+use coord::share::state::ShareState;
 use coord::types::BrokerId;
 use futures::future::{join, join_all};
 use protocol::ErrorCode;
@@ -27,6 +28,7 @@ use crate::transactions::peers;
 /// A node that does not answer for so long is not waited for: who asks for metrics waits for ten seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 const VERSION: i16 = 7;
 
 /// How far groups are behind, by group and topic.
@@ -86,6 +88,37 @@ async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), T
 
 /// The high watermarks of partitions anywhere in the cluster.
 pub async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicIdPartition>) -> Ends {
+    bounds(host, partitions, LATEST).await
+}
+
+/// Unfinished records of this shard's share groups that lie below the start of their logs. Only a fetch makes a group skip them.
+pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> i64 {
+    let each_state = |visit: &mut dyn FnMut(TopicIdPartition, &ShareState)| {
+        for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {
+            partition.look(|coordinator| {
+                let shares = coordinator.share_states();
+                shares
+                    .groups()
+                    .flat_map(|group| shares.of_group(group))
+                    .for_each(|(id, state)| visit(id, state));
+            });
+        }
+    };
+    let (mut partitions, mut deleted) = (BTreeSet::new(), 0);
+    each_state(&mut |id, _| partitions.extend([id]));
+    let starts = bounds(host, partitions, EARLIEST).await;
+    each_state(&mut |id, state| {
+        deleted += starts.get(&id).map_or(0, |start| state.records.unfinished_below(*start))
+    });
+    deleted
+}
+
+/// The offsets at `timestamp`, which is [`LATEST`] or [`EARLIEST`].
+async fn bounds<H: TransactionHost>(
+    host: &Rc<H>,
+    partitions: BTreeSet<TopicIdPartition>,
+    timestamp: i64,
+) -> Ends {
     let mut here = Vec::new();
     let mut elsewhere: BTreeMap<BrokerId, Vec<TopicIdPartition>> = BTreeMap::new();
     let (image, me) = (host.image(), host.broker_id());
@@ -99,15 +132,19 @@ pub async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicId
     }
     drop(image);
     let asked = elsewhere.into_iter().map(|(leader, partitions)| async move {
-        runtime::timeout(PATIENCE, ask(host, leader, &partitions)).await.unwrap_or_default()
+        runtime::timeout(PATIENCE, ask(host, leader, &partitions, timestamp)).await.unwrap_or_default()
     });
-    let (mut ends, of_others) = join(ends_here(host, here), join_all(asked)).await;
+    let (mut ends, of_others) = join(bounds_here(host, here, timestamp), join_all(asked)).await;
     ends.extend(of_others.into_iter().flatten());
     ends
 }
 
-/// The high watermarks of this broker's replicas.
-async fn ends_here<H: TransactionHost>(host: &Rc<H>, partitions: Vec<TopicIdPartition>) -> Ends {
+/// The same for this broker's replicas.
+async fn bounds_here<H: TransactionHost>(
+    host: &Rc<H>,
+    partitions: Vec<TopicIdPartition>,
+    timestamp: i64,
+) -> Ends {
     let mut by_owner: BTreeMap<ShardId, Vec<TopicIdPartition>> = BTreeMap::new();
     for id in partitions {
         by_owner.entry(host.owner_of(&id)).or_default().push(id);
@@ -115,20 +152,31 @@ async fn ends_here<H: TransactionHost>(host: &Rc<H>, partitions: Vec<TopicIdPart
     let calls = by_owner.into_iter().map(|(owner, partitions)| {
         host.call(owner, move |host| {
             let store = host.store();
-            let end = |id: TopicIdPartition| Some((id, store.partition(&id)?.offsets().high_watermark.0));
+            let end = |id: TopicIdPartition| {
+                let offsets = store.partition(&id)?.offsets();
+                Some((
+                    id,
+                    if timestamp == EARLIEST { offsets.log_start_offset.0 } else { offsets.high_watermark.0 },
+                ))
+            };
             std::future::ready(partitions.into_iter().filter_map(end).collect::<Vec<_>>())
         })
     });
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-async fn ask<H: TransactionHost>(host: &Rc<H>, leader: BrokerId, partitions: &[TopicIdPartition]) -> Ends {
+async fn ask<H: TransactionHost>(
+    host: &Rc<H>,
+    leader: BrokerId,
+    partitions: &[TopicIdPartition],
+    timestamp: i64,
+) -> Ends {
     let image = host.image();
     let mut ids = HashMap::new();
     let of_topic = |of_topic: &[TopicIdPartition]| {
         let partition = |id: &TopicIdPartition| ListOffsetsPartition {
             partition_index: id.partition.0,
-            timestamp: LATEST,
+            timestamp,
             ..Default::default()
         };
         let topic = image.topic_by_id(of_topic[0].topic_id)?;
@@ -177,7 +225,9 @@ pub async fn answer<'q, H: TransactionHost>(
         };
         request.topics.iter().flat_map(of_topic).collect()
     };
-    let ends = ends_here(host, ids.iter().flatten().copied().collect()).await;
+    let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let timestamp = first.map_or(LATEST, |partition| partition.timestamp);
+    let ends = bounds_here(host, ids.iter().flatten().copied().collect(), timestamp).await;
     let mut ends = ids.into_iter().map(|id| ends.get(&id?).copied());
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut ends).map(|(partition, end)| {

@@ -30,7 +30,15 @@ impl Shard {
                 figures.topics = shard.metrics.topics.figures(&shard.image(), store.sizes().into_iter());
             }
             if config.group_metrics_max > 0 {
-                figures.lags = lag::of_shard(&shard).await;
+                let (lags, deleted) =
+                    futures::future::join(lag::of_shard(&shard), lag::deleted_unfinished(&shard)).await;
+                figures.lags = lags;
+                figures.samples.gauge(
+                    "broker_share_deleted_unfinished_records",
+                    "Deleted records that share groups have neither finished nor skipped yet.",
+                    &[],
+                    deleted as f64,
+                );
             }
             figures
         }

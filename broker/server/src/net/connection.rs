@@ -153,10 +153,15 @@ impl Connection {
         Rc::new(connection)
     }
 
-    /// Completes when the connection has ended.
+    /// Completes when the connection has ended. Each share session that it has opened waits for that.
     pub fn closed(&self) -> impl Future<Output = ()> + use<> {
         let mut alive = self.alive.get_or_init(Default::default).subscribe();
         async move { while alive.changed().await.is_ok() {} }
+    }
+
+    /// Whether a share session would end with it.
+    pub(super) fn has_share_session(&self) -> bool {
+        self.alive.get().is_some_and(|alive| alive.receiver_count() > 0)
     }
 
     /// Held by the request whose records are being converted, which takes a while. Others that need the same wait in the order in which they came.

@@ -53,6 +53,8 @@ pub struct Limits {
     pub queued_response_bytes: usize,
     /// Neither sending nor awaiting anything.
     pub idle: Duration,
+    /// The longest lock on a record of a share group.
+    pub share_lock: Duration,
     /// Stuck inside a request, or not taking answers.
     pub stall: Duration,
     /// Whether connections move to the shard that most of their traffic is for.
@@ -83,6 +85,10 @@ impl From<&Config> for Limits {
             in_flight_max: config.connection_in_flight_max as usize,
             queued_response_bytes: config.connection_queued_response_bytes.0 as usize,
             idle: Duration::from_millis(config.connections_max_idle_ms),
+            share_lock: Duration::from_millis(
+                config.group_share_max_record_lock_duration_ms.max(config.group_share_record_lock_duration_ms)
+                    as u64,
+            ),
             stall: Duration::from_millis(config.connection_stall_timeout_ms),
             moves: config.connection_moves,
             zero_copy: config.socket_zero_copy,
@@ -343,9 +349,12 @@ impl Net {
         let (idle_ms, stall_ms) = (self.limits.idle.as_millis() as u64, self.limits.stall.as_millis() as u64);
         for connection in self.connections.borrow().values() {
             let quiet_ms = now_ms.saturating_sub(connection.progress_ms.get());
+            // A consumer may be silent for as long as its records are locked.
+            let lock_ms =
+                if connection.has_share_session() { self.limits.share_lock.as_millis() as u64 } else { 0 };
             if connection.is_waiting_for_client.get() && quiet_ms > stall_ms {
                 connection.request_close(CloseReason::Stalled);
-            } else if connection.in_flight.get() == 0 && quiet_ms > idle_ms {
+            } else if connection.in_flight.get() == 0 && quiet_ms > idle_ms.saturating_add(lock_ms) {
                 connection.request_close(CloseReason::Idle);
             }
         }

@@ -225,9 +225,9 @@ pub static OF_BROKERS: &[Alert] = &[
     ),
     alert(
         "UnprocessedRecordsDeleted",
-        "increase(broker_share_records_total{event=\"deleted\"}[1h]) > 0",
+        "increase(broker_share_records_total{event=\"deleted\"}[1h]) > 0 or broker_share_deleted_unfinished_records > 0",
         "0s",
-        "records were deleted before a share group had processed them (reported at its next fetch, so also watch the lag); add consumers or raise the topic's retention",
+        "records were deleted before a share group had processed them; add consumers or raise the topic's retention",
     ),
     alert(
         "TransactionsLate",
