@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use coord::config::broker::DYNAMIC_CONFIGS;
 use coord::config::{ConfigResourceType, TopicDefaults};
+use coord::group::bounded::{BOUNDED, Bounded};
 use coord::metadata::MetadataImage;
 use coord::security::Rules;
 use coord::security::mapping::SubjectMapping;
@@ -24,6 +25,8 @@ pub struct LiveConfig {
     pub config: Config,
     /// The operator's defaults for topics.
     pub topic_defaults: TopicDefaults,
+    /// The defaults and ranges of numeric group configs.
+    pub group_defaults: [Bounded; BOUNDED.len()],
     /// The settings as they are for each listener.
     pub listeners: Vec<Config>,
     /// The same for the ZooKeeper port.
@@ -69,7 +72,16 @@ impl LiveConfig {
         let subject_mapping = SubjectMapping::parse(&config.ssl_principal_mapping_rules)
             .expect("checked when the settings were read");
         let zookeeper = config.for_listener(crate::ZOOKEEPER_LISTENER).unwrap_or_else(|_| config.clone());
-        LiveConfig { config, zookeeper, topic_defaults, listeners, subject_mapping, authorizer }
+        let group_defaults = config.bounded_group_configs();
+        LiveConfig {
+            config,
+            zookeeper,
+            group_defaults,
+            topic_defaults,
+            listeners,
+            subject_mapping,
+            authorizer,
+        }
     }
 }
 

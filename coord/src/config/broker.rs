@@ -54,6 +54,9 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         "The maximum inbound replication rate of a broker, in bytes per second, for throttled replicas that are not in sync.",
         Support::Works,
     ),
+    assignment_interval("group.consumer.assignment.interval.ms"),
+    assignment_interval("group.share.assignment.interval.ms"),
+    assignment_interval("group.streams.assignment.interval.ms"),
     throttle(
         LEADER_RATE,
         "The maximum outbound replication rate of a broker, in bytes per second, to throttled replicas that are not in sync.",
@@ -135,6 +138,19 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         Support::Works,
     ),
 ];
+
+const fn assignment_interval(name: &'static str) -> ConfigDefinition {
+    ConfigDefinition {
+        name,
+        kind: ConfigType::Int,
+        default: "1000",
+        valid: Valid::AtLeast(0),
+        importance: Importance::Medium,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "The minimum time between two assignments of a group that does not set its own.",
+    }
+}
 
 const fn throttle(name: &'static str, documentation: &'static str, support: Support) -> ConfigDefinition {
     ConfigDefinition {

@@ -5,8 +5,14 @@
 use super::ConfigResourceType;
 
 /// Prefixes of the topic and broker configs that release 0.2.0 lacks.
-const NEW_PREFIXES: [&str; 5] =
-    ["cordoned.", "errors.deadletterqueue.", "log.remote.copy.", "max.decompressed.", "remote.copy."];
+const NEW_PREFIXES: [&str; 6] = [
+    "cordoned.",
+    "errors.deadletterqueue.",
+    "group.",
+    "log.remote.copy.",
+    "max.decompressed.",
+    "remote.copy.",
+];
 
 /// The group configs of release 0.2.0, with the only value that it accepts, if it is restricted.
 const OLD_GROUP_CONFIGS: [(&str, Option<&str>); 10] = [

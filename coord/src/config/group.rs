@@ -1,6 +1,6 @@
 //! Configs of groups (KIP-848): what one group has different from the broker's own settings for all groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid, check_each};
 use crate::error::CoordError;
@@ -16,13 +16,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         Valid::AtLeast(0),
         "Minimum time between two assignments of a consumer group.",
     ),
-    row(
-        "consumer.assignor.offload.enable",
-        ConfigType::Boolean,
-        "true",
-        Valid::Any,
-        "No effect: the coordinator computes assignments itself.",
-    ),
+    offload("consumer.assignor.offload.enable"),
     row(
         "consumer.heartbeat.interval.ms",
         ConfigType::Int,
@@ -58,6 +52,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         Valid::AtLeast(0),
         "Minimum time between two assignments of a share group.",
     ),
+    offload("share.assignor.offload.enable"),
     row(
         "share.auto.offset.reset",
         ConfigType::String,
@@ -150,6 +145,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "Session timeout for members of a share group.",
     ),
     row(
+        "streams.acceptable.recovery.lag",
+        ConfigType::Long,
+        "10000",
+        Valid::AtLeast(0),
+        "Changelog lag at which a member considers a task caught up.",
+    ),
+    row(
         "streams.assignment.interval.ms",
         ConfigType::Int,
         "1000",
@@ -163,6 +165,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         Valid::OneOf(&[ASSIGNOR_NAME]),
         "The task assignor of a streams group.",
     ),
+    offload("streams.assignor.offload.enable"),
     row(
         "streams.heartbeat.interval.ms",
         ConfigType::Int,
@@ -185,6 +188,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         "Standby replicas for each stateful task of a streams group.",
     ),
     row(
+        "streams.num.warmup.replicas",
+        ConfigType::Int,
+        "2",
+        Valid::AtLeast(0),
+        "No effect: the assignor assigns no warm-up tasks.",
+    ),
+    row(
         "streams.rack.aware.assignment.tags",
         ConfigType::List,
         "",
@@ -198,6 +208,13 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         Valid::AtLeast(1),
         "Session timeout for members of a streams group.",
     ),
+    row(
+        "streams.task.offset.interval.ms",
+        ConfigType::Int,
+        "60000",
+        Valid::AtLeast(1),
+        "Interval at which members report the offsets of their tasks.",
+    ),
 ];
 
 const fn row(
@@ -209,6 +226,16 @@ const fn row(
 ) -> ConfigDefinition {
     let (importance, support) = (Importance::Medium, Support::Works);
     ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
+}
+
+const fn offload(name: &'static str) -> ConfigDefinition {
+    row(
+        name,
+        ConfigType::Boolean,
+        "true",
+        Valid::Any,
+        "No effect: the coordinator computes assignments itself.",
+    )
 }
 
 /// The row of this name.
@@ -234,6 +261,7 @@ pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig) -> String
 pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
     check_each(configs, "group", group_config)?;
     crate::share::config::validate(configs, broker)?;
+    check_tags(configs)?;
     let number = |name: &str, default: i32| {
         configs.get(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default)
     };
@@ -265,6 +293,16 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
         }
     }
     Ok(())
+}
+
+fn check_tags(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
+    let name = "streams.rack.aware.assignment.tags";
+    let Some(tags) = configs.get(name).filter(|tags| !tags.trim().is_empty()) else { return Ok(()) };
+    let mut seen = BTreeSet::new();
+    match tags.split(',').map(str::trim).all(|tag| !tag.is_empty() && seen.insert(tag)) {
+        true => Ok(()),
+        false => Err(CoordError::InvalidConfig(format!("{name} must not have empty or duplicate tags"))),
+    }
 }
 
 fn within(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), CoordError> {

@@ -18,7 +18,7 @@ const fn row(name: &'static str, default: i32, min: i32, max: i32) -> Bounded {
 }
 
 /// All of them, with Kafka's defaults.
-pub const BOUNDED: [Bounded; 12] = [
+pub const BOUNDED: [Bounded; 14] = [
     row("consumer.assignment.interval.ms", 1_000, 0, 15_000),
     row("share.assignment.interval.ms", 1_000, 0, 15_000),
     row("share.delivery.count.limit", 5, 2, 10),
@@ -30,7 +30,9 @@ pub const BOUNDED: [Bounded; 12] = [
     row("streams.heartbeat.interval.ms", 5_000, 5_000, 15_000),
     row("streams.initial.rebalance.delay.ms", 3_000, 0, i32::MAX),
     row("streams.num.standby.replicas", 0, 0, 2),
+    row("streams.num.warmup.replicas", 2, 0, 20),
     row("streams.session.timeout.ms", 45_000, 45_000, 60_000),
+    row("streams.task.offset.interval.ms", 60_000, 15_000, i32::MAX),
 ];
 
 /// The position of a config in [`BOUNDED`].

@@ -20,6 +20,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
     }
 
     fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
+        coordinator.set_group_defaults(&self.live().group_defaults);
         self.groups.knowledge.tell(&Shard::image(self), coordinator, now)
     }
 

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn an_assignment_survives_encoding_in_every_version() {
-        let view = TopicView { id: Uuid::from_u128(7), partition_count: 3, racks: Vec::new() };
+        let view =
+            TopicView { has_configs: true, id: Uuid::from_u128(7), partition_count: 3, racks: Vec::new() };
         let topics = TopicsView::new(1, [("t".into(), view)]);
         let partitions: Partitions = [0, 2]
             .map(|partition| TopicIdPartition::new(Uuid::from_u128(7), PartitionId(partition)))

@@ -65,6 +65,13 @@ impl GroupCoordinator {
         self.consumer.overrides = overrides;
     }
 
+    /// Applies dynamic broker configs.
+    pub fn set_group_defaults(&mut self, defaults: &[crate::group::bounded::Bounded]) {
+        if self.config.bounded != defaults {
+            Rc::make_mut(&mut self.config).bounded.copy_from_slice(defaults);
+        }
+    }
+
     /// ConsumerGroupHeartbeat, versions 0-1.
     pub fn consumer_group_heartbeat(
         &mut self,

@@ -23,6 +23,8 @@ pub struct GroupOverrides {
     pub bounded: [Option<i32>; BOUNDED.len()],
     /// `streams.rack.aware.assignment.tags`
     pub streams_rack_aware_tags: Option<Arc<str>>,
+    /// `streams.acceptable.recovery.lag`
+    pub streams_acceptable_recovery_lag: Option<i64>,
 }
 
 impl GroupOverrides {
@@ -36,6 +38,9 @@ impl GroupOverrides {
             streams_rack_aware_tags: configs
                 .get("streams.rack.aware.assignment.tags")
                 .map(|tags| tags.as_str().into()),
+            streams_acceptable_recovery_lag: configs
+                .get("streams.acceptable.recovery.lag")
+                .and_then(|lag| lag.trim().parse().ok()),
         }
     }
 

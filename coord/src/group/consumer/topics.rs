@@ -18,6 +18,8 @@ pub struct TopicView {
     pub partition_count: usize,
     /// For each partition the racks of its replicas, ascending. Empty if no broker has a rack.
     pub racks: Vec<Vec<Arc<str>>>,
+    /// Whether it overrides any config. An auto-created topic does not.
+    pub has_configs: bool,
 }
 
 /// The topics of a metadata image. The shell makes one for each image and shares it between all coordinators of a shard.
@@ -48,6 +50,7 @@ impl TopicsView {
         };
         let topics = image.topics().map(|topic| {
             let view = TopicView {
+                has_configs: !topic.configs.is_empty(),
                 id: topic.id,
                 partition_count: topic.partitions.len(),
                 racks: if racks.is_empty() {
@@ -153,7 +156,12 @@ mod tests {
     fn topic(id: (u64, u64), racks: &[&[&str]]) -> TopicView {
         let racks: Vec<Vec<Arc<str>>> =
             racks.iter().map(|racks| racks.iter().map(|rack| Arc::from(*rack)).collect()).collect();
-        TopicView { id: Uuid::from_u64_pair(id.0, id.1), partition_count: racks.len(), racks }
+        TopicView {
+            has_configs: true,
+            id: Uuid::from_u64_pair(id.0, id.1),
+            partition_count: racks.len(),
+            racks,
+        }
     }
 
     fn two_topics() -> TopicsView {

@@ -42,6 +42,8 @@ impl Cleanup {
 enum RetentionSince {
     /// From the time when the group lost its last member.
     Empty(WallClockMs),
+    /// The same, or from a later commit.
+    EmptyOrCommit(WallClockMs),
     /// From the commit.
     Commit,
     /// Never: members need it, or may.
@@ -52,7 +54,11 @@ impl RetentionSince {
     fn of(group: &Group) -> Self {
         match group {
             Group::Classic(group) => Self::of_classic(group),
-            Group::Consumer(_) | Group::Streams(_) => RetentionSince::Commit,
+            Group::Consumer(_) => RetentionSince::Commit,
+            // Unlike a consumer, Streams does not commit the offset of an idle partition again.
+            Group::Streams(group) => {
+                group.empty_since().map_or(RetentionSince::Commit, RetentionSince::EmptyOrCommit)
+            }
             Group::Share(_) => RetentionSince::Never,
         }
     }
@@ -79,6 +85,7 @@ impl RetentionSince {
             (RetentionSince::Never, _) => return false,
             (_, Some(expire_timestamp_ms)) => return now.0 >= expire_timestamp_ms,
             (RetentionSince::Empty(since), None) => since.0,
+            (RetentionSince::EmptyOrCommit(since), None) => since.0.max(offset.commit_timestamp_ms),
             (RetentionSince::Commit, None) => offset.commit_timestamp_ms,
         };
         now.since(since_ms) >= retention_ms

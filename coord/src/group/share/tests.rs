@@ -15,7 +15,7 @@ use crate::share::state::{Progress, ShareState, StateRequest};
 const ID: TopicIdPartition = TopicIdPartition { topic_id: Uuid::from_u128(1), partition: PartitionId(0) };
 
 fn with_topic(mut harness: Harness) -> Harness {
-    let topic = TopicView { id: ID.topic_id, partition_count: 2, racks: Vec::new() };
+    let topic = TopicView { has_configs: true, id: ID.topic_id, partition_count: 2, racks: Vec::new() };
     let _ = harness
         .coordinator
         .metadata_changed(&Rc::new(TopicsView::new(1, [("t".into(), topic)])), harness.now());
@@ -164,7 +164,7 @@ fn only_partitions_that_are_added_later_start_at_their_first_record() {
     let mut harness = joined();
     load(&mut harness, 0, 0, 10).unwrap();
     let mut harness = compacted(&harness);
-    let grown = TopicView { id: ID.topic_id, partition_count: 4, racks: Vec::new() };
+    let grown = TopicView { has_configs: true, id: ID.topic_id, partition_count: 4, racks: Vec::new() };
     let _ = harness
         .coordinator
         .metadata_changed(&Rc::new(TopicsView::new(2, [("t".into(), grown)])), harness.now());

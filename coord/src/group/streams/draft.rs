@@ -20,6 +20,7 @@ use crate::group::api::RequestContext;
 use crate::group::consumer::member::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 use crate::group::consumer::refusal::Refusal;
 use crate::group::record::GroupRecord;
+use storage::clock::WallClockMs;
 
 pub(super) struct Draft<'a> {
     group_id: &'a str,
@@ -142,9 +143,12 @@ impl<'a> Draft<'a> {
         has_moved
     }
 
-    pub fn remove_member(&mut self, member_id: &str) {
+    pub fn remove_member(&mut self, member_id: &str, now: WallClockMs) {
         records::member_tombstones(self.group_id, member_id).into_iter().for_each(|record| self.push(record));
-        self.bump_epoch(self.group.metadata);
+        self.bump_epoch(GroupMetadata {
+            empty_since: self.group.is_empty().then_some(now),
+            ..self.group.metadata
+        });
         if self.group.is_empty() {
             self.push(records::assignment_epoch(self.group_id, Some(self.group.metadata.epoch)));
         }
@@ -175,6 +179,7 @@ impl<'a> Draft<'a> {
                 NOT_VALIDATED
             },
             standby_replicas,
+            empty_since: None,
         };
         if members_changed || metadata != self.group.metadata {
             self.bump_epoch(metadata);

@@ -13,6 +13,7 @@ use super::records::{self, STANDBY_REPLICAS_KEY};
 use super::tasks::{Tasks, tasks_of};
 use super::topology::Topology;
 use crate::group::record::GroupRecord;
+use storage::clock::WallClockMs;
 
 /// The epoch of a new group and of its empty assignment. Members that wait for the first assignment have it, because 0 means joining.
 const INITIAL_EPOCH: i32 = 1;
@@ -26,6 +27,8 @@ pub(super) struct GroupMetadata {
     pub metadata_hash: i64,
     pub validated_topology_epoch: i32,
     pub standby_replicas: usize,
+    /// When the last member left, while there is none.
+    pub empty_since: Option<WallClockMs>,
 }
 
 impl GroupMetadata {
@@ -37,6 +40,7 @@ impl GroupMetadata {
             metadata_hash: value.metadata_hash,
             validated_topology_epoch: value.validated_topology_epoch,
             standby_replicas: standbys.and_then(|config| config.value.parse().ok()).unwrap_or(0),
+            empty_since: (value.empty_since_ms >= 0).then_some(WallClockMs(value.empty_since_ms)),
         }
     }
 }
@@ -63,6 +67,7 @@ impl Default for StreamsGroup {
                 metadata_hash: 0,
                 validated_topology_epoch: NOT_VALIDATED,
                 standby_replicas: 0,
+                empty_since: None,
             },
             topology: Rc::default(),
             members: BTreeMap::new(),
@@ -93,6 +98,10 @@ impl StreamsGroup {
     /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    pub(in crate::group) fn empty_since(&self) -> Option<WallClockMs> {
+        self.metadata.empty_since
     }
 
     /// Whether the group has members and the topic is an input of its topology.

@@ -132,6 +132,8 @@ impl GroupCoordinator {
             transient: &transient,
             delay_ms,
             heartbeat_interval_ms: config("streams.heartbeat.interval.ms"),
+            task_offset_interval_ms: config("streams.task.offset.interval.ms"),
+            acceptable_recovery_lag: overrides.streams_acceptable_recovery_lag,
             required_tags: overrides.streams_rack_aware_tags.as_deref().unwrap_or_default(),
             // A member that reports other tasks may have missed a response.
             sends_tasks: joins
@@ -184,7 +186,7 @@ impl GroupCoordinator {
             draft.leave_temporarily(member_id);
         } else {
             info!(group = group_id, member = member_id, "member left the streams group");
-            draft.remove_member(member_id);
+            draft.remove_member(member_id, self.now.wall);
         }
         let response = StreamsGroupHeartbeatResponse {
             member_id: records::owned(member_id),

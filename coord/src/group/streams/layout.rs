@@ -80,9 +80,11 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
     let input_counts: BTreeSet<usize> = partition_counts.values().copied().collect();
     for (id, subtopology) in &topology.subtopologies {
         // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must stay usable.
+        // Streams always sets configs, so a topic without any was auto-created by a producer, with an arbitrary count.
         let flexible = subtopology.repartition_sources.iter().filter(|(_, topic)| topic.partitions.is_none());
         partition_counts.extend(flexible.filter_map(|(name, _)| {
-            Some((name.clone(), existing(name).filter(|count| input_counts.contains(count))?))
+            let count = topics.topic(name).filter(|topic| topic.has_configs)?.partition_count;
+            input_counts.contains(&count).then(|| (name.clone(), count))
         }));
         copartition(subtopology, &mut partition_counts)?;
         let tasks = subtopology.inputs().filter_map(|name| partition_counts.get(name)).max();

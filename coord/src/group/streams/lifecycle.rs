@@ -138,7 +138,7 @@ impl GroupCoordinator {
         let Some(group) = group else { return Output::default() };
         info!(group = group_id, member = member_id, reason, "removing member from streams group");
         let mut draft = Draft::new(group_id, Cow::Borrowed(group));
-        draft.remove_member(member_id);
+        draft.remove_member(member_id, self.now.wall);
         Output { records: draft.records, ..Output::default() }
     }
 

@@ -35,6 +35,7 @@ pub(super) fn group(group_id: &str, metadata: Option<GroupMetadata>) -> GroupRec
         epoch: metadata.epoch,
         metadata_hash: metadata.metadata_hash,
         validated_topology_epoch: metadata.validated_topology_epoch,
+        empty_since_ms: metadata.empty_since.map_or(-1, |since| since.0),
         last_assignment_configs: Some(vec![LastAssignmentConfig {
             key: STANDBY_REPLICAS_KEY.into(),
             value: metadata.standby_replicas.to_string().into(),

@@ -15,8 +15,7 @@ use super::records::owned;
 use super::tasks::{TaskSet, Tasks, by_subtopology};
 use super::transient::Transient;
 
-const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
+const DEFAULT_ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 /// The heartbeat interval while internal topics are being created.
 const CREATION_POLL_MS: i32 = 500;
 const FIRST_VERSION_WITH_MISSING_CLIENT_TAGS: i16 = 1;
@@ -41,6 +40,8 @@ pub(super) struct Outcome<'a> {
     /// The time until a delayed assignment.
     pub delay_ms: Option<i32>,
     pub heartbeat_interval_ms: i32,
+    pub task_offset_interval_ms: i32,
+    pub acceptable_recovery_lag: Option<i64>,
     /// Comma-separated.
     pub required_tags: &'a str,
     pub sends_tasks: bool,
@@ -60,8 +61,8 @@ impl Outcome<'_> {
             member_id: owned(&request.member_id),
             member_epoch: self.member.current.member_epoch,
             heartbeat_interval_ms: self.next_heartbeat_ms(),
-            task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-            acceptable_recovery_lag: ACCEPTABLE_RECOVERY_LAG,
+            task_offset_interval_ms: self.task_offset_interval_ms,
+            acceptable_recovery_lag: self.acceptable_recovery_lag.unwrap_or(DEFAULT_ACCEPTABLE_RECOVERY_LAG),
             status: Some(self.statuses(version)),
             active_tasks: tasks.map(|tasks| by_subtopology(&tasks.active, entry)),
             standby_tasks: tasks.map(|tasks| by_subtopology(&tasks.standby, entry)),

@@ -24,6 +24,7 @@ impl Knowledge {
         match record {
             MetadataRecord::Topic { .. }
             | MetadataRecord::RemoveTopic { .. }
+            | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::Partitions { .. }
             | MetadataRecord::PartitionChange { .. }
             // Members are given partitions by the racks of their replicas.
@@ -36,7 +37,6 @@ impl Knowledge {
             | MetadataRecord::NoOp
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::BrokerFencing { .. }
-            | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }

@@ -39,7 +39,12 @@ impl Shell {
         let view = |(name, (id, partition_count)): (&String, &(Uuid, usize))| {
             (
                 name.as_str().into(),
-                TopicView { id: *id, partition_count: *partition_count, racks: Vec::new() },
+                TopicView {
+                    has_configs: true,
+                    id: *id,
+                    partition_count: *partition_count,
+                    racks: Vec::new(),
+                },
             )
         };
         TopicsView::new(self.version, self.topics.iter().map(view))

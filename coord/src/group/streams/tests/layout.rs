@@ -73,3 +73,13 @@ fn a_changelog_must_match_its_tasks() {
     let counts = task_counts(&word_count().subtopologies, &[("topic", 2), ("words", 2), ("changelog", 4)]);
     assert_eq!(counts.unwrap_err(), "Internal topic changelog has 4 partitions, but needs 2.");
 }
+
+#[test]
+fn an_auto_created_repartition_topic_does_not_decide_the_count() {
+    let merge = [
+        subtopology("0", &["a", "b"], &[], &["auto-created"]),
+        subtopology("1", &[], &["auto-created"], &[]),
+    ];
+    let counts = task_counts(&merge, &[("a", 1), ("b", 4), ("auto-created", 1)]);
+    assert_eq!(counts.unwrap_err(), "Internal topic auto-created has 1 partitions, but needs 4.");
+}

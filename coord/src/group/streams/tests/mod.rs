@@ -56,7 +56,15 @@ fn word_count() -> Topology<'static> {
 
 fn topics_view(version: i64, topics: &[(&str, usize)]) -> TopicsView {
     let views = topics.iter().zip(1..).map(|(&(name, partition_count), id)| {
-        (name.into(), TopicView { id: Uuid::from_u128(id), partition_count, racks: Vec::new() })
+        (
+            name.into(),
+            TopicView {
+                has_configs: name != "auto-created",
+                id: Uuid::from_u128(id),
+                partition_count,
+                racks: Vec::new(),
+            },
+        )
     });
     TopicsView::new(version, views)
 }

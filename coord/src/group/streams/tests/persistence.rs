@@ -38,6 +38,14 @@ fn offsets_of_inputs_expire_only_once_the_group_is_empty() {
     }
     assert_eq!(topics.map(|topic| h.fetch(topic, 0)), [42, 42, -1]);
     h.pass(50_000);
+    h.compact_and_reload(usize::MAX);
+    h.pass(50_000);
+    assert_eq!(
+        topics.map(|topic| h.fetch(topic, 0)),
+        [42, 42, -1],
+        "retention counts from the last member's end"
+    );
+    h.pass(15_000);
     assert_eq!(h.coordinator.group_count(), 0);
     h.compact_and_reload(usize::MAX);
     assert!(h.log.is_empty(), "every key has a tombstone");
