@@ -35,7 +35,8 @@ pub(super) async fn find_cluster<H: ControllerHost>(
     {
         return Err(Error::Unsuitable(format!(
             "the data directory {} is empty, but node {caller} knows this node as a member of an existing cluster; to rejoin \
-             it, list its current voters in controller_quorum_voters; to found a new cluster, stop its nodes first",
+             it, list its current voters in controller_quorum_voters, or see 'brokerctl quorum recover' if the others are \
+             no majority; to found a new cluster, stop its nodes first",
             data_dir.display()
         )));
     }

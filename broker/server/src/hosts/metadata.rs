@@ -107,7 +107,8 @@ impl ControllerHost for Shard {
 
     async fn wait_for_caller(&self) -> Option<coord::types::BrokerId> {
         let info = self.broker.cluster.as_ref()?;
-        broker_runtime::sleep(broker_transport::cluster::BACKOFF_MAX * 5 / 4).await;
+        // An attempt from before this host was reachable may have to fail first.
+        broker_runtime::sleep(2 * broker_transport::cluster::BACKOFF_MAX).await;
         info.first_caller.get().copied()
     }
 

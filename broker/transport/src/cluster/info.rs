@@ -23,7 +23,7 @@ pub struct ClusterInfo {
     /// The nodes that are known to support encryption.
     pub tls_peers: TlsPeers,
     /// The first authenticated member of a cluster that has dialed this node.
-    pub first_caller: std::sync::OnceLock<BrokerId>,
+    pub first_caller: std::sync::Arc<std::sync::OnceLock<BrokerId>>,
     /// Where the internal listener is, with the actual port.
     pub address: SocketAddr,
     /// Where others reach it.
