@@ -27,10 +27,9 @@ impl GroupConfigSync {
                 continue;
             }
             match copy(old, new, id) {
-                Err(error @ ClientError::Refused { .. }) => eprintln!(
-                    "brokerctl: warning: {}",
-                    printable(&format!("skipped the configs of group {id}: {error}"))
-                ),
+                Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
+                    warn(id, &format!("skipped its configs: {error}"))
+                }
                 outcome => outcome?,
             }
             self.done.insert(id.clone());
@@ -51,12 +50,33 @@ fn copy(old: &mut Client, new: &mut Client, group: &str) -> Result<(), ClientErr
         return Ok(());
     }
     let current = new.describe_configs(&resource, false)?;
-    configs.retain(|config| !current.iter().any(|there| there.is_own && there.name == config.name));
-    let changes = configs.into_iter().filter_map(|config| {
-        Some(ConfigChange { name: config.name, operation: ConfigOperation::Set, value: config.value? })
-    });
-    match &changes.collect::<Vec<_>>()[..] {
-        [] => Ok(()),
-        changes => new.alter_configs(&resource, changes, false),
+    let mut changes = Vec::new();
+    for (name, value) in configs.into_iter().filter_map(|config| Some((config.name, config.value?))) {
+        match current
+            .iter()
+            .find(|there| there.is_own && there.name == name)
+            .and_then(|there| there.value.as_ref())
+        {
+            Some(kept) if *kept != value => {
+                warn(group, &format!("{name} stays {kept}, but is {value} in the source cluster"))
+            }
+            Some(_) => {}
+            None => changes.push(ConfigChange { name, operation: ConfigOperation::Set, value }),
+        }
     }
+    // Some are valid only together.
+    if changes.is_empty() || new.alter_configs(&resource, &changes, false).is_ok() {
+        return Ok(());
+    }
+    changes.chunks(1).try_for_each(|change| match new.alter_configs(&resource, change, false) {
+        Err(error) if error.code() == Some(ErrorCode::INVALID_CONFIG) => {
+            warn(group, &format!("skipped {}: {error}", change[0].name));
+            Ok(())
+        }
+        outcome => outcome,
+    })
+}
+
+fn warn(group: &str, text: &str) {
+    eprintln!("brokerctl: warning: {}", printable(&format!("group {group}: {text}")));
 }
