@@ -27,12 +27,18 @@ pub struct Holder {
     pub(crate) group: Arc<str>,
     is_closed: AtomicBool,
     fetches: AtomicUsize,
+    assignments: AtomicUsize,
 }
 
 impl Holder {
     /// Grows by one with each call, so that fetches begin with each partition in turn.
     pub fn next_rotation(&self) -> usize {
         self.fetches.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Changes when its session gains a partition. The member may have left the group before that, which allows a reset.
+    pub(crate) fn assignment(&self) -> usize {
+        self.assignments.load(Ordering::Relaxed)
     }
 
     /// Whether its session has ended. A fetch that is still in progress then acquires nothing.
@@ -125,6 +131,7 @@ impl ShareSessions {
                 group: key.0.as_str().into(),
                 is_closed: AtomicBool::new(false),
                 fetches: AtomicUsize::new(serial as usize),
+                assignments: AtomicUsize::new(0),
             })
         };
         let session = Session {
@@ -132,6 +139,7 @@ impl ShareSessions {
             partitions,
             serial,
         };
+        session.holder.assignments.fetch_add(1, Ordering::Relaxed);
         let (sender, ended) = oneshot::channel();
         table.entries.insert(key.clone(), Entry { session: session.clone(), next_epoch: 1, _ended: sender });
         (table.bytes, table.last_serial) = (bytes, serial);
@@ -159,6 +167,7 @@ impl ShareSessions {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
         if new + forgotten.len() > 0 {
+            entry.session.holder.assignments.fetch_add(new, Ordering::Relaxed);
             let partitions = Arc::make_mut(partitions);
             table.bytes -= PARTITION_BYTES * partitions.len();
             partitions.extend(added);

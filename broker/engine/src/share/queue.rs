@@ -41,8 +41,8 @@ pub(super) struct Queue<D: Disk> {
     pub is_write_failing: Cell<bool>,
     /// The last read found nothing below the end of the log. Cleared when the timer task next runs.
     pub is_dry: Cell<bool>,
-    /// For each session, the write that proves that no reset preceded it.
-    holders: RefCell<BTreeMap<HolderId, u64>>,
+    /// For each session, its [assignment](Holder::assignment) and the write that proves that no reset preceded that.
+    holders: RefCell<BTreeMap<HolderId, (usize, u64)>>,
     waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
     /// Until when the fetch that was woken last is expected.
     pub handoff_until: Cell<Option<MonotonicMs>>,
@@ -179,13 +179,16 @@ impl<D: Disk> Queue<D> {
     /// Whether the session may acquire records.
     pub fn admits(&self, holder: &Holder) -> bool {
         let write = self.holders.borrow().get(&holder.id).copied();
-        !holder.is_closed() && write.is_some_and(|write| write <= self.confirmed_write.get())
+        !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.confirmed_write.get())
     }
 
     pub fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
-        if !holder.is_closed() && !self.holders.borrow().contains_key(&holder.id) {
+        let assignment = holder.assignment();
+        if !holder.is_closed()
+            && self.holders.borrow().get(&holder.id).is_none_or(|known| known.0 != assignment)
+        {
             let write = self.change(host, SharePartition::force_write).unwrap_or(0);
-            self.holders.borrow_mut().insert(holder.id, write);
+            self.holders.borrow_mut().insert(holder.id, (assignment, write));
         }
     }
 
