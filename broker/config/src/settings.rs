@@ -632,6 +632,18 @@ settings! {
     /// Maximum of the group config `streams.num.standby.replicas`.
     /// (Kafka: `group.streams.max.standby.replicas`)
     group_streams_max_standby_replicas as "group.streams.max.standby.replicas": i32 = 2;
+    /// Maximum of the group config `streams.num.warmup.replicas`.
+    /// (Kafka: `group.streams.max.warmup.replicas`)
+    group_streams_max_warmup_replicas as "group.streams.max.warmup.replicas": i32 = 20;
+    /// Interval at which members of a streams group report their task offsets.
+    /// (Kafka: `group.streams.task.offset.interval.ms`)
+    group_streams_task_offset_interval_ms as "group.streams.task.offset.interval.ms": i32 = 60_000;
+    /// Minimum of the group config `streams.task.offset.interval.ms`.
+    /// (Kafka: `group.streams.min.task.offset.interval.ms`)
+    group_streams_min_task_offset_interval_ms as "group.streams.min.task.offset.interval.ms": i32 = 15_000;
+    /// Default of the group config `streams.num.warmup.replicas`, which has no effect.
+    /// (Kafka: `group.streams.num.warmup.replicas`)
+    group_streams_num_warmup_replicas as "group.streams.num.warmup.replicas": i32 = 2;
     /// Session timeout for members of a streams group.
     /// (Kafka: `group.streams.session.timeout.ms`)
     group_streams_session_timeout_ms as "group.streams.session.timeout.ms": i32 = 45_000;

@@ -100,6 +100,8 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
     brokerctl(&broker, "topic create orders", "");
     brokerctl(&broker, "produce orders", &numbers(1..=3));
     brokerctl(&broker, "consume orders --group billing --count 3", "");
+    brokerctl(&broker, "group reset workers --share --topic orders --to-earliest --execute", "");
+    brokerctl(&broker, "records delete orders --before 1 --execute", "");
     let text = metrics(&broker);
     // For these others look.
     let is_elsewhere = |name: &str| METRICS_OF_A_CLUSTER.contains(&name) || name == METRIC_OF_TLS;

@@ -8,7 +8,7 @@ use protocol::{ErrorCode, Records};
 use uuid::Uuid;
 
 use crate::client::Client;
-use crate::harness::brokerctl::{brokerctl, json};
+use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 use crate::security;
@@ -426,4 +426,15 @@ fn a_hung_dead_letter_leader_takes_no_memory_from_requests() {
         assert!(broker.metric("broker_memory_budget_used_bytes") < f64::from(256 << 10));
         broker.metric("broker_share_dead_letter_failures_total") > 0.0
     });
+}
+
+#[test]
+fn a_dynamic_default_applies_to_groups_within_the_brokers_limit() {
+    let broker = start(1, &[]);
+    let set = |ms: u32| {
+        try_brokerctl(&broker, &format!("config set broker 1 group.share.assignment.interval.ms={ms}"), "")
+    };
+    assert!(set(15_001).unwrap_err().1.contains("group.share.max.assignment.interval.ms"));
+    set(12_345).unwrap();
+    assert!(brokerctl(&broker, "config get group g share.assignment.interval.ms", "").contains("12345"));
 }

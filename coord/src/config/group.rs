@@ -295,6 +295,16 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
     Ok(())
 }
 
+/// Checks the dynamic broker configs that are defaults of group configs against the broker's limits.
+pub(crate) fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), String> {
+    broker.bounded.iter().try_for_each(|row| {
+        let value = configs.get(&format!("group.{}", row.name)).and_then(|value| value.trim().parse().ok());
+        value
+            .map_or(Ok(()), |value| within(row.name, value, (row.min, row.max)))
+            .map_err(|error| format!("group.{error}"))
+    })
+}
+
 fn check_tags(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
     let name = "streams.rack.aware.assignment.tags";
     let Some(tags) = configs.get(name).filter(|tags| !tags.trim().is_empty()) else { return Ok(()) };

@@ -92,23 +92,26 @@ pub async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicId
 }
 
 /// Unfinished records of this shard's share groups that lie below the start of their logs. Only a fetch makes a group skip them.
-pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> i64 {
-    let each_state = |visit: &mut dyn FnMut(TopicIdPartition, &ShareState)| {
+pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> Lags {
+    let each_state = |visit: &mut dyn FnMut(&str, TopicIdPartition, &ShareState)| {
         for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {
             partition.look(|coordinator| {
                 let shares = coordinator.share_states();
-                shares
-                    .groups()
-                    .flat_map(|group| shares.of_group(group))
-                    .for_each(|(id, state)| visit(id, state));
+                for group in shares.groups() {
+                    shares.of_group(group).for_each(|(id, state)| visit(group, id, state));
+                }
             });
         }
     };
-    let (mut partitions, mut deleted) = (BTreeSet::new(), 0);
-    each_state(&mut |id, _| partitions.extend([id]));
+    let (mut partitions, mut deleted) = (BTreeSet::new(), Lags::new());
+    each_state(&mut |_, id, _| partitions.extend([id]));
     let starts = bounds(host, partitions, EARLIEST).await;
-    each_state(&mut |id, state| {
-        deleted += starts.get(&id).map_or(0, |start| state.records.unfinished_below(*start))
+    each_state(&mut |group, id, state| {
+        if let Some(count @ 1..) = starts.get(&id).map(|start| state.records.unfinished_below(*start))
+            && let Some(topic) = host.image().topic_by_id(id.topic_id)
+        {
+            *deleted.entry((group.to_owned(), topic.name.to_string())).or_default() += count as u64;
+        }
     });
     deleted
 }

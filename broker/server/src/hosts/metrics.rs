@@ -33,12 +33,15 @@ impl Shard {
                 let (lags, deleted) =
                     futures::future::join(lag::of_shard(&shard), lag::deleted_unfinished(&shard)).await;
                 figures.lags = lags;
-                figures.samples.gauge(
-                    "broker_share_deleted_unfinished_records",
-                    "Deleted records that share groups have neither finished nor skipped yet.",
-                    &[],
-                    deleted as f64,
-                );
+                for ((group, topic), count) in deleted.iter().take(config.group_metrics_max as usize) {
+                    let help = "Deleted offsets that the share group has neither finished nor skipped yet.";
+                    figures.samples.gauge(
+                        "broker_share_deleted_unfinished_records",
+                        help,
+                        &[("consumergroup", group), ("topic", topic)],
+                        *count as f64,
+                    );
+                }
             }
             figures
         }

@@ -142,6 +142,8 @@ fn alter_one(
             let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
             check_cordoned(image, name, &configs).map_err(CoordError::InvalidRequest)?;
+            crate::config::group::check_defaults(&configs, &rules.group)
+                .map_err(CoordError::InvalidRequest)?;
             check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }

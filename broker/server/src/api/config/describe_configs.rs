@@ -227,7 +227,31 @@ impl Known<'_> {
         }
         let set = self.image.group_configs(name);
         let definitions = GROUP_CONFIGS.iter().filter(|definition| wanted.includes(definition.name));
-        Ok(definitions.map(|definition| group_config(definition, set, &self.group, wanted)).collect())
+        let describe = |definition: &'static ConfigDefinition| {
+            let (value, source) = match set.get(definition.name) {
+                Some(value) => (definition.normalize(value), ConfigSource::Group),
+                None => (
+                    group::default_of(definition, &self.group),
+                    self.source_of(&format!("group.{}", definition.name)),
+                ),
+            };
+            config_result(definition, value, source, wanted)
+        };
+        Ok(definitions.map(describe).collect())
+    }
+
+    /// Where the default of a group config comes from.
+    fn source_of(&self, broker_config: &str) -> ConfigSource {
+        let sets = |broker: &str| {
+            self.image
+                .resource_configs(coord::config::ConfigResourceType::Broker, broker)
+                .contains_key(broker_config)
+        };
+        match (sets(&self.node_id.to_string()), sets("")) {
+            (true, _) => ConfigSource::DynamicBroker,
+            (_, true) => ConfigSource::DynamicDefaultBroker,
+            _ => ConfigSource::Default,
+        }
     }
 }
 
@@ -291,19 +315,6 @@ fn broker_config<'a>(setting: &'a BrokerSetting, wanted: &Wanted<'_>) -> Describ
         documentation: wanted.documentation.then_some(Cow::Borrowed(&setting.documentation)),
         ..Default::default()
     }
-}
-
-fn group_config<'a>(
-    definition: &'static ConfigDefinition,
-    set: &BTreeMap<String, String>,
-    broker: &GroupConfig,
-    wanted: &Wanted<'_>,
-) -> DescribeConfigsResourceResult<'a> {
-    let (value, source) = match set.get(definition.name) {
-        Some(value) => (definition.normalize(value), ConfigSource::Group),
-        None => (group::default_of(definition, broker), ConfigSource::Default),
-    };
-    config_result(definition, value, source, wanted)
 }
 
 fn config_result<'a>(
