@@ -114,6 +114,9 @@ pub enum CoordError {
     /// All producer ids have been handed out (UNKNOWN_SERVER_ERROR).
     #[error("Exhausted all producerIds as the next block's end producerId has exceeded the int64 type limit")]
     ProducerIdsExhausted,
+    /// Topics cannot change during a restore.
+    #[error("The cluster is being restored from its bucket.")]
+    Restoring,
     /// A voter of the metadata quorum with another data directory than it had (INVALID_VOTER_KEY).
     #[error("{0}")]
     InvalidVoterKey(String),
@@ -166,6 +169,7 @@ impl CoordError {
             CoordError::TokenNotFound => ErrorCode::DELEGATION_TOKEN_NOT_FOUND,
             CoordError::TokenExpired => ErrorCode::DELEGATION_TOKEN_EXPIRED,
             CoordError::TokenOwnerMismatch => ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH,
+            CoordError::Restoring => ErrorCode::LEADER_NOT_AVAILABLE,
             CoordError::ProducerIdsExhausted => ErrorCode::UNKNOWN_SERVER_ERROR,
         }
     }

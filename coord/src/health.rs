@@ -37,6 +37,8 @@ pub enum ProblemKind {
     ProduceRejected,
     /// A broker leads a partition of `__consumer_offsets` without coordinating its groups.
     CoordinatorUnavailable,
+    /// A broker cannot upload, read or delete tiered records.
+    TieringFailing,
     /// The caller's ACLs hide a part of the cluster's state.
     NotAuthorized,
 }
@@ -70,6 +72,7 @@ impl ProblemKind {
             Self::DirectoryOffline => "directory_offline",
             Self::ProduceRejected => "produce_rejected",
             Self::CoordinatorUnavailable => "coordinator_unavailable",
+            Self::TieringFailing => "tiering_failing",
             Self::NotAuthorized => "not_authorized",
         }
     }
@@ -89,6 +92,14 @@ impl Problem {
     pub fn produce_rejected(broker: i32, cause: &str) -> Problem {
         let text = format!("broker {broker} is rejecting produce requests: {cause}");
         Problem { kind: ProblemKind::ProduceRejected, text }
+    }
+
+    /// Tiered storage fails on a broker.
+    pub fn tiering_failing(broker: i32, cause: &str) -> Problem {
+        Problem {
+            kind: ProblemKind::TieringFailing,
+            text: format!("tiered storage is failing on broker {broker}: {cause}"),
+        }
     }
 
     /// A broker runs without `count` of its data directories.

@@ -12,6 +12,7 @@
 //! | [`group`] | the group coordinator: consumer groups, classic and KIP-848, and committed offsets |
 //! | [`share`] | share partitions: locks, acknowledgements and retries of a queue's records |
 //! | [`transaction`] | the transaction coordinator: transactional ids, their transactions, and the markers that end them |
+//! | [`remote`] | the catalog of tiered storage, and the steps of restore points |
 //! | [`security`] | who may do what: access control lists, the authorizer's rules, users |
 //! | [`znode`] | ZooKeeper's tree of znodes, its sessions and watches |
 //! | [`client_metrics`] | which metrics a client is asked for, and which of its pushes are admitted |
@@ -36,6 +37,7 @@ pub mod metadata;
 pub mod pattern;
 pub mod quorum;
 pub mod recovery;
+pub mod remote;
 pub mod replica;
 mod reserve;
 pub mod security;

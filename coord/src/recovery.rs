@@ -13,9 +13,9 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// The bits of a log index above these count the recoveries.
 const INDEX_BITS: u32 = 40;
 const TERM_JUMP: u64 = 1 << 20;
-const EPOCH_JUMP: i32 = 1 << 16;
+pub(crate) const EPOCH_JUMP: i32 = 1 << 16;
 /// Of producer ids and metadata offsets, from which broker epochs are taken.
-const ID_JUMP: i64 = 1 << 32;
+pub(crate) const ID_JUMP: i64 = 1 << 32;
 
 /// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered again in a lost entry.
 pub const RECOVERED_ID: Version = Version::Sha1;

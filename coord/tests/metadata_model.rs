@@ -134,6 +134,7 @@ impl System {
                     })
                     .collect();
                 let options = CreateTopicsOptions {
+                    allows_tiering: true,
                     validate_only: *validate_only,
                     default_partitions: 3,
                     default_replication_factor: 1,
@@ -208,7 +209,12 @@ impl System {
                     resource_name: topic.clone(),
                     edit: ConfigEdit::Incremental(vec![change]),
                 };
-                let rules = ConfigRules { read_only: BTreeSet::new(), group: GroupConfig::default() };
+                let rules = ConfigRules {
+                    allows_tiering: true,
+                    tiers_all_topics: false,
+                    read_only: BTreeSet::new(),
+                    group: GroupConfig::default(),
+                };
                 let decision = alter_configs(&self.image, &[resource], &rules, false);
                 assert_eq!(decision.reply[0].is_ok(), valid);
                 if decision.reply[0].is_ok() {
@@ -231,7 +237,12 @@ impl System {
                     resource_name: group.clone(),
                     edit: ConfigEdit::Incremental(vec![change]),
                 };
-                let rules = ConfigRules { read_only: BTreeSet::new(), group: GroupConfig::default() };
+                let rules = ConfigRules {
+                    allows_tiering: true,
+                    tiers_all_topics: false,
+                    read_only: BTreeSet::new(),
+                    group: GroupConfig::default(),
+                };
                 let decision = alter_configs(&self.image, &[resource], &rules, false);
                 let valid = !group.is_empty() && ms.is_none_or(|ms| ms >= 45_000);
                 assert_eq!(decision.reply[0].is_ok(), valid);

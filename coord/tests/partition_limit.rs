@@ -33,8 +33,12 @@ fn refusals(image: &mut MetadataImage, context: &mut DecideContext<'_>, topics: 
         ..NewTopic::default()
     };
     let topics: Vec<NewTopic> = topics.iter().map(topic).collect();
-    let options =
-        CreateTopicsOptions { validate_only: false, default_partitions: 1, default_replication_factor: 1 };
+    let options = CreateTopicsOptions {
+        allows_tiering: true,
+        validate_only: false,
+        default_partitions: 1,
+        default_replication_factor: 1,
+    };
     let created = create_topics(image, &topics, options, context).unwrap();
     image.replay_all(&created.records).unwrap();
     created.reply.iter().map(|(_, outcome)| matches!(outcome, Err(CoordError::PolicyViolation(_)))).collect()

@@ -27,6 +27,9 @@ pub const EARLIEST_TIMESTAMP: i64 = -2;
 /// The config under which a broker of this project says, to who asks for it by name, why it refuses produce. Other brokers know no such config, and say nothing.
 pub const PRODUCE_REFUSAL_CONFIG: &str = "broker.produce.refusal";
 
+/// Like [`PRODUCE_REFUSAL_CONFIG`], for the reason that tiered storage is failing on a broker.
+pub const TIERING_FAILURE_CONFIG: &str = "broker.tiering.failure";
+
 /// One partition of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {

@@ -12,6 +12,7 @@
 //! | [`store`] | one shard: its partitions over its journal; tail cache, flusher, checkpoints, recovery, retention |
 //! | [`data_dir`] | lock and format of the data directory |
 //! | [`wake`] | waiting within an executor |
+//! | [`remote`] | tiered storage: the objects in a bucket, and reading them |
 //! | [`planted`] | rules that tests of the tests can leave out |
 
 pub mod clock;
@@ -22,6 +23,7 @@ pub mod journal;
 pub mod partition;
 pub mod planted;
 pub mod record_log;
+pub mod remote;
 pub mod store;
 pub mod types;
 pub mod wake;

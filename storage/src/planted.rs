@@ -118,11 +118,39 @@ pub enum PlantedBug {
     MoveSwitchesBeforeSync,
     /// A move leaves the producer state behind.
     MoveForgetsProducers,
+    /// A chunk has records of open transactions.
+    UnstableRecordsUploaded,
+    /// A chunk is added to the manifest although its upload has failed.
+    AddedBeforeUploaded,
+    /// The catalog takes the changes of a fenced writer.
+    WriterNotChecked,
+    /// Local retention deletes records that the manifest lacks.
+    EvictedBeforeUpload,
+    /// Consumers are told the local start as the log start offset.
+    EvictionMovesLogStart,
+    /// A replica that starts at the tiered end knows no earlier producers.
+    ReplicaNotSeeded,
+    /// The search for orphans deletes an object that is about to be added.
+    SweepTakesCurrentWriter,
+    /// The leader of a clone, or after an unclean election, does not compare its log with the catalog.
+    UncleanLeaderSkipsOpen,
+    /// The local cleaner compacts a tiered log.
+    LocalCleanerOn,
+    /// An object is deleted although a clone refers to it.
+    CloneReferenceIgnored,
+    /// An object is deleted although a restore point refers to it.
+    PointReferenceIgnored,
+    /// A restore point cuts the data before the committed offsets.
+    DataCutBeforeOffsets,
+    /// During the cuts, transaction coordinators hold back their markers but not their responses.
+    OnlyCommitsPaused,
+    /// A cluster goes on deleting objects after another was restored from it.
+    OldOwnerDeletes,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 55] = [
+    pub const ALL: [PlantedBug; 69] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -178,6 +206,20 @@ impl PlantedBug {
         PlantedBug::HealthIgnoresReplicas,
         PlantedBug::MoveSwitchesBeforeSync,
         PlantedBug::MoveForgetsProducers,
+        PlantedBug::UnstableRecordsUploaded,
+        PlantedBug::AddedBeforeUploaded,
+        PlantedBug::WriterNotChecked,
+        PlantedBug::EvictedBeforeUpload,
+        PlantedBug::EvictionMovesLogStart,
+        PlantedBug::ReplicaNotSeeded,
+        PlantedBug::SweepTakesCurrentWriter,
+        PlantedBug::UncleanLeaderSkipsOpen,
+        PlantedBug::LocalCleanerOn,
+        PlantedBug::CloneReferenceIgnored,
+        PlantedBug::PointReferenceIgnored,
+        PlantedBug::DataCutBeforeOffsets,
+        PlantedBug::OnlyCommitsPaused,
+        PlantedBug::OldOwnerDeletes,
     ];
 
     /// Whether it is a rule of replication.
@@ -197,12 +239,17 @@ impl PlantedBug {
 
     /// Whether it is a rule of znodes.
     pub fn is_of_znodes(self) -> bool {
-        self >= PlantedBug::ZnodeAnsweredBeforeCommit && !self.is_of_repair()
+        (PlantedBug::ZnodeAnsweredBeforeCommit..PlantedBug::ChecksumNotVerified).contains(&self)
     }
 
     /// Whether it is a rule of repair, of the health check or of moves between directories.
     pub fn is_of_repair(self) -> bool {
-        self >= PlantedBug::ChecksumNotVerified
+        self >= PlantedBug::ChecksumNotVerified && !self.is_of_tiering()
+    }
+
+    /// Whether it is a rule of tiered storage.
+    pub fn is_of_tiering(self) -> bool {
+        self >= PlantedBug::UnstableRecordsUploaded
     }
 }
 

@@ -84,6 +84,18 @@ pub fn broker_settings(
     all
 }
 
+/// Why tiered storage fails on this broker, in the manner of [`produce_refusal`].
+pub fn tiering_failure(cause: String) -> BrokerSetting {
+    let documentation = "The reason that tiered storage is currently failing on the broker.";
+    BrokerSetting::new(
+        protocol::client::TIERING_FAILURE_CONFIG,
+        ConfigType::String,
+        Some(cause),
+        None,
+        documentation,
+    )
+}
+
 /// Why this broker refuses produce, for who asks for [`PRODUCE_REFUSAL_CONFIG`]: no setting, but the way in which every client can ask.
 pub fn produce_refusal(cause: String) -> BrokerSetting {
     let documentation = "The reason that the broker is currently rejecting produce requests.";

@@ -252,6 +252,45 @@ settings! {
     /// Pause between two passes of the scrub. The first pass starts after this time or 10 minutes, whichever is shorter.
     log_scrub_interval_ms: u64 = 86_400_000;
 
+    /// The bucket of tiered storage: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or
+    /// `file:///DIRECTORY` on a file system that all nodes share. Empty: no tiered storage.
+    remote_url: Option<String> = None;
+    /// URL of the object store, if it is not the cloud's own.
+    remote_endpoint: Option<String> = None;
+    /// Region of an S3 bucket. Empty: `AWS_REGION` from the credentials, or us-east-1.
+    remote_region: Option<String> = None;
+    /// Source of the bucket's credentials: "environment", "instance" for the machine's identity, or the path of a
+    /// file with the same variables as the environment.
+    remote_credentials: String = "environment".to_owned();
+    /// The part of `memory` for uploads and downloads. Empty: an eighth. At least 16 MiB per core, and at most half.
+    remote_memory: Option<ByteSize> = None;
+    /// Maximum time that the records of a slow partition wait for their upload.
+    remote_upload_delay_max_ms: u64 = 21_600_000;
+    /// Time that the objects of deleted records stay in the bucket, for reads that are in progress.
+    remote_delete_delay_ms: u64 = 600_000;
+    /// Set `remote.storage.enable=true` on every existing and new topic that does not set it, so that restore points
+    /// cover them all. Disabling this leaves them tiered.
+    remote_tier_all_topics: bool = false;
+    /// Interval between restore points; 0 disables them.
+    restore_point_interval_ms: u64 = 60_000;
+    /// How far back a restore can go. Deleted records stay in the bucket for at least this long.
+    restore_point_retention_ms: u64 = 3_600_000;
+    /// File with keys that encrypt the metadata, groups and znodes in restore points, one per line. The first one
+    /// encrypts. Empty: no encryption.
+    restore_point_key_file: Option<PathBuf> = None;
+    /// Has no effect, other than to require `remote_url`.
+    /// (Kafka: `remote.log.storage.system.enable`)
+    remote_log_storage_system_enable as "remote.log.storage.system.enable": bool = false;
+    /// Maximum upload rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.copy.max.bytes.per.second`)
+    remote_log_manager_copy_max_bytes_per_second as "remote.log.manager.copy.max.bytes.per.second": u64 = 0;
+    /// Maximum download rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.fetch.max.bytes.per.second`)
+    remote_log_manager_fetch_max_bytes_per_second as "remote.log.manager.fetch.max.bytes.per.second": u64 = 0;
+    /// Time that an otherwise empty fetch waits for the bucket, even if it asks for less.
+    /// (Kafka: `remote.fetch.max.wait.ms`)
+    remote_fetch_max_wait_ms as "remote.fetch.max.wait.ms": u32 = 500;
+    /// Timeout of a lookup by timestamp in a tiered topic. (Kafka: `remote.list.offsets.request.timeout.ms`)
+    remote_list_offsets_request_timeout_ms as "remote.list.offsets.request.timeout.ms": u32 = 30_000;
+
     /// Enable compaction of topics with `cleanup.policy=compact`. (Kafka: `log.cleaner.enable`)
     log_cleaner_enable as "log.cleaner.enable": bool = true;
     /// Number of idle-priority threads for compaction. Each shard compacts one partition at a time.

@@ -11,8 +11,9 @@
 //! - `transactions`, `znodes`: the transaction coordinator and the znode tree;
 //! - `metadata`: applies committed metadata to a shard's image, logs, replicas and coordinators;
 //! - `share`: share partitions on their leaders;
-//! - `logs`: opens, maintains and compacts a shard's logs;
 //! - `controller`: the metadata quorum, the active controller and broker registration;
+//! - `remote`: tiered storage, restore points and restores;
+//! - `logs`: opens, maintains and compacts a shard's logs;
 //! - `repair`: reports damaged replicas and repairs them from the others.
 
 pub mod controller;
@@ -23,6 +24,7 @@ pub mod logs;
 pub mod metadata;
 pub mod metrics;
 pub mod node;
+pub mod remote;
 pub mod repair;
 pub mod replication;
 pub mod share;

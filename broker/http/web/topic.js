@@ -40,6 +40,7 @@ async function partitions({ signal, isReadOnly }, topic, content) {
       h("div", { class: "card" }, facts([
         ["Partitions", number(found.partitions.total)],
         ["Size", bytes(found.bytes)],
+        ...(found.remote_bytes === null ? [] : [["Remote size", bytes(found.remote_bytes)]]),
         ["Topic ID", found.id, "small mono"],
       ])),
       silent(found.partitions.silent_brokers),
@@ -51,6 +52,7 @@ async function partitions({ signal, isReadOnly }, topic, content) {
           { title: "Log start offset", number: true, cell: (row) => known(row.start_offset) },
           { title: "Log end offset", number: true, cell: (row) => known(row.end_offset) },
           { title: "Size", number: true, cell: (row) => bytes(row.bytes) },
+          ...(found.remote_bytes === null ? [] : [{ title: "Remote size", number: true, cell: (row) => bytes(row.remote_bytes) }]),
         ], found.partitions.items, "No partitions."),
         pager(found.partitions, LIMIT, load)),
       isReadOnly || found.is_internal ? null : h("div", null, h("button", { type: "button", onclick: () => grow(topic, found.partitions.total, load) }, "Add partitions")),

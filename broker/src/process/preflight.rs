@@ -27,6 +27,7 @@ pub struct Prepared {
     pub(super) plan: Plan,
     pub(super) first_users: Vec<UserLine>,
     pub(super) token_keys: Arc<KeysInUse>,
+    pub(super) bucket: Option<broker_bucket::ObjectBucket>,
     pub(super) admin_token: Option<Secret>,
     pub(super) token_key: Option<Secret>,
     pub(super) per_ip: Option<Arc<PerIpLimits>>,
@@ -86,6 +87,13 @@ impl Prepared {
         problems.0.extend(port_conflicts(config));
         let token_keys = Arc::new(problems.note(KeysInUse::begin(config)).unwrap_or_default());
         let per_ip = problems.note(PerIpLimits::new(config)).flatten().map(Arc::new);
+        let bucket = config.remote_url.as_deref().and_then(|url| {
+            let (endpoint, region) = (config.remote_endpoint.as_deref(), config.remote_region.as_deref());
+            problems.note(broker_bucket::ObjectBucket::open(
+                broker_bucket::Location { url, endpoint, region, credentials: &config.remote_credentials },
+                config.restore_point_key_file.as_deref(),
+            ))
+        });
         let mut secured = Vec::new();
         for listener in &listeners {
             // An invalid setting of the listener is among the problems already.
@@ -107,6 +115,7 @@ impl Prepared {
                 plan,
                 first_users,
                 token_keys,
+                bucket,
                 admin_token,
                 token_key,
                 per_ip,

@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use broker_bucket::ObjectBucket;
 use broker_config::live::LiveConfig;
 use broker_config::settings::zookeeper::settings_within;
 use broker_config::sources::Merged;
@@ -27,8 +28,9 @@ use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::node::{BrokerInfo, Budgets, Error};
+use broker_engine::remote::{self, Remote, RemoteSettings};
 use broker_engine::repair;
-use broker_engine::share::{self, Queues};
+use broker_engine::share::Queues;
 use broker_engine::transactions::config::transaction_config_within;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
@@ -70,8 +72,18 @@ const LOGGER: &str = "broker::process::server";
 /// Runs the broker until it is told to stop, alone or beside its neighbours. Signals are blocked already; logging is set up.
 pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbours>) -> Result<(), Error> {
     let started = Instant::now();
-    let Prepared { mut io, plan, first_users, token_keys, admin_token, token_key, per_ip, secured, .. } =
-        prepared;
+    let Prepared {
+        mut io,
+        plan,
+        first_users,
+        token_keys,
+        bucket,
+        admin_token,
+        token_key,
+        per_ip,
+        secured,
+        ..
+    } = prepared;
     let Plan { shards, shard_memory_bytes, descriptors } = plan;
     let count = shards.cores.len();
     descriptors.enforce();
@@ -151,7 +163,11 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         secured,
         per_ip,
     };
-    let mut broker = Broker::start(broker, sockets, token_keys, neighbours, forbids_acls)?;
+    if bucket.is_some() {
+        ObjectBucket::start_threads(count.div_ceil(2))
+            .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
+    }
+    let mut broker = Broker::start(broker, sockets, token_keys, bucket, neighbours, forbids_acls)?;
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::Settling)?;
     data_dirs::raise_generations(&broker.info.data_dirs)?;
@@ -237,6 +253,7 @@ impl Broker {
         info: Arc<BrokerInfo>,
         sockets: Sockets,
         token_keys: Arc<KeysInUse>,
+        bucket: Option<ObjectBucket>,
         neighbours: Option<Neighbours>,
         forbids_acls: bool,
     ) -> Result<Broker, Error> {
@@ -268,6 +285,7 @@ impl Broker {
                 seed,
                 info: info.clone(),
                 token_keys: Arc::clone(&token_keys),
+                bucket: bucket.clone(),
                 client_metrics: Arc::clone(&client_metrics),
                 neighbours: neighbours.clone(),
                 kafka: kafka.iter_mut().filter_map(Iterator::next).collect(),
@@ -431,6 +449,7 @@ struct ShardTask {
     seed: MeshSeed<Shard>,
     info: Arc<BrokerInfo>,
     token_keys: Arc<KeysInUse>,
+    bucket: Option<ObjectBucket>,
     client_metrics: Arc<Collector>,
     neighbours: Option<Neighbours>,
     /// One for each listener.
@@ -500,6 +519,7 @@ impl ShardTask {
                 .with_shard_memory(info.shard_memory_bytes),
             transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
             queues: Queues::new(info.shard_memory_bytes),
+            remote: Remote::new(RemoteSettings::of(&info)),
             znodes: Znodes::new(settings_within(
                 &info.config,
                 info.shard_memory_bytes * info.shards() as u64,
@@ -555,11 +575,13 @@ impl ShardTask {
             logs::finish_opening(&shard).await?;
         }
         shard.tell_coordinators(Change::AppendsPossible);
-        peers::serve(&shard, share::peers::answer);
+        peers::serve(&shard, remote::catalog::answer);
         api::operator_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;
         replication::open(&shard);
+
+        remote::start(&shard, self.bucket.take().map(|bucket| Rc::new(bucket) as _));
         controller::start::follow(&shard).await;
         if is_first_of_directory {
             runtime::spawn(moves::resume(Rc::clone(&shard)));

@@ -45,6 +45,7 @@ mod resilience;
 mod security;
 mod shards;
 mod streams_groups;
+mod tiering;
 mod tls;
 mod topics;
 mod transaction_limits;

@@ -87,13 +87,16 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
         include_str!("../../../docs/monitor.md"),
         include_str!("../../../docs/troubleshoot.md"),
         include_str!("../../../docs/upgrade.md"),
+        include_str!("../../../docs/tiered-storage.md"),
     ];
     let queries = alerts::OF_BROKERS.iter().chain(alerts::OF_CLUSTERS).map(|alert| alert.expr);
     let panels = dashboard::ROWS.iter().flat_map(|(_, row)| row.iter().flat_map(|panel| panel.queries));
     let texts = manual.into_iter().chain(queries).chain(panels.map(|(query, _)| *query));
     let wanted: BTreeSet<&str> = texts.flat_map(names).collect();
     assert!(wanted.len() > 50, "{wanted:?}");
-    let broker = RunningBroker::start(&[]);
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("remote_url=file://{}", bucket.path().display());
+    let broker = RunningBroker::start(&["--set", &url, "--set", "restore_point_interval_ms=1000"]);
     // Metrics of requests, topics, groups and znodes exist once there are some.
     let node = serde_json::json!({ "path": "/a", "data": "" });
     assert_eq!(crate::harness::http::post(&broker, "/v1/znodes", &node).0, 200);
@@ -102,6 +105,7 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
     brokerctl(&broker, "consume orders --group billing --count 3", "");
     brokerctl(&broker, "group reset workers --share --topic orders --to-earliest --execute", "");
     brokerctl(&broker, "records delete orders --before 1 --execute", "");
+    wait_until(|| has_metric(&metrics(&broker), "broker_restore_point_timestamp_seconds"));
     let text = metrics(&broker);
     // For these others look.
     let is_elsewhere = |name: &str| METRICS_OF_A_CLUSTER.contains(&name) || name == METRIC_OF_TLS;

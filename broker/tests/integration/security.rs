@@ -487,6 +487,14 @@ fn cases() -> Vec<Case> {
         DescribeLogDamage 0 [Cluster Describe "kafka-cluster"] describe_log_damage::DescribeLogDamageRequest::default();
         VerifyLog 0 [Cluster Alter "kafka-cluster"] verify_log::VerifyLogRequest { topic: "t".into(), ..Default::default() };
         AcceptLogLoss 0 [Cluster Alter "kafka-cluster"] accept_log_loss::AcceptLogLossRequest { topic: "t".into(), ..Default::default() };
+        ListRestorePoints 0 [Cluster Describe "kafka-cluster"] list_restore_points::ListRestorePointsRequest::default();
+        RestoreCluster 0 [Cluster Alter "kafka-cluster"] restore_cluster::RestoreClusterRequest::default();
+        DescribeTieredLogs 0 [Cluster Describe "kafka-cluster"] describe_tiered_logs::DescribeTieredLogsRequest::default();
+        CloneTopic 0 [Topic Read "t", Topic DescribeConfigs "t", Topic Create "copy", Topic Write "copy"] clone_topic::CloneTopicRequest {
+            source: "t".into(),
+            name: "copy".into(),
+            ..Default::default()
+        };
     }
 }
 

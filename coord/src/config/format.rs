@@ -35,6 +35,11 @@ pub fn fits_format_1(kind: ConfigResourceType, name: &str, value: &str) -> bool 
             .iter()
             .any(|(old, only)| *old == name && only.is_none_or(|only| only == value.trim())),
         ConfigResourceType::ClientMetrics => false,
+        ConfigResourceType::Topic
+            if name.starts_with("remote.") && value.trim().eq_ignore_ascii_case("true") =>
+        {
+            false
+        }
         _ => !NEW_PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
     }
 }

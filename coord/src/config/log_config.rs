@@ -22,7 +22,10 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
     let is_mirror = !values.text(MIGRATION_SOURCE).is_empty();
     // What the original still has, its copy has to keep.
     let unless_mirror = |value: i64| if is_mirror { -1 } else { value };
+    let tiering = (values.text("remote.storage.enable") == "true").then(|| values.tiering());
     LogConfig {
+        tiering,
+        deletes_remote_on_disable: values.text("remote.log.delete.on.disable") == "true",
         segment_bytes: values.number("segment.bytes", fallback.segment_bytes),
         segment_ms: values.number("segment.ms", fallback.segment_ms),
         segment_jitter_ms: values.number("segment.jitter.ms", fallback.segment_jitter_ms),
@@ -115,6 +118,26 @@ struct Values<'a> {
 }
 
 impl Values<'_> {
+    fn tiering(&self) -> storage::partition::Tiering {
+        let is_copy_disabled = self.text("remote.log.copy.disable") == "true";
+        let [(local_retention_ms, copy_lag_ms), (local_retention_bytes, copy_lag_bytes)] = ["ms", "bytes"]
+            .map(|unit| {
+                let [total, local, lag] = ["retention", "local.retention", "remote.copy.lag"]
+                    .map(|name| self.number(&format!("{name}.{unit}"), -1_i64));
+                let is_tighter =
+                    local != -2 && !is_copy_disabled && (total < 0 || (0..total).contains(&local));
+                let local = if is_tighter { local } else { total };
+                (local, if lag < 0 { local } else { lag })
+            });
+        storage::partition::Tiering {
+            local_retention_ms,
+            local_retention_bytes,
+            copy_lag_ms,
+            copy_lag_bytes,
+            is_copy_disabled,
+        }
+    }
+
     fn text(&self, name: &str) -> String {
         let definition = topic_config(name).expect("a name of the table");
         value_in_force(definition, self.topic_configs, self.defaults).0

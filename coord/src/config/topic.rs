@@ -15,10 +15,6 @@ const WEEK_MS: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 const HOUR_IN_MS: i64 = 3_600_000;
 
-const NO_TIERED_STORAGE: &str = "tiered storage is not supported by this broker";
-const ALL_IS_LOCAL: &str =
-    "as in Kafka, it has no effect without tiered storage; retention.bytes and retention.ms apply";
-const NO_UPLOADS: &str = "as in Kafka, it has no effect without tiered storage";
 const NO_LEVELS: &str = "this broker version supports only the default compression level";
 
 const fn server(name: &'static str) -> ServerSynonym {
@@ -174,7 +170,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::AtLeast(-2),
         importance: Medium,
         synonyms: &[server("log.local.retention.bytes")],
-        support: Support::Satisfied(ALL_IS_LOCAL),
+        support: Support::Works,
         documentation: "With tiered storage, the maximum size of a partition's local segments; -2 uses retention.bytes.",
     },
     ConfigDefinition {
@@ -184,7 +180,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::AtLeast(-2),
         importance: Medium,
         synonyms: &[server("log.local.retention.ms")],
-        support: Support::Satisfied(ALL_IS_LOCAL),
+        support: Support::Works,
         documentation: "With tiered storage, how long a segment is retained locally; -2 uses retention.ms.",
     },
     ConfigDefinition {
@@ -322,7 +318,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::AtLeast(-1),
         importance: Medium,
         synonyms: &[server("log.remote.copy.lag.bytes")],
-        support: Support::Satisfied(NO_UPLOADS),
+        support: Support::Works,
         documentation: "With tiered storage, the amount of newer local data at which a segment is uploaded.",
     },
     ConfigDefinition {
@@ -332,7 +328,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::AtLeast(-1),
         importance: Medium,
         synonyms: &[server("log.remote.copy.lag.ms")],
-        support: Support::Satisfied(NO_UPLOADS),
+        support: Support::Works,
         documentation: "With tiered storage, the age at which a segment is uploaded.",
     },
     ConfigDefinition {
@@ -342,7 +338,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Only(&[], NO_TIERED_STORAGE),
+        support: Support::Works,
         documentation: "With tiered storage, whether copying segments to remote storage is disabled.",
     },
     ConfigDefinition {
@@ -352,7 +348,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Only(&[], NO_TIERED_STORAGE),
+        support: Support::Works,
         documentation: "With tiered storage, whether remote data is deleted when tiered storage is disabled.",
     },
     ConfigDefinition {
@@ -362,7 +358,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         valid: Valid::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Only(&[], NO_TIERED_STORAGE),
+        support: Support::Works,
         documentation: "Whether tiered storage is enabled for the topic.",
     },
     ConfigDefinition {
@@ -520,11 +516,7 @@ mod tests {
 
     #[test]
     fn what_does_not_work_yet_is_refused_with_the_reason_and_its_default_is_accepted() {
-        for (name, value) in [
-            ("remote.storage.enable", "true"),
-            ("remote.log.copy.disable", "true"),
-            ("compression.zstd.level", "19"),
-        ] {
+        for (name, value) in [("compression.zstd.level", "19"), ("compression.gzip.level", "9")] {
             assert!(
                 refusal(name, value).contains("not supported")
                     || refusal(name, value).contains("supports only"),

@@ -25,6 +25,7 @@
 //!                            | value optional string (absent = back to the default)
 //! kind 14 NodeDirectory   := node_id i32 | directory_id uuid (nil = removed; needs format version 2) | host string | port u16
 //! kinds 15 to 18 are about security: see `security_records`.
+//! kind 19 Backup          := bytes of a `Backup` document; needs format version 2
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32 | list of replica i32 | list of in-sync replica i32
 //!
 //! Version 1 of the kinds 5, 7 and 8 is written when a partition has something that version 0 has no room for:
@@ -50,6 +51,8 @@
 //! that differs from everybody else's. A body must be consumed to its last byte.
 
 use std::sync::Arc;
+
+use storage::remote::codec::Document;
 
 use super::codec::{Reader, RecordError, Writer};
 use super::image::{BrokerRegistration, Endpoint, NodeDirectory};
@@ -105,6 +108,7 @@ impl MetadataRecord {
             | MetadataRecord::RemoveTopic { .. }
             | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::ProducerIds { .. }
+            | MetadataRecord::Backup(_)
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::ResourceConfig { .. }
@@ -135,6 +139,7 @@ impl MetadataRecord {
         let body = w.open_length();
         match self {
             MetadataRecord::NoOp => {}
+            MetadataRecord::Backup(backup) => w.byte_string(&backup.to_bytes()),
             MetadataRecord::Cluster { cluster_id } => w.uuid(*cluster_id),
             MetadataRecord::RegisterBroker(broker) => encode_broker(w, broker, version),
             MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
@@ -298,6 +303,9 @@ fn decode_body(kind: Kind, version: u8, r: &mut Reader<'_>) -> Result<MetadataRe
             config: r.string("config name")?.to_owned(),
             value: r.optional_string("config value")?.map(str::to_owned),
         },
+        Kind::Backup => MetadataRecord::Backup(
+            Document::from_bytes(r.byte_string("backup")?).map_err(|_| RecordError::Invalid("backup"))?,
+        ),
         Kind::ProducerIds => MetadataRecord::ProducerIds {
             broker_id: decode_broker_id(r)?,
             broker_epoch: r.i64("broker epoch")?,

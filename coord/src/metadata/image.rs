@@ -100,6 +100,16 @@ impl TopicImage {
         names::is_internal(&self.name)
     }
 
+    /// Whether it has `remote.storage.enable`.
+    pub fn is_tiered(&self) -> bool {
+        super::decide::is_true(&self.configs, "remote.storage.enable")
+    }
+
+    /// Whether its new records go to the bucket.
+    pub fn is_uploaded(&self) -> bool {
+        self.is_tiered() && !super::decide::is_true(&self.configs, "remote.log.copy.disable")
+    }
+
     /// Partitions with their indexes, in order.
     pub fn indexed_partitions(&self) -> impl ExactSizeIterator<Item = (PartitionId, &PartitionImage)> {
         self.partitions.iter().enumerate().map(|(index, partition)| (PartitionId(index as i32), &**partition))
@@ -135,6 +145,7 @@ pub struct MetadataImage {
     resource_configs: BTreeMap<(ConfigResourceType, String), BTreeMap<String, String>>,
     /// Shared between copies of an image, like topics.
     security: Arc<SecurityImage>,
+    backup: Option<super::Backup>,
     next_producer_id: i64,
     next_offset: i64,
 }
@@ -252,6 +263,16 @@ impl MetadataImage {
         &self.security
     }
 
+    /// The cluster's restore points in the bucket.
+    pub fn backup(&self) -> Option<&super::Backup> {
+        self.backup.as_ref()
+    }
+
+    /// The restore that is in progress.
+    pub fn restoring(&self) -> Option<&super::Restoring> {
+        self.backup.as_ref()?.restoring.as_ref()
+    }
+
     /// The number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
@@ -315,6 +336,10 @@ impl MetadataImage {
     fn apply(&mut self, record: &MetadataRecord) -> Result<(), String> {
         match record {
             MetadataRecord::NoOp => Ok(()),
+            MetadataRecord::Backup(backup) => {
+                self.backup = Some(backup.clone());
+                Ok(())
+            }
             MetadataRecord::Cluster { cluster_id } => {
                 ensure(self.cluster_id.is_nil(), || {
                     format!("the cluster already has id {}", self.cluster_id)

@@ -14,6 +14,7 @@
 //! - [`cordon`]: directories that get no new replicas;
 //! - [`balance`]: where existing replicas should move.
 
+mod backup;
 pub mod balance;
 pub mod census;
 pub mod codec;
@@ -31,6 +32,7 @@ mod security_records;
 pub mod slots;
 pub mod snapshot;
 
+pub use backup::{Backup, Restoring};
 pub use codec::RecordError;
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};

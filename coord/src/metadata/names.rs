@@ -12,12 +12,21 @@ pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 /// Where the tree of znodes is kept.
 pub const ZNODES_TOPIC: &str = "__znodes";
+/// The catalog of tiered storage.
+pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
 /// Kafka's metadata log; never a topic that anybody may create.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Whether the broker itself owns the topic.
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC | SHARE_GROUP_STATE_TOPIC | ZNODES_TOPIC)
+    matches!(
+        name,
+        GROUP_METADATA_TOPIC
+            | TRANSACTION_STATE_TOPIC
+            | SHARE_GROUP_STATE_TOPIC
+            | ZNODES_TOPIC
+            | REMOTE_LOGS_TOPIC
+    )
 }
 
 /// Checks a name by itself: not empty, not `.` or `..`, at most 249 of `[a-zA-Z0-9._-]`.

@@ -92,6 +92,8 @@ pub enum MetadataRecord {
         /// The first id that nobody has.
         next_producer_id: i64,
     },
+    /// The cluster has a backup in the bucket, or a restore begins or ends.
+    Backup(super::Backup),
     /// A feature's finalized level.
     FeatureLevel {
         /// The feature, e.g. `transaction.version`.
@@ -228,4 +230,5 @@ kinds! {
     16 ScramCredential 0;
     17 ClientQuota 0;
     18 DelegationToken 0;
+    19 Backup 0;
 }

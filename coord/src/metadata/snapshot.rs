@@ -17,6 +17,7 @@ impl MetadataImage {
         }
         records.extend(self.brokers().cloned().map(MetadataRecord::RegisterBroker));
         records.extend(self.nodes().cloned().map(MetadataRecord::NodeDirectory));
+        records.extend(self.backup().cloned().map(MetadataRecord::Backup));
         if self.next_producer_id() > 0 {
             records.push(MetadataRecord::ProducerIds {
                 broker_id: BrokerId(0),

@@ -15,6 +15,8 @@ pub(super) struct Leader {
     pub(super) in_sync: InSync,
     /// The log start offset that followers must have to join the ISR.
     pub(super) required_log_start: Offset,
+    /// The records below it are in the bucket, so a new replica need not copy them (KIP-1023).
+    pub(super) tiered_end: Offset,
 }
 
 impl Leader {
@@ -33,6 +35,8 @@ pub(super) struct Progress {
     pub(super) broker: ReplicaBroker,
     /// What is sent next.
     pub(super) next: Offset,
+    /// The follower is told that the leader's log begins here, if that is later than its start.
+    pub(super) copies_from: Offset,
     /// Below it the follower's log is the leader's, and on disk: it has said so in this epoch and in this life.
     pub(super) durable_match: Option<Offset>,
     /// Its durable log start offset, as far as it has said so in this epoch and in this life.
@@ -57,6 +61,7 @@ impl Progress {
         Progress {
             broker,
             next: log_end,
+            copies_from: Offset::ZERO,
             durable_match: None,
             log_start: Offset::ZERO,
             round: 0,

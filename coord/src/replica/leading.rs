@@ -51,7 +51,7 @@ impl Replica {
         let brings_watermark = progress.high_watermark_sent < self.high_watermark;
         let has_something = progress.is_probing || has_batches || brings_watermark;
         (has_something && !progress.is_asked).then(|| NextMessage {
-            from: progress.next.max(self.log.start()),
+            from: progress.next.max(self.log.start()).max(progress.copies_from),
             is_probe: progress.is_probing,
             has_batches,
         })
@@ -69,7 +69,8 @@ impl Replica {
             return None;
         }
         // A follower that is behind the start of the log goes on from there.
-        progress.next = progress.next.max(self.log.start());
+        let log_start_offset = self.log.start().max(progress.copies_from);
+        progress.next = progress.next.max(log_start_offset);
         progress.is_asked = progress.is_probing;
         progress.high_watermark_sent = self.high_watermark;
         Some(Append {
@@ -78,7 +79,7 @@ impl Replica {
             previous_end: progress.next,
             previous_epoch: self.log.epoch_before(progress.next),
             high_watermark: self.high_watermark,
-            log_start_offset: self.log.start(),
+            log_start_offset,
             log_end_offset: self.log.end(),
         })
     }
@@ -103,12 +104,20 @@ impl Replica {
         }
     }
 
+    /// Lets followers that have nothing of this leader's log start at `tiered_end`, where a batch ends.
+    pub fn set_tiered_end(&mut self, tiered_end: Offset) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.tiered_end = tiered_end.min(self.log.end());
+        }
+    }
+
     /// A follower has answered.
     pub fn replied(&mut self, from: BrokerId, reply: &Reply, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if reply.leader_epoch > self.leader_epoch {
             effects.push(Effect::MetadataBehind(reply.leader_epoch));
         }
         let State::Leader(leader) = &mut self.state else { return };
+        let tiered_end = leader.tiered_end;
         let Some(progress) = leader.follower_mut(from) else { return };
         let checks_incarnation = !self.config.planted.has(PlantedBug::IncarnationNotChecked);
         if reply.leader_epoch != self.leader_epoch
@@ -136,6 +145,9 @@ impl Replica {
                         (_, common) => common,
                     };
                     let proved = progress.durable_match.unwrap_or(Offset::ZERO);
+                    if end.max(proved) == Offset::ZERO || end.max(proved) < self.log.start() {
+                        progress.copies_from = progress.copies_from.max(tiered_end);
+                    }
                     progress.probe(common.max(proved).max(self.log.start()));
                     effects.push(Effect::Replicate { to: from });
                 }

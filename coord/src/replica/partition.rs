@@ -273,6 +273,7 @@ impl Replica {
             State::Leader(Leader {
                 epoch_start: self.log.end(),
                 required_log_start: Offset::ZERO,
+                tiered_end: Offset::ZERO,
                 followers: followers.map(progress).collect(),
                 in_sync: InSync { committed: state.in_sync_replicas.clone(), pending: None },
             })

@@ -42,6 +42,14 @@ impl TransactionCoordinator {
         self.ids.values().map(|entry| entry.transaction.state)
     }
 
+    /// The producer ids whose commit is decided, but whose markers may be missing.
+    pub fn committing(&self) -> impl Iterator<Item = i64> {
+        let transactions = self.ids.values().map(|entry| &entry.transaction);
+        transactions
+            .filter(|transaction| transaction.state.prepared() == Some(true))
+            .map(|transaction| transaction.producer.id)
+    }
+
     /// All ids that the request's filters let through.
     ///
     /// # Errors

@@ -22,6 +22,12 @@ const DROPPED_BY_ORACLE: &[&str] =
 /// Expands to its block unless the oracle, which knows Kafka 4.1 without streams groups, lacks the message.
 macro_rules! if_in_oracle {
     (group_log $body:block) => {};
+    (remote_log $body:block) => {};
+    (backup_step $body:block) => {};
+    (list_restore_points $body:block) => {};
+    (restore_cluster $body:block) => {};
+    (clone_topic $body:block) => {};
+    (describe_tiered_logs $body:block) => {};
     (share_log $body:block) => {};
     (share_state $body:block) => {};
     (streams_log $body:block) => {};

@@ -103,7 +103,12 @@ fn decode(bytes: &[u8], end: Offset) -> Option<Vec<Aborted>> {
 }
 
 /// Adds those of `entries` that a reader has to know of who has read from `from` up to `next_offset`. Answers whether later entries are of no interest.
-fn gather(entries: &[Aborted], from: Offset, next_offset: Offset, found: &mut Vec<Aborted>) -> bool {
+pub(crate) fn gather(
+    entries: &[Aborted],
+    from: Offset,
+    next_offset: Offset,
+    found: &mut Vec<Aborted>,
+) -> bool {
     let first = entries.partition_point(|entry| entry.marker < from);
     for entry in &entries[first..] {
         if entry.first_offset < next_offset {
@@ -128,19 +133,40 @@ impl<D: Disk> PartitionLog<D> {
         from: Offset,
         next_offset: Offset,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
+        let from = self.past_gap(from);
+        let found = match self.aborted_locally(from, next_offset).await {
+            Err(ReadError::OffsetOutOfRange { .. }) if self.is_remote(from) && from >= next_offset => {
+                Vec::new()
+            }
+            Err(ReadError::OffsetOutOfRange { .. }) if self.is_remote(from) => {
+                self.aborted_remote(from, next_offset)?
+            }
+            found => found?,
+        };
+        Ok(found
+            .into_iter()
+            .map(|Aborted { producer_id, first_offset, .. }| AbortedTransaction { producer_id, first_offset })
+            .collect())
+    }
+
+    async fn aborted_locally(&self, from: Offset, next_offset: Offset) -> Result<Vec<Aborted>, ReadError> {
         let has_some = {
             let state = self.inner.state.borrow();
-            state.check_held(from)?;
+            // A repair leaves out what lies below the local start, so the footer knows better.
+            if state.config.tiering.is_some() {
+                state.check_read(from)?
+            } else {
+                state.check_held(from)?
+            }
             !state.aborted().is_empty() || state.next_with_aborted(from).is_some()
         };
         if from >= next_offset || !has_some {
             return Ok(Vec::new());
         }
         let found = self.inner.undisturbed(async || self.inner.aborted_between(from, next_offset).await);
-        let told =
-            |Aborted { producer_id, first_offset, .. }| AbortedTransaction { producer_id, first_offset };
+
         // In a box, as a read from segments is.
-        Ok(Box::pin(found).await?.into_iter().map(told).collect())
+        Box::pin(found).await
     }
 }
 

@@ -119,7 +119,7 @@ impl<D: Disk> PartitionLog<D> {
         let commit = self.inner.place(&mut state, &entry, content, context.now_ms, |copy: &mut [u8]| {
             validated.assign(copy, base_offset.0, context.leader_epoch.0, append_time);
         })?;
-        let log_start_offset = state.log_start;
+        let log_start_offset = state.visible_start();
         drop(state);
         shared.evict_after_append();
         Ok(AppendOutcome {
@@ -279,7 +279,7 @@ fn repetition(
             TimestampType::LogAppendTime => timestamp_ms,
             TimestampType::CreateTime => -1,
         },
-        log_start_offset: state.log_start,
+        log_start_offset: state.visible_start(),
         duplicate: true,
         // The original may still be on its way to the disk; the log's last commit is not before its.
         commit: CommitSeq(state.last_commit),

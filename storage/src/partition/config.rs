@@ -24,6 +24,21 @@ pub enum TopicCompression {
     Zstd,
 }
 
+/// The configuration of a topic with `remote.storage.enable`. A negative value means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tiering {
+    /// `local.retention.ms`.
+    pub local_retention_ms: i64,
+    /// `local.retention.bytes`.
+    pub local_retention_bytes: i64,
+    /// `remote.copy.lag.ms`.
+    pub copy_lag_ms: i64,
+    /// `remote.copy.lag.bytes`.
+    pub copy_lag_bytes: i64,
+    /// `remote.log.copy.disable`.
+    pub is_copy_disabled: bool,
+}
+
 /// The configuration of one topic, shared by the logs of all its partitions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
@@ -75,8 +90,18 @@ pub struct LogConfig {
     pub is_mirror: bool,
     /// The log may grow into the space that `low_space_bytes` keeps free, as far as nothing else needs it.
     pub uses_reserve: bool,
+    /// Set if the topic is tiered.
+    pub tiering: Option<Tiering>,
+    /// `remote.log.delete.on.disable`.
+    pub deletes_remote_on_disable: bool,
     /// The rule that is left out, for tests of tests. No config.
     pub planted: Planted,
+}
+
+impl LogConfig {
+    pub(crate) fn concerns_tiering(&self) -> bool {
+        self.tiering.is_some() || self.deletes_remote_on_disable
+    }
 }
 
 impl Default for LogConfig {
@@ -106,6 +131,8 @@ impl Default for LogConfig {
             flush_ms: i64::MAX,
             is_mirror: false,
             uses_reserve: false,
+            tiering: None,
+            deletes_remote_on_disable: false,
             planted: Planted::default(),
         }
     }

@@ -117,6 +117,9 @@ impl LogFields {
 
     /// Why clients can neither read nor append, if the log is incomplete.
     pub fn incompleteness(&self) -> Option<Rc<str>> {
+        if self.is_unverified() {
+            return Some("it is being loaded from tiered storage".into());
+        }
         let why = || {
             format!("records from offset {} on may be lost; see 'brokerctl log repair'", self.log_end).into()
         };

@@ -171,6 +171,9 @@ pub enum ReadError {
         /// The last of them.
         last: Offset,
     },
+    /// The records are in the bucket, and cannot be read at present.
+    #[error(transparent)]
+    Remote(#[from] crate::remote::RemoteError),
     /// A file could not be read, or does not hold what it should.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -193,7 +196,9 @@ impl ReadError {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            Self::Offline(_) | Self::Missing { .. } | Self::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+            Self::Offline(_) | Self::Missing { .. } | Self::Remote(_) | Self::Storage(_) => {
+                ErrorCode::KAFKA_STORAGE_ERROR
+            }
         }
     }
 }

@@ -158,7 +158,7 @@ impl<D: Disk> PartitionLog<D> {
     ) -> Option<(LeaderEpoch, Offset)> {
         let state = self.inner.state.borrow();
         let epochs = state.leader_epochs.seen_by_clients(led_in, state.log_end);
-        epochs.end_offset_for(epoch, state.log_start, state.log_end)
+        epochs.end_offset_for(epoch, state.visible_start(), state.log_end)
     }
 
     /// The epoch under which the record at `offset` was appended, or would be if that is the log's end; `led_in` as in [`Self::end_offset_for_epoch`].

@@ -33,6 +33,20 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+        loop {
+            let local_start = self.local_start_offset();
+            if let Some(found) = Box::pin(self.remote_record_at(timestamp)).await? {
+                return Ok(Some(found));
+            }
+            let found = self.local_record_at(timestamp).await?;
+            // Otherwise neither search has seen the segments that were deleted meanwhile.
+            if self.config().tiering.is_none() || self.local_start_offset() == local_start {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn local_record_at(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let at_least = |t| t >= timestamp;
         let found = self
             .inner
@@ -50,7 +64,20 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.inner.undisturbed(async || self.find_max_timestamp().await).await
+        let local = self.inner.undisturbed(async || self.find_max_timestamp().await).await?;
+        let start = self.exact_log_start_offset()?;
+        let remote = self.manifest().and_then(|manifest| {
+            manifest
+                .extents
+                .iter()
+                .filter(|extent| extent.end > start)
+                .map(|extent| extent.max_timestamp)
+                .max()
+        });
+        match remote.filter(|remote| *remote >= local.map_or(0, |local| local.timestamp)) {
+            Some(largest) => Ok(self.offset_for_timestamp(largest).await?.or(local)),
+            None => Ok(local),
+        }
     }
 
     async fn find_max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
@@ -169,7 +196,7 @@ impl<D: Disk> LogInner<D> {
 }
 
 /// The first record of a batch at or above `from` whose timestamp is wanted.
-fn record_in(
+pub(super) fn record_in(
     batch: &BatchView<'_>,
     from: Offset,
     is_record: impl Fn(i64) -> bool,

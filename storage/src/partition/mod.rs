@@ -7,6 +7,8 @@
 //! | `state` | the log's state in memory and the only places where it changes |
 //! | `replica` | what replication does with a log: a leader's batches as they are, the high watermark, epochs |
 //! | `read`, `read_cold` | whole batches from memory or from segment files |
+//! | `tier`, `read_remote` | what a tiered log knows of its remote part; reading from there |
+//! | `cut` | holding a log still for a restore point |
 //! | `lookup` | records by timestamp |
 //! | `write` | from memory into segment files; opening the next segment |
 //! | `large_batch`, `write_large`, `backlog` | batches that go straight to the segment: large ones, and those of a busy log |
@@ -36,6 +38,7 @@ mod aside;
 pub(crate) mod backlog;
 pub mod cleaner;
 pub mod config;
+mod cut;
 pub(crate) mod damage;
 pub(crate) mod damaged_files;
 pub(crate) mod directory;
@@ -51,6 +54,7 @@ mod lookup;
 pub mod producer_state;
 mod read;
 pub(crate) mod read_cold;
+mod read_remote;
 pub(crate) mod recover;
 mod recover_damage;
 pub(crate) mod recycle;
@@ -63,6 +67,7 @@ pub mod segment;
 mod segments_ahead;
 pub(crate) mod state;
 pub(crate) mod tail;
+pub(crate) mod tier;
 pub(crate) mod transactions;
 mod truncate;
 pub(crate) mod unsynced;
@@ -72,7 +77,8 @@ mod write_large;
 pub use aborted::AbortedTransaction;
 pub use append::{AppendContext, AppendOutcome};
 pub use aside::Aside;
-pub use config::{LogConfig, TimestampType, TopicCompression};
+pub use config::{LogConfig, Tiering, TimestampType, TopicCompression};
+pub use cut::Cut;
 pub use damage::LogDamage;
 pub use error::{AppendError, ReadError};
 pub use log::{ActiveProducer, PartitionLog};

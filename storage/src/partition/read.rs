@@ -83,7 +83,7 @@ impl LogState {
         if offset < self.log_start || offset > self.log_end {
             return Err(ReadError::OffsetOutOfRange {
                 offset,
-                log_start_offset: self.log_start,
+                log_start_offset: self.visible_start(),
                 log_end_offset: self.log_end,
             });
         }
@@ -129,7 +129,7 @@ impl<D: Disk> PartitionLog<D> {
     /// offset), at most `max_bytes`; with `at_least_one` the first batch comes even if it is larger. Where the log has a gap, reading goes on
     /// behind it. Fewer bytes than there are may come back: the caller asks again at `next_offset`.
     ///
-    /// Does not wait when the batches are in memory.
+    /// Does not wait when the batches are in memory, nor for the bucket: see [`is_downloading`](Self::is_downloading).
     ///
     /// # Errors
     /// [`ReadError::OffsetOutOfRange`] outside of log start and log end; see [`ReadError`].
@@ -140,11 +140,12 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
+        let from = self.past_gap(from);
         let wanted = Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false };
         let read = self.read_wanted(wanted).await?;
         let may_be_compacted = {
             let state = self.inner.state.borrow();
-            state.config.cleanup_compact || from < state.gaps_below
+            (state.config.cleanup_compact || from < state.gaps_below) && !self.is_remote(from)
         };
         if may_be_compacted { Box::pin(self.skip_placeholders(read, wanted)).await } else { Ok(read) }
     }
@@ -187,6 +188,9 @@ impl<D: Disk> PartitionLog<D> {
     async fn read_wanted(&self, mut wanted: Wanted) -> Result<ReadOutcome, ReadError> {
         let from = wanted.from;
         loop {
+            if !wanted.is_for_replica && self.is_remote(wanted.from) {
+                return self.read_remote(wanted);
+            }
             let (segment, end, is_active) = match self.inner.plan_read(wanted)? {
                 Step::Done(outcome) => {
                     return Ok(ReadOutcome { next_offset: outcome.next_offset.max(from), ..outcome });
@@ -236,6 +240,10 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// Why `from` cannot be read, as [`read`](Self::read) would tell.
     pub fn available_bytes(&self, from: Offset, upper: Offset, cap: usize) -> Result<usize, ReadError> {
+        let from = self.past_gap(from);
+        if self.is_remote(from) {
+            return self.available_remote_bytes(from, upper, cap);
+        }
         let state = self.inner.state.borrow();
         state.check_read(from)?;
         if from >= upper {

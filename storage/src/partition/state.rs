@@ -85,7 +85,11 @@ pub(crate) struct Changed {
 pub(crate) struct LogFields {
     pub config: Rc<LogConfig>,
     pub availability: Availability,
+    /// The local start. Consumers of a tiered log can read from `visible_start` on.
     pub log_start: Offset,
+    /// The epoch in which the metadata has this broker lead the partition.
+    pub led_in: Option<LeaderEpoch>,
+    pub tier: Option<Box<super::tier::Tier>>,
     pub log_end: Offset,
     pub durable_end: Offset,
     pub high_watermark: Offset,
@@ -196,7 +200,7 @@ impl LogFields {
 
     pub fn offsets(&self) -> LogOffsets {
         LogOffsets {
-            log_start_offset: self.log_start,
+            log_start_offset: self.visible_start(),
             log_end_offset: self.log_end,
             durable_end_offset: self.durable_end,
             high_watermark: self.high_watermark,
@@ -444,8 +448,28 @@ impl LogState {
         evicted
     }
 
+    /// What is known of the remote part, to be changed.
+    pub fn tier(&mut self) -> &mut super::tier::Tier {
+        self.log.tier.get_or_insert_default()
+    }
+
+    /// Compaction or a repair uses or changes the records below `end`.
+    pub fn rewriting(&mut self, end: Offset) {
+        self.log.tier.iter_mut().for_each(|tier| tier.rewritten_below = tier.rewritten_below.max(end));
+    }
+
+    /// Returns whether that is news. If so, another leader may have changed the remote part.
+    pub fn leadership_changed(&mut self, led_in: Option<LeaderEpoch>) -> bool {
+        let is_news = std::mem::replace(&mut self.log.led_in, led_in) != led_in;
+        self.log.tier.take_if(|_| is_news);
+        is_news
+    }
+
     /// The topic's configuration has changed.
     pub fn configured(&mut self, config: Rc<LogConfig>) {
+        if let Some(tier) = self.log.tier.as_mut().filter(|_| config.tiering.is_none()) {
+            tier.manifest = None;
+        }
         self.log.config = config;
     }
 
@@ -587,7 +611,7 @@ impl LogState {
         let segment = self.log.segments.remove(0);
         self.log.deleted_segments += 1;
         self.segments_changed();
-        let first = self.first_batch_offset();
+        let first = self.first_batch_offset().min(self.visible_start());
         self.log.leader_epochs.truncate_front(first);
         self.log.check();
         segment

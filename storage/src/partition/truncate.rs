@@ -21,6 +21,7 @@ use crate::{
         transactions::{Transactions, Undo},
     },
     planted::PlantedBug,
+    remote::Seed,
     store::{
         ShardStore,
         checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder},
@@ -31,13 +32,13 @@ use std::{collections::VecDeque, ops::ControlFlow, rc::Rc};
 
 /// Where a log is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NewEnd {
+enum NewEnd<'a> {
     /// What lies behind this offset goes.
     At(Offset),
     /// The log ends with its last batch below `limit`, but not before `floor`.
     LastBatch { floor: Offset, limit: Offset },
     /// Everything goes, and the log goes on here.
-    RestartAt(Offset),
+    RestartAt(Offset, &'a Seed),
     /// Everything goes, and the log that was set aside takes its place.
     Aside,
 }
@@ -117,7 +118,17 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
     pub async fn restart_at(&self, id: &TopicIdPartition, at: Offset) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::RestartAt(at)).await.map(drop)
+        self.restart_with(id, at, &Seed::default()).await
+    }
+
+    /// Like [`restart_at`](Self::restart_at), for a log whose earlier records are in the bucket.
+    pub async fn restart_with(
+        &self,
+        id: &TopicIdPartition,
+        at: Offset,
+        seed: &Seed,
+    ) -> Result<(), ReadError> {
+        self.truncate(id, NewEnd::RestartAt(at, seed)).await.map(drop)
     }
 
     /// Replaces a log with the one that was [set aside](crate::PartitionLog::set_aside), if there is one. A crash meanwhile leaves an empty
@@ -129,7 +140,7 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, NewEnd::Aside).await.map(drop)
     }
 
-    async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd) -> Result<Offset, ReadError> {
+    async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd<'_>) -> Result<Offset, ReadError> {
         let shared = &self.shared;
         let log = shared.log_by_id(id).ok_or(ReadError::Deleted)?;
         {
@@ -164,7 +175,11 @@ impl<D: Disk> ShardStore<D> {
                     to => log.plan_truncation(to).await.inspect_err(note)?,
                 }
             }
-            NewEnd::RestartAt(at) => Truncation::empty(at),
+            NewEnd::RestartAt(at, seed) => Truncation {
+                epochs: LeaderEpochCache::from_entries(seed.epochs.iter().copied()),
+                producers: ProducerStates::from_entries(seed.producers.iter().cloned()),
+                ..Truncation::empty(at)
+            },
             NewEnd::Aside => match log.load_aside().await? {
                 Some(found) => Truncation::empty(former.insert(found).segments[0].base_offset),
                 None => return Ok(log.state.borrow().log_end),

@@ -50,7 +50,7 @@ impl<D: Disk> ShardStore<D> {
                 yield_now().await;
             }
             let Some(log) = self.shared.log(index) else { continue };
-            if !log.state.borrow().is_compacted() || self.shared.switches.closing.get() {
+            if !log.state.borrow().may_begin_pass() || self.shared.switches.closing.get() {
                 continue;
             }
             let found = match log.cleanable(now_ms).await {

@@ -317,6 +317,7 @@ impl<D: Disk> ShardStore<D> {
 
     /// A topic's configuration has changed.
     pub fn update_config(&self, topic_id: Uuid, config: &Rc<LogConfig>) {
+        self.shared.note_tiering(config);
         for log in self.shared.logs.borrow().iter().flatten().filter(|log| log.id.topic_id == topic_id) {
             log.state.borrow_mut().configured(config.clone());
         }
@@ -326,6 +327,7 @@ impl<D: Disk> ShardStore<D> {
     pub fn update_configs(&self, mut config_of: impl FnMut(Uuid) -> Option<Rc<LogConfig>>) {
         for log in self.shared.logs.borrow().iter().flatten() {
             if let Some(config) = config_of(log.id.topic_id) {
+                self.shared.note_tiering(&config);
                 log.state.borrow_mut().configured(config);
             }
         }

@@ -159,6 +159,9 @@ pub(crate) struct Shared<D: Disk> {
     pub written: Notify,
     /// Partitions that recovery has found in the journal, and that other brokers hold now.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
+    /// Set if the broker has a bucket.
+    pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
+    pub tiering_changed: Rc<crate::WakeSignal>,
 }
 
 impl<D: Disk> Shared<D> {
@@ -211,6 +214,8 @@ impl<D: Disk> Shared<D> {
             frozen: Notify::default(),
             written: Notify::default(),
             moved: RefCell::default(),
+            downloads: RefCell::default(),
+            tiering_changed: crate::WakeSignal::new(),
         })
     }
 
@@ -297,6 +302,13 @@ impl<D: Disk> Shared<D> {
         self.room.notify_all();
         self.frozen.notify_all();
         self.large_batches.wake();
+    }
+
+    /// A log with this config is new, or has another config or leader.
+    pub fn note_tiering(&self, config: &crate::LogConfig) {
+        if config.concerns_tiering() {
+            self.tiering_changed.wake();
+        }
     }
 
     /// A segment could not be written because the file system is full, which passes. Tried again when the clock has moved on.

@@ -11,7 +11,7 @@ use super::world::World;
 impl World {
     /// Whoever may be elected has every committed record on disk. Looks at what has changed.
     pub(super) fn check_candidates(&mut self) {
-        if self.oracle.due.is_empty() {
+        if self.oracle.due.is_empty() || self.awaits_restore() {
             return;
         }
         self.note_registrations();
@@ -117,11 +117,11 @@ impl World {
                 continue;
             };
             let start = history.acknowledged_start;
-            if node.shard.log(id).is_some_and(|log| log.offsets().log_start_offset < start) {
+            if node.shard.log(id).is_some_and(|log| log.local_start_offset() < start) {
                 return Some((candidate, format!("the deletion of the records below {start}")));
             }
             // A repair leaves out deleted records, so a replica that is copied from a repaired one never gets them.
-            let start = node.shard.log(id).map_or(start, |log| log.offsets().log_start_offset);
+            let start = node.shard.log(id).map_or(start, |log| log.local_start_offset());
             if let Some(lacking) = history.lacking(durable, from.max(start)) {
                 return Some((candidate, format!("{:?}", lacking.span)));
             }
@@ -169,7 +169,9 @@ impl World {
                     return Some((Some(id), format!("not all are in sync: {partition:?}")));
                 }
                 let end = self.oracle.history(id).map_or(Offset::ZERO, |history| history.end());
-                for broker in &partition.replicas {
+                for broker in
+                    partition.replicas.iter().filter(|_| !topic.name.starts_with(super::tiering::CLONES))
+                {
                     let log = self.nodes[broker.0 as usize].shard.log(id);
                     let offsets = log.map(|log| log.offsets());
                     // A follower may hold more, of an earlier epoch, until its leader has something to put in its place.
@@ -197,5 +199,6 @@ impl World {
         }
         self.unhealthy()
             .or_else(|| self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?))))
+            .or_else(|| Some((None, self.unsettled_bucket()?)))
     }
 }

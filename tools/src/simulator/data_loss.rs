@@ -39,7 +39,7 @@ impl World {
         let Some(QuorumStatus { term, last, .. }) = self.quorum_status(node) else { return };
         if self.nodes[node].shard.has_backup() {
             self.stop_for(node, Tampering::Restore { term, last });
-        } else if self.is_unfenced(node) && self.is_intact() {
+        } else if self.is_unfenced(node) && self.is_intact() && !self.awaits_restore() {
             self.fault(Fault::CrashBriefly(node));
             self.nodes[node].shard.back_up();
         }
@@ -112,6 +112,7 @@ impl World {
             complete_replicas(state).any(|other| other != node) && !state.is_reassigning()
         };
         !self.profile.lowers_min_insync
+            && !self.awaits_restore()
             && self.is_intact()
             && self.partitions().all(|(_, state)| survives(state))
     }

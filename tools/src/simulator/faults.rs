@@ -113,6 +113,11 @@ impl World {
         let pace_us = self.profile.fault_pace_us;
         let next_us = self.now_us + self.random.between(pace_us / 8, pace_us * 2);
         self.at(next_us, Event::NextFault);
+        if let Some(bucket) = &self.bucket
+            && self.random.one_in(40)
+        {
+            bucket.borrow_mut().outage_until_us = self.now_us + (100_000 << self.random.below(6));
+        }
         let kind = self.random.below(27);
         if !self.profile.allows(kind) {
             return;
@@ -305,6 +310,7 @@ impl World {
     pub(super) fn mend(&mut self) {
         self.is_ending = true;
         self.network.unblock_all();
+        self.bucket.iter().for_each(|bucket| bucket.borrow_mut().is_reliable = true);
         self.trace.note(|| "all faults end".to_owned());
         for node in 0..self.nodes.len() {
             self.nodes[node].slow_until_us = 0;

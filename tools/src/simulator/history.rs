@@ -24,6 +24,8 @@ pub struct History {
     pub(super) committed: Vec<StoredBatch>,
     /// In which leader epoch each of them was first shown.
     pub(super) committed_in: Vec<LeaderEpoch>,
+    /// And when, in µs.
+    pub(super) committed_us: Vec<u64>,
     pub(super) leaders: BTreeMap<LeaderEpoch, (BrokerId, i64)>,
     pub(super) acknowledged: Vec<Acknowledged>,
     /// The last sequence number of each producer, and its epoch.

@@ -105,6 +105,10 @@ pub enum AdminCommand {
     ElectPreferred(TopicIdPartition),
     /// Sets the configs of the share group.
     ConfigureQueue,
+    /// Deletes the topic of this name, or creates it as a clone of `t0`.
+    ToggleClone(String),
+    /// Restores the cluster to this time.
+    Restore(i64),
 }
 
 /// What a client asks.
@@ -377,7 +381,8 @@ pub const COMPACT: &str = "compact";
 
 /// Whether a topic is the cluster's own.
 pub fn is_internal(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, ZNODES_TOPIC].contains(&topic)
+    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, ZNODES_TOPIC, coord::metadata::names::REMOTE_LOGS_TOPIC]
+        .contains(&topic)
 }
 
 impl ClusterMetadata {

@@ -12,6 +12,7 @@
 //! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
 //! | `faults`, `data_loss` | what goes wrong, and when |
 //! | `oracle`, `history`, `cleaning`, `sharing`, `queues`, `streams`, `transactions`, `znodes`, `checks` | what must hold |
+//! | `tiering` | the bucket, its restore points, and the restore that ends a run |
 //! | `trace`, `random` | what is told of a run; chance |
 //! | [`cli`] | the command line |
 
@@ -34,6 +35,7 @@ mod settings;
 mod shard;
 mod sharing;
 mod streams;
+mod tiering;
 mod trace;
 mod transactions;
 mod world;

@@ -40,8 +40,12 @@ pub struct Oracle {
     quorum_leaders: BTreeMap<u64, BrokerId>,
     /// The groups whose members share the partitions, by name.
     groups: BTreeMap<&'static str, Sharing>,
-    /// Whether the cluster's own topics are compacted.
-    compacts: bool,
+
+    /// Set if the other topics are tiered.
+    pub tiering: Option<super::tiering::Variant>,
+    manifests: super::tiering::Manifests,
+    /// The idempotent producers that have ended.
+    pub quiet_producers: BTreeSet<i64>,
     /// What is known of transactions.
     pub transactions: Transactions,
     /// What the share group has consumed.
@@ -62,7 +66,7 @@ pub struct Oracle {
 
 impl Oracle {
     /// Before anything has happened; the quorum's journals begin with an empty image at index 1.
-    pub fn new(compacts: bool) -> Self {
+    pub fn new() -> Self {
         Oracle {
             histories: BTreeMap::new(),
             truth: MetadataImage::new(),
@@ -70,8 +74,10 @@ impl Oracle {
             entries: BTreeMap::new(),
             quorum_leaders: BTreeMap::new(),
             groups: BTreeMap::new(),
-            compacts,
             transactions: Transactions::default(),
+            tiering: None,
+            quiet_producers: BTreeSet::new(),
+            manifests: Default::default(),
             queues: Default::default(),
             streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
@@ -97,6 +103,11 @@ impl Oracle {
     /// What is known of a partition.
     pub fn history(&self, id: TopicIdPartition) -> Option<&History> {
         self.histories.get(&id)
+    }
+
+    /// Whether a replica may lack committed records because they are in the bucket.
+    pub fn is_tiered(&self, id: TopicIdPartition) -> bool {
+        self.tiering.is_some() && !is_internal(&self.truth, id)
     }
 
     /// The partition that has the tree of znodes.
@@ -200,9 +211,17 @@ impl Oracle {
         from: Offset,
         high_watermark: Offset,
     ) {
-        let is_compacted = self.compacts && is_internal(&self.truth, id);
+        let is_compacted = self
+            .truth
+            .topic_by_id(id.topic_id)
+            .is_some_and(|topic| topic.configs.contains_key(super::message::CLEANUP_POLICY));
+        let is_at_local_start = self.is_tiered(id) && high_watermark <= content.start();
         let has_states =
             self.truth.topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *TRANSACTIONS_TOPIC);
+        let has_manifests = self
+            .truth
+            .topic(coord::metadata::names::REMOTE_LOGS_TOPIC)
+            .is_some_and(|topic| topic.id == id.topic_id);
         let has_znodes = self.znodes_partition() == Some(id);
         let history = self.histories.entry(id).or_default();
         if is_compacted && history.cleaning.is_none() {
@@ -214,7 +233,7 @@ impl Oracle {
         let shown_end = shown.last().map_or(from.max(content.start()), |batch| batch.span.end_offset);
         // What a leader knows after a start is that everything below the log's start is committed, and that may lie amid a batch.
         let is_at_a_start = high_watermark <= history.deleted_below;
-        let may_have_gaps = is_at_a_start || history.cleaning.is_some();
+        let may_have_gaps = is_at_a_start || is_at_local_start || history.cleaning.is_some();
         let is_elsewhere = shown_end != high_watermark && high_watermark > from && !may_have_gaps;
         if high_watermark > content.end() || is_elsewhere {
             problem =
@@ -236,6 +255,9 @@ impl Oracle {
                 if has_states && let Err(text) = self.transactions.states_committed(batch) {
                     problem = Some(text);
                 }
+                if has_manifests && let Err(text) = self.manifests.committed(batch) {
+                    problem = Some(text);
+                }
                 if has_znodes && let Err(text) = self.znodes.committed(batch, self.now_us) {
                     problem = Some(text);
                 }
@@ -244,6 +266,7 @@ impl Oracle {
                 }
                 history.committed.push(batch.clone());
                 history.committed_in.push(epoch);
+                history.committed_us.push(self.now_us);
                 added += 1;
             } else if !history.has(batch) {
                 problem =
@@ -287,7 +310,14 @@ impl Oracle {
     pub fn read(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
         let history = self.histories.entry(id).or_default();
         let expected = history.from(position);
-        let is_known = batches.len() <= expected.len() && batches == &expected[..batches.len()];
+        let is_known = match history.cleaning.as_ref().zip(batches.last()) {
+            Some((cleaning, last)) => {
+                let passed = &expected
+                    [..expected.partition_point(|batch| batch.span.end_offset <= last.span.end_offset)];
+                batches.iter().all(|batch| history.has(batch)) && cleaning.lacking(passed, batches).is_none()
+            }
+            None => batches.len() <= expected.len() && batches == &expected[..batches.len()],
+        };
         self.count("batches read", batches.len() as u64);
         if !is_known {
             let spans: Vec<_> = batches.iter().map(|batch| batch.span).collect();
@@ -360,7 +390,7 @@ impl Oracle {
     /// A broker's log begins here.
     pub fn log_begins(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
-        if start > deleted_below {
+        if start > deleted_below && !self.is_tiered(id) {
             let text = format!(
                 "broker {node}: the log begins at {start}, and only what is below {deleted_below} may go"
             );

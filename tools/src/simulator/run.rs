@@ -63,14 +63,26 @@ impl World {
         while self.events_done < self.settings.steps && self.oracle.violation.is_none() {
             self.step();
         }
-        if self.oracle.violation.is_none() {
+        let is_first = self.bucket.is_some() && self.predecessor.is_none();
+        let is_lost_under_load = is_first && self.has_restore_point() && self.random.one_in(2);
+        if self.oracle.violation.is_none() && !is_lost_under_load {
             self.settle();
+        }
+        if self.oracle.violation.is_none() && is_first {
+            self.lose_cluster();
+            self.drive();
         }
     }
 
     /// Lets everything come to rest, and checks what must hold then.
     fn settle(&mut self) {
         self.mend();
+        if self.awaits_restore() {
+            let amiss = |world: &World| {
+                world.awaits_restore().then(|| (None, "the restore is not complete".to_owned()))
+            };
+            self.run_until(self.now_us, 10_000, "after all faults have ended", amiss);
+        }
         // The health check lags behind a failure by up to a session timeout.
         let from_us = self.now_us + 1_000_000;
         let amiss = |world: &World| world.unhealthy().or_else(|| world.unseen_change());
@@ -94,7 +106,9 @@ impl World {
         }
         self.oracle.check_linearizable();
         self.oracle.check_transactions();
-        self.oracle.check_queues();
+        if self.predecessor.is_none() {
+            self.oracle.check_queues();
+        }
         self.check_replicas_of_znodes();
     }
 

@@ -15,6 +15,8 @@ pub enum Workload {
     Znodes,
     /// Members of a share group, beside the clients of `transactions`.
     Queues,
+    /// Those of `transactions` or `queues` on tiered topics. The run ends with a restore. No seed chooses it.
+    Tiering,
 }
 
 impl Workload {
@@ -29,6 +31,7 @@ impl Workload {
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
             _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
+            _ if bug.is_of_tiering() => Workload::Tiering,
             _ if bug.is_of_queues() => Workload::Queues,
             _ if bug.is_of_znodes() => Workload::Znodes,
             _ => Workload::Transactions,

@@ -73,6 +73,24 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
     }
 }
 
+#[test]
+fn tiered_runs_replay_and_end_in_a_restore() {
+    let tiered = |seed| run(seed, Settings { workload: Some(super::Workload::Tiering), ..settings(seed) });
+    let reports: Vec<_> = (0..SEEDS / 4).map(tiered).collect();
+    for report in &reports {
+        assert_eq!(
+            (&report.violation, report.counts.get("restores")),
+            (&None, Some(&1)),
+            "seed {}",
+            report.seed
+        );
+    }
+    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
+        assert!(reports.iter().any(|report| report.counts.get(what) > Some(&0)), "{what}");
+    }
+    assert_eq!(essence(&reports[0]), essence(&tiered(0)));
+}
+
 #[cfg(feature = "planted-bugs")]
 mod planted {
     use coord::planted::PlantedBug;
@@ -125,6 +143,11 @@ mod planted {
     #[test]
     fn each_rule_of_share_groups_that_is_left_out_is_noticed() {
         notice(PlantedBug::is_of_queues);
+    }
+
+    #[test]
+    fn each_rule_of_tiered_storage_that_is_left_out_is_noticed() {
+        notice(PlantedBug::is_of_tiering);
     }
 
     fn notice(is_meant: impl Fn(PlantedBug) -> bool) {

@@ -59,7 +59,7 @@ impl Work {
     }
 
     /// What the first record of a batch says, or what is kept with the offset that it commits (then true).
-    fn of(batch: &StoredBatch) -> Option<(Self, bool)> {
+    pub fn of(batch: &StoredBatch) -> Option<(Self, bool)> {
         let view = batch.view();
         let record = RecordIter::new(&view, view.payload()).next()?.ok()?;
         let value = record.value?;
@@ -78,6 +78,7 @@ impl Work {
 struct Open {
     start: Offset,
     producer: Producer,
+    end: Offset,
     work: Work,
     /// Whether it commits the group's offset here.
     has_offset: bool,
@@ -157,19 +158,21 @@ impl Transactions {
             if let Some(open) = partition.open.remove(&producer.id) {
                 let outcomes = open.batches.iter().map(|offset| (*offset, marker.committed));
                 partition.outcomes.extend(outcomes);
-                result = self.ended(&open, marker.committed);
+                result = self.ended(&open, marker);
             }
         } else if view.is_transactional() {
             let (work, has_offset) = Work::of(batch).ok_or("a transaction of nobody")?;
             let base_offset = batch.span.base_offset;
             let open = partition.open.entry(producer.id).or_insert_with(|| Open {
                 start: base_offset,
+                end: base_offset,
                 producer,
                 work,
                 has_offset,
                 batches: Vec::new(),
             });
             open.batches.push(base_offset);
+            open.end = batch.span.end_offset;
             open.has_offset |= has_offset;
             if (open.producer, open.work) != (producer, work) {
                 result = Err(format!("{work:?} of {producer:?} is taken for a part of {open:?}"));
@@ -232,7 +235,9 @@ impl Transactions {
     }
 
     /// A marker has ended a transaction in one of its partitions.
-    fn ended(&mut self, open: &Open, is_committed: bool) -> Result<(), String> {
+    fn ended(&mut self, open: &Open, marker: EndTxnMarker) -> Result<(), String> {
+        // A restore has written its markers before any producer began, however late they are shown.
+        let (is_committed, is_restored) = (marker.committed, marker.coordinator_epoch == i32::MAX);
         let Work { transaction, from, to } = open.work;
         let fate = self.fates.entry(transaction).or_default();
         let known = *fate.is_committed.get_or_insert(is_committed);
@@ -246,7 +251,7 @@ impl Transactions {
             return Ok(());
         }
         let transactor = self.transactors.entry(transaction.transactor).or_default();
-        if transactor.begun.is_some_and(|begun| open.producer < begun) {
+        if transactor.begun.is_some_and(|begun| open.producer < begun) && !is_restored {
             return Err(format!(
                 "{:?} is committed for {:?} after {:?} has begun",
                 open.work, open.producer, transactor.begun
@@ -265,6 +270,27 @@ impl Transactions {
             transactor.done.push(to);
         }
         Ok(())
+    }
+
+    /// Whether the batch has records that are outside of transactions, or committed.
+    pub fn counts(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
+        !batch.view().is_transactional()
+            || self
+                .partitions
+                .get(&id)
+                .is_some_and(|partition| partition.outcomes.get(&batch.span.base_offset) == Some(&true))
+    }
+
+    /// In a restored cluster: where the transactors of the lost one found their inputs to begin.
+    pub fn inherit_inputs(&mut self, old: &Transactions) {
+        for (number, transactor) in &old.transactors {
+            self.transactors.entry(*number).or_default().beginnings = transactor.beginnings.clone();
+        }
+    }
+
+    /// A restore writes no marker for a transaction whose records are all deleted.
+    pub fn forget_deleted(&mut self, id: TopicIdPartition, start: Offset) {
+        self.partitions.entry(id).or_default().open.retain(|_, open| open.end > start);
     }
 
     /// The last stable offset of a replica with this high watermark; none if that is no end of a batch.

@@ -19,6 +19,7 @@ use super::random::Random;
 use super::settings::{self, Settings, Workload};
 use super::shard::{Conditions, Logs};
 use super::streams::PROCESSES;
+use super::tiering::{Predecessor, SimBucket, Variant};
 use super::trace::Trace;
 
 /// Something that happens at a moment.
@@ -92,12 +93,29 @@ pub struct World {
     /// This node is not started, whatever was scheduled.
     pub(super) held_down: Option<usize>,
     pub(super) events_done: u64,
+    pub(super) bucket: Option<SimBucket>,
+    pub(super) predecessor: Option<Box<Predecessor>>,
 }
 
 impl World {
     /// A cluster that has yet to begin.
     pub fn new(seed: u64, settings: Settings) -> Self {
-        let workload = settings.workload.unwrap_or(Workload::of_seed(seed));
+        let tiering = || (SimBucket::default(), Variant::draw(&mut Random::new(seed.rotate_left(32) ^ 1)));
+        World::starting_at(0, seed, settings, (settings.workload == Some(Workload::Tiering)).then(tiering))
+    }
+
+    /// The same at a later time.
+    pub(super) fn starting_at(
+        now_us: u64,
+        seed: u64,
+        settings: Settings,
+        tiering: Option<(SimBucket, Variant)>,
+    ) -> Self {
+        let (bucket, variant) = tiering.unzip();
+        let workload = match variant {
+            Some(Variant { has_queue: true, .. }) => Workload::Queues,
+            _ => settings.workload.unwrap_or(Workload::of_seed(seed)),
+        };
         let mut random = Random::new(seed);
         let profile = Profile::draw(&mut random);
 
@@ -108,7 +126,7 @@ impl World {
             clock: Clock::new(random),
             clock_ahead_ms: 0,
 
-            shard: Logs::new(id, &profile, &settings, random),
+            shard: Logs::new(id, &profile, &settings, random).with_bucket(bucket.clone()),
             shard_due_us: None,
             is_wiped: false,
             is_unreported: false,
@@ -120,14 +138,16 @@ impl World {
         let nodes = (0..settings.brokers).map(|id| node(BrokerId(id), &mut random)).collect();
         let mut world = World {
             settings,
-            now_us: 0,
+            now_us,
+            bucket,
+            predecessor: None,
             events: BTreeMap::new(),
             next_event: 0,
             nodes,
             clients: Vec::new(),
             client_arrivals_us: BTreeMap::new(),
             network: Network::new(profile.jitter_us),
-            oracle: Oracle::new(workload.compacts()),
+            oracle: Oracle::new(),
             trace: Trace::new(settings.traces),
             profile,
             is_ending: false,
@@ -136,6 +156,7 @@ impl World {
             random,
             clock_random: Random::new(!seed),
         };
+        world.oracle.tiering = variant;
         world.add_clients(workload);
         for node in 0..world.nodes.len() {
             if profile.adds_nodes_late && node >= settings::CONTROLLERS as usize {
@@ -145,7 +166,7 @@ impl World {
                 world.start(node);
             }
         }
-        let first_fault_us = 2_000_000;
+        let first_fault_us = 2_000_000.max(now_us + 700_000);
         world.at(first_fault_us, Event::NextFault);
         (0..world.nodes.len()).for_each(|node| world.fault(Fault::SetClock(node, 0)));
         world
@@ -154,6 +175,9 @@ impl World {
     fn add_clients(&mut self, workload: Workload) {
         let profile = self.profile;
         let unclean = self.settings.allows_unclean_election;
+        // The clients of a restored cluster are not those that its logs know.
+        let is_restored = self.oracle.tiering.is_some_and(|variant| variant.restores_to_ms.is_some());
+        let first_id = if is_restored { 1_000 } else { 0 };
         self.clients.push(Client::Admin(Admin::new(
             unclean,
             profile.admin_pace_us,
@@ -163,7 +187,7 @@ impl World {
         )));
         for number in 0..4 {
             self.clients.push(Client::Producer(Producer::new(
-                1_000 + number as i64,
+                1_000 + i64::from(first_id) + number as i64,
                 number,
                 profile.produce_pace_us,
                 // The first partition has two producers.
@@ -173,13 +197,13 @@ impl World {
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Earliest, 40_000)));
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Earliest, 150_000)));
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Latest, 80_000)));
-        self.clients.push(Client::Member(Member::new(0)));
-        self.clients.push(Client::Member(Member::new(1)));
+        self.clients
+            .extend((0..2).filter(|_| !is_restored).map(|number| Client::Member(Member::new(number))));
         match workload {
-            Workload::Transactions | Workload::Queues => {
+            Workload::Transactions | Workload::Queues | Workload::Tiering => {
                 for number in 0..3 {
                     let version = if self.random.one_in(2) { 2 } else { 0 };
-                    self.clients.push(Client::Transactor(Transactor::new(number, version)));
+                    self.clients.push(Client::Transactor(Transactor::new(number, version, first_id)));
                 }
                 self.clients.push(Client::Reader(Reader::new()));
                 if workload == Workload::Queues {
@@ -224,6 +248,8 @@ impl World {
     fn take_place(&mut self, event: Event) {
         self.trace.mix(self.now_us ^ event.code() << 56);
         self.happen(event);
+        self.check_bucket();
+        self.follow_restore();
         self.check_candidates();
     }
 

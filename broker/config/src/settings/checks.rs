@@ -64,6 +64,7 @@ impl Config {
             self.check_cluster(),
             self.check_listeners(),
             self.check_cordoned(),
+            self.check_tiering(),
             SubjectMapping::parse(&self.ssl_principal_mapping_rules)
                 .map(drop)
                 .map_err(|error| format!("ssl_principal_mapping_rules: {error}")),
@@ -75,6 +76,24 @@ impl Config {
                 .ok_or("max.connections.per.ip = 0 requires max.connections.per.ip.overrides".to_owned()),
         ];
         too_small.into_iter().chain(others).filter_map(Result::err).collect()
+    }
+
+    /// Whether this node, as the active controller, lets topics be tiered.
+    pub fn allows_tiering(&self) -> bool {
+        self.remote_url.is_some()
+    }
+
+    fn check_tiering(&self) -> Result<(), String> {
+        let problem = if self.remote_url.is_some() {
+            return Ok(());
+        } else if self.remote_log_storage_system_enable {
+            "remote.log.storage.system.enable requires remote_url; Kafka's storage plugins are not supported"
+        } else if self.remote_tier_all_topics {
+            "remote_tier_all_topics requires remote_url"
+        } else {
+            return Ok(());
+        };
+        Err(problem.to_owned())
     }
 
     /// The error names the first setting whose figure is not positive.

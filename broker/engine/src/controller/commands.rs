@@ -92,6 +92,7 @@ pub async fn create_topics<H: ControllerHost + DataHost>(
 ) -> Result<CreateTopicsReply, ControllerError> {
     let config = shard.config();
     let options = CreateTopicsOptions {
+        allows_tiering: shard.config().allows_tiering(),
         validate_only,
         default_partitions: config.num_partitions,
         default_replication_factor: i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
@@ -208,8 +209,12 @@ pub async fn alter_configs<H: ControllerHost + DataHost>(
     resources: Vec<AlterConfigs>,
     validate_only: bool,
 ) -> Result<Vec<Result<(), CoordError>>, ControllerError> {
-    let rules =
-        ConfigRules { read_only: kafka_names::read_only_names(), group: group_config(shard.config()) };
+    let rules = ConfigRules {
+        allows_tiering: shard.config().allows_tiering(),
+        tiers_all_topics: shard.config().remote_tier_all_topics,
+        read_only: kafka_names::read_only_names(),
+        group: group_config(shard.config()),
+    };
     submit_view(shard, move |view| Ok(decide_alter_configs(view, &resources, &rules, validate_only))).await
 }
 

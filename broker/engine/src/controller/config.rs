@@ -156,6 +156,7 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
             Some(config.transaction_state_log_min_isr),
         ),
         topic(ZNODES_TOPIC, config.zookeeper_replication_factor, Some(2)),
+        topic(coord::metadata::names::REMOTE_LOGS_TOPIC, 3, Some(2)),
     ]
 }
 

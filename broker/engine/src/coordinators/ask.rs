@@ -99,6 +99,9 @@ async fn settle<H: CoordinatorHost<C>, C: Coordinator>(
         },
     };
     until_safe(&host, appended).await?;
+    if !host.replicas().planted().has(coord::planted::PlantedBug::OnlyCommitsPaused) {
+        host.coordinators().resumed().await;
+    }
     Ok(reply)
 }
 
@@ -126,5 +129,6 @@ pub async fn read<H: CoordinatorHost<C>, C: Coordinator, R>(
     let partition = host.coordinators().partition(partition)?;
     let found = look(partition.state.borrow_mut().active()?);
     until_safe(host, partition.last_appended()).await?;
+    host.coordinators().resumed().await;
     Ok(found)
 }

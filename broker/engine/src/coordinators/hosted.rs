@@ -6,6 +6,9 @@ use std::rc::Rc;
 
 use coord::coordinator::{Coordinator, Now, OutputOf, ReplyToken};
 use coord::types::LeaderEpoch;
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::{OptionFuture, Shared};
 use protocol::ErrorCode;
 
 use super::home::HomeTopic;
@@ -27,6 +30,7 @@ pub struct Coordinators<H: Host, C: Coordinator> {
     /// What is counted.
     pub metrics: CoordinatorMetrics,
     next_token: Cell<u64>,
+    pause: RefCell<Option<Shared<oneshot::Receiver<()>>>>,
 }
 
 /// One partition of the coordinators' topic.
@@ -67,6 +71,7 @@ impl<H: Host, C: Coordinator> Default for Coordinators<H, C> {
             timer: TimerArm::default(),
             metrics: CoordinatorMetrics::default(),
             next_token: Cell::new(0),
+            pause: RefCell::default(),
         }
     }
 }
@@ -120,6 +125,19 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
     /// All partitions that this shard has, in the order of their indexes.
     pub fn partitions(&self) -> Vec<Rc<Partition<H, C>>> {
         self.partitions.borrow().values().cloned().collect()
+    }
+
+    /// Holds back responses and messages until the result is dropped.
+    pub fn pause(&self) -> oneshot::Sender<()> {
+        let (pause, ended) = oneshot::channel();
+        self.pause.replace(Some(ended.shared()));
+        pause
+    }
+
+    /// Waits for the end of a [pause](Self::pause).
+    pub(super) async fn resumed(&self) {
+        let pause = self.pause.borrow().clone();
+        OptionFuture::from(pause).await;
     }
 
     /// A token that nobody else has.

@@ -53,6 +53,7 @@ pub(super) fn send_when_safe<H: CoordinatorHost<C>, C: Coordinator>(
                 Err(_) => return,
             }
         }
+        shard.coordinators().resumed().await;
         shard.deliver(sender, messages);
     };
     host.spawn(sending.boxed_local());

@@ -55,7 +55,14 @@ pub fn no_mirror() -> AppendFailure {
 }
 
 /// Appends the batches, now or when the store has room; answers when all in-sync replicas have them.
-pub fn copy<H: AppendHost>(host: &Rc<H>, copy: PartitionCopy) -> impl Future<Output = CopyOutcome> + use<H> {
+pub fn copy<
+    H: AppendHost,
+    F: AsyncFnOnce(&Rc<H>, &storage::PartitionLog<H::Disk>, Offset) -> Result<Offset, ErrorCode>,
+>(
+    host: &Rc<H>,
+    copy: PartitionCopy,
+    delete_records: F,
+) -> impl Future<Output = CopyOutcome> + use<H, F> {
     let (id, timeout, log_start_offset) = (copy.id, copy.timeout, copy.log_start_offset);
     let begun = AppendQueue::call(host, move |host| append(host, &copy));
     let host = Rc::clone(host);
@@ -73,8 +80,10 @@ pub fn copy<H: AppendHost>(host: &Rc<H>, copy: PartitionCopy) -> impl Future<Out
         };
         let outcome = match outcome {
             Ok(()) if Offset(log_start_offset) > log.offsets().log_start_offset => {
-                let moved = log.delete_records(Offset(log_start_offset)).await;
-                moved.map(|_| ()).map_err(|error| AppendFailure::explained(error.code(), error))
+                delete_records(&host, &log, Offset(log_start_offset))
+                    .await
+                    .map(drop)
+                    .map_err(AppendFailure::new)
             }
             outcome => outcome,
         };

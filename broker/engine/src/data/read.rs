@@ -94,6 +94,8 @@ pub struct ReadResult {
     pub bytes: usize,
     /// Aborted transactions that have records there, for who reads committed records only.
     pub aborted: Option<Vec<AbortedTransaction>>,
+    /// There are records, but they have yet to arrive from the bucket.
+    pub is_downloading: bool,
 }
 
 impl ReadResult {
@@ -109,6 +111,7 @@ impl ReadResult {
             slices: Few::new(),
             bytes: 0,
             aborted: None,
+            is_downloading: false,
         }
     }
 
@@ -306,9 +309,14 @@ impl<D: Disk> WantedRead<D> {
         if result.diverging.is_some() {
             return Ok(result);
         }
+        if log.is_unverified() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         let from = read.offset_in(&offsets)?;
         let end = isolation.end(&offsets);
-        if from < end && (max_bytes > 0 || at_least_one) {
+        result.is_downloading = log.is_downloading(from);
+        // Without room, a remote read still reports a failed download.
+        if from < end && (max_bytes > 0 || at_least_one || log.is_remote(from)) {
             let outcome = log.read(from, end, max_bytes, at_least_one).await.map_err(|error| error.code())?;
             if matches!(isolation, Isolation::ReadCommitted) {
                 let aborted = log.aborted_transactions(from, outcome.next_offset).await;

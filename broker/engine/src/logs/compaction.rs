@@ -30,7 +30,7 @@ const PRODUCING_FOR: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(1);
 
 /// Cleans logs for as long as the shard lives.
-pub async fn run<H: LogsHost>(shard: Rc<H>) {
+pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
     if !shard.config().log_cleaner_enable {
         return;
     }
@@ -49,6 +49,7 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
             let config = cleaner_config(&shard.live().config, budgets.compaction_passes);
             match shard.store().clean_next(&host, &config, now_ms).await {
                 Ok(Some(report)) => tell(&shard, &report, began.elapsed()),
+                Ok(None) if crate::remote::compact_next(&shard, &host, &config, now_ms).await => {}
                 Ok(None) => break,
                 Err(error) => {
                     broker_log::warn!(shard = shard.shard_id().0, %error, "compaction was interrupted and will be retried");

@@ -111,7 +111,8 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.note_disk(is_full).await;
         }
-        if now_ms >= next_retention_ms {
+        // A full disk gives up tiered segments early.
+        if now_ms >= next_retention_ms || is_full && shard.config().remote_url.is_some() {
             next_retention_ms = now_ms + interval_ms;
             if let Err(error) = shard.store().enforce_retention(proven_ms).await {
                 broker_log::warn!(shard = shard.shard_id().0, %error, "cannot delete old segments");

@@ -60,6 +60,9 @@ pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
             }
         }
         MetadataRecord::RemoveTopic { topic_id } => forget_topic(host, *topic_id),
+        MetadataRecord::Backup(_) => {
+            image.topics().for_each(|topic| tell_topic(host, &image, topic, Source::Record))
+        }
         MetadataRecord::RegisterBroker(_)
         | MetadataRecord::UnregisterBroker { .. }
         | MetadataRecord::BrokerFencing { .. } => brokers_changed(host, &image, Source::Record),
@@ -99,6 +102,14 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, source:
     }
 }
 
+/// Starts the replica of a log that had to be compared with tiered storage first.
+pub(crate) fn tell_again<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) {
+    let image = host.image();
+    if let Some(topic) = image.topic_by_id(id.topic_id) {
+        tell_partition(host, &image, topic, id.partition, Source::Record);
+    }
+}
+
 fn tell_topic<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, topic: &TopicImage, source: Source) {
     for (partition, _) in topic.indexed_partitions() {
         tell_partition(host, image, topic, partition, source);
@@ -119,6 +130,13 @@ fn tell_partition<H: MetadataHost>(
     let is_running = is_owner && host.directory_of(found).is_some() && !found.is_suspended(me);
     if let Some(log) = &log {
         log.set_sealed(!is_running);
+        let is_restoring =
+            image.restoring().is_some() && *topic.name != *coord::metadata::names::REMOTE_LOGS_TOPIC;
+        log.set_leadership(
+            (is_running && !is_restoring && found.leader == me).then_some(found.leader_epoch),
+            found.last_unclean_epoch,
+        );
+        log.set_restoring(is_restoring);
     }
     if !is_running && (is_owner || log.is_some()) {
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
@@ -133,6 +151,12 @@ fn tell_partition<H: MetadataHost>(
         host.break_link(heard.route);
     }
     let Some(log) = log.filter(|_| is_running) else { return };
+    if log.is_unverified() {
+        // Tiered storage fills or restarts the log first. Until then it is a replica that has not started.
+        host.tell_coordinators(Change::ReplicaGone(topic, partition));
+        log.set_high_watermark_mode(HighWatermarkMode::Replicated);
+        return replicas.remove(&id);
+    }
     // A former log is restored or deleted by the replica, before it leads: so even the only replica is one while it has such a log.
     if !is_replicated(found) && log.aside().is_none() {
         replicas.remove(&id);

@@ -19,6 +19,10 @@ pub struct Budgets {
     pub catch_up: Pace,
     /// Copies between data directories.
     pub(crate) moves: Pace,
+    /// Uploads to tiered storage.
+    pub(crate) remote_copy: Pace,
+    /// Downloads from there.
+    pub(crate) remote_fetch: Pace,
     /// Reads and writes of compaction.
     pub(crate) compaction_io: Mutex<EvenPace>,
     /// The batches that all shards have appended, as of their last ticks. Compaction slows down while it grows.
@@ -36,6 +40,8 @@ impl Budgets {
         Budgets {
             catch_up: Pace::new(config.replica_catch_up_bytes_per_second.0),
             moves: Pace::default(),
+            remote_copy: Pace::new(config.remote_log_manager_copy_max_bytes_per_second),
+            remote_fetch: Pace::new(config.remote_log_manager_fetch_max_bytes_per_second),
             compaction_io: Mutex::default(),
             appended_batches: AtomicU64::new(0),
             compaction_passes,

@@ -111,7 +111,21 @@ impl BrokerInfo {
     /// The part of a shard's memory for data: all but what the process and its allocator take.
     fn shard_data_bytes(&self) -> u64 {
         let needed = u64::from(self.config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
-        data_bytes(self.shard_memory_bytes, needed)
+        data_bytes(self.shard_memory_bytes - self.shard_remote_bytes(), needed)
+    }
+
+    /// The part of a shard's memory for tiered storage: at most half.
+    pub fn shard_remote_bytes(&self) -> u64 {
+        const BYTES_MIN: u64 = 16 << 20;
+        let wanted = self
+            .config
+            .remote_memory
+            .map_or(self.shard_memory_bytes / 8, |total| total.0 / self.shards() as u64);
+        if self.config.remote_url.is_some() {
+            wanted.max(BYTES_MIN).min(self.shard_memory_bytes / 2)
+        } else {
+            0
+        }
     }
 
     /// The part of a shard's memory for requests and answers in flight: half of that for data, but enough for the largest request.

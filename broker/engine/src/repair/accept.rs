@@ -50,6 +50,11 @@ pub async fn accept_loss<H: ControllerHost>(shard: Rc<H>, loss: Loss) -> Result<
             "This broker does not lead the partition.".to_owned(),
         ));
     };
+    if log.config().tiering.is_some() && log.manifest().is_none() {
+        let why =
+            "The bucket may have these records, but the catalog is unavailable; repair __remote_logs first.";
+        return Err((ErrorCode::REPLICA_NOT_AVAILABLE, why.to_owned()));
+    }
     let damage = log.damage();
     let is_tail = damage.is_incomplete && loss.start == log.offsets().log_end_offset;
     if !is_tail {

@@ -49,6 +49,7 @@ pub(super) struct Arrived {
     pub append: Append,
     pub consumers_from: Offset,
     pub batches: Bytes,
+    pub seed: Option<Box<storage::remote::Seed>>,
     /// Dropped when the message has been taken: its frame has room for another then.
     pub _frame: Rc<oneshot::Sender<()>>,
 }
@@ -254,5 +255,12 @@ impl<D: Disk> Hosted<D> {
 }
 
 fn positions_of<D: Disk>(log: &PartitionLog<D>) -> LogPositions {
-    LogPositions::recovered(log.first_batch_offset(), log.offsets().log_end_offset, log.leader_epochs())
+    // A tiered log also knows the epochs of its remote part.
+    let mut epochs = storage::partition::leader_epoch::LeaderEpochCache::from_entries(log.leader_epochs());
+    epochs.truncate_front(log.first_batch_offset());
+    LogPositions::recovered(
+        log.first_batch_offset(),
+        log.offsets().log_end_offset,
+        epochs.entries().iter().copied(),
+    )
 }

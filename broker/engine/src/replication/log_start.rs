@@ -43,14 +43,14 @@ pub fn records_deleted<H: Host>(
 /// The log start offset may have moved, or the replica may have become leader.
 pub(super) fn require<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if is_confirmed(&**host) && matches!(hosted.replica.borrow().role(), Role::Leader { .. }) {
-        let start = hosted.log.offsets().log_start_offset;
+        let start = hosted.log.local_start_offset();
         input(host, hosted, |replica, _, effects| replica.require_log_start(start, effects));
     }
 }
 
 /// A follower has stored `append`: reports its log start offset once that is durable.
 pub(super) fn report<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, append: &Append) {
-    let (start, Append { leader_epoch, round, .. }) = (hosted.log.offsets().log_start_offset, *append);
+    let (start, Append { leader_epoch, round, .. }) = (hosted.log.local_start_offset(), *append);
     if start == Offset::ZERO
         || !is_confirmed(&**host)
         || !hosted.replica.borrow().owes_log_start(round, start)

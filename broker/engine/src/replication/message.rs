@@ -3,7 +3,8 @@
 //! A link is dialed by a leader's shard. From the leader come appends, from the follower replies; each frame carries many partitions.
 //!
 //! ```text
-//! appends    kind u8 (= 1) | partitions u32 | for each: head | all batches, in the order of the partitions
+//! appends    kind u8 (= 1) | partitions u32 | for each: head | all batches, in the order of the partitions | seeds
+//! seed       index of its partition u32 | length u32 | storage::remote::Seed      only for tiered topics, which need format version 2
 //! head       topic id 16 | partition i32 | leader epoch i32 | round u32 | previous end i64 | previous epoch i32 | high watermark i64
 //!            | log start i64 | log end i64 | first offset for consumers i64 | bytes of batches u32
 //! replies    kind u8 (= 2) | stored bytes u64 | partitions u32 | for each: topic id 16 | partition i32 | broker epoch i64 | leader epoch i32 | body
@@ -17,6 +18,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::replica::{Append, Reply, ReplyBody};
 use protocol::wire::Few;
+use storage::remote::Seed;
+use storage::remote::codec::Document;
 use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
@@ -26,6 +29,8 @@ const KIND_REPLIES: u8 = 2;
 const APPENDS_HEADER_BYTES: usize = 5;
 /// What an appends frame has for each partition besides the batches.
 pub const APPEND_HEAD_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
+/// What it has for each seed besides that.
+pub const SEED_HEAD_BYTES: usize = 8;
 /// What a frame of replies has besides them.
 const REPLIES_HEADER_BYTES: usize = 13;
 /// The shortest reply.
@@ -54,6 +59,8 @@ pub struct PartitionAppends {
     pub consumers_from: Offset,
     /// Whole batches, one behind the other.
     pub batches: Bytes,
+    /// For a replica of a tiered log that restarts with this message.
+    pub seed: Option<Box<Seed>>,
 }
 
 /// One partition's reply.
@@ -80,6 +87,7 @@ pub struct AppendsBuilder {
     heads: BytesMut,
     partitions: u32,
     batches: Vec<Bytes>,
+    seeds: BytesMut,
     bytes: usize,
 }
 
@@ -109,6 +117,14 @@ impl AppendsBuilder {
         self.batches.extend(batches);
     }
 
+    /// Adds an encoded [`Seed`] to the last partition.
+    pub fn put_seed(&mut self, seed: &[u8]) {
+        self.seeds.put_u32(self.partitions - 1);
+        self.seeds.put_u32(seed.len() as u32);
+        self.seeds.extend_from_slice(seed);
+        self.bytes += SEED_HEAD_BYTES + seed.len();
+    }
+
     /// Whether nothing was added.
     pub fn is_empty(&self) -> bool {
         self.partitions == 0
@@ -125,7 +141,10 @@ impl AppendsBuilder {
         header.put_u8(KIND_APPENDS);
         header.put_u32(self.partitions);
         header.extend_from_slice(&self.heads);
-        std::iter::once(header.freeze()).chain(self.batches).collect()
+        std::iter::once(header.freeze())
+            .chain(self.batches)
+            .chain((!self.seeds.is_empty()).then(|| self.seeds.freeze()))
+            .collect()
     }
 }
 
@@ -158,7 +177,20 @@ pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malform
         if offsets.iter().any(|offset| offset.0 < 0) || length > frame.len() {
             return Err(Malformed("invalid offset or length"));
         }
-        appends.push(PartitionAppends { id, append, consumers_from, batches: frame.split_to(length) });
+        appends.push(PartitionAppends {
+            id,
+            append,
+            consumers_from,
+            batches: frame.split_to(length),
+            seed: None,
+        });
+    }
+    while frame.len() >= SEED_HEAD_BYTES {
+        let (index, length) = (frame.get_u32() as usize, frame.get_u32() as usize);
+        let seed = Seed::from_bytes(frame.get(..length).ok_or(short)?).ok();
+        let (partition, seed) = appends.get_mut(index).zip(seed).ok_or(Malformed("invalid seed"))?;
+        partition.seed = Some(Box::new(seed));
+        frame.advance(length);
     }
     match frame.is_empty() {
         true => Ok(appends),

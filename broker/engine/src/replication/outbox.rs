@@ -12,6 +12,7 @@ use coord::replica::{Append, Role};
 use coord::types::BrokerId;
 use protocol::records;
 use protocol::wire::Few;
+use storage::remote::codec::Document;
 use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
 
 use super::frame_limit::{DOUBT_MS, FrameLimit};
@@ -53,6 +54,8 @@ const HELD_MS: i64 = DOUBT_MS;
 
 /// The rates for throttled replicas are looked up again after so long, because others may have begun or ceased to send. Milliseconds.
 const RATES_KEPT_MS: i64 = 1_000;
+/// Enough for some thousands of producers.
+const SEED_BYTES_MAX: usize = 1 << 20;
 
 /// Partitions in the order in which they came, each once.
 #[derive(Default)]
@@ -132,6 +135,7 @@ struct Said {
     append: Append,
     consumers_from: Offset,
     batches: Few<Bytes>,
+    seed: Option<Bytes>,
 }
 
 /// What there is to do for one partition.
@@ -320,10 +324,11 @@ impl Outbox {
                     self.ready.borrow_mut().push_front(id);
                     break;
                 }
-                Next::Say(Said { append, consumers_from, batches }) => {
+                Next::Say(Said { append, consumers_from, batches, seed }) => {
                     let bytes = batches.iter().map(Bytes::len).sum::<usize>();
                     host.replicas().counters.bytes_out.add(bytes as u64);
                     builder.put(id, &append, consumers_from, batches);
+                    seed.iter().for_each(|seed| builder.put_seed(seed));
                     again.push(id);
                 }
             }
@@ -407,15 +412,26 @@ impl Outbox {
         }
         let append = hosted.replica.borrow_mut().next_append(self.follower);
         let Some(append) = append else { return Next::Nothing };
-        let offsets = hosted.log.offsets();
+        let local_start = hosted.log.local_start_offset();
         let consumers_from = match log_start::is_confirmed(&**host) {
-            true => offsets.log_start_offset,
+            true => local_start,
             // Older releases apply it to records that they have not compared yet.
-            false => offsets.log_start_offset.min(append.high_watermark),
+            false => local_start.min(append.high_watermark),
         };
         let from = append.previous_end;
+        let seed_bytes_max = SEED_BYTES_MAX.min(self.limit.get().bytes() / 4 * 3);
+        let seed = (from == append.log_start_offset)
+            .then(|| hosted.log.seed(from, seed_bytes_max))
+            .flatten()
+            .map(|seed| seed.to_bytes());
+        let seed_bytes = seed.as_ref().map_or(0, |seed| super::message::SEED_HEAD_BYTES + seed.len());
+        let Some(most) = room.most.checked_sub(seed_bytes) else {
+            hosted.replica.borrow_mut().not_sent(self.follower);
+            return Next::TooLarge(seed_bytes);
+        };
+        let room = Room { most, wanted: room.wanted.min(most), ..room };
         if !can_read {
-            return Next::Say(Said { append, consumers_from, batches: Few::new() });
+            return Next::Say(Said { append, consumers_from, batches: Few::new(), seed });
         }
         // The first partition of a frame gets on in any case. One that asks where the logs agree sends little: most of the time they do not, there.
         let max_bytes = if next.is_probe { room.wanted.min(64 << 10) } else { room.wanted };
@@ -450,6 +466,6 @@ impl Outbox {
             return Next::Nothing;
         }
         replica.sent(self.follower, read.next_offset.max(from));
-        Next::Say(Said { append, consumers_from, batches: read.slices })
+        Next::Say(Said { append, consumers_from, batches: read.slices, seed })
     }
 }

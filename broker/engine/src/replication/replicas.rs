@@ -312,6 +312,21 @@ pub(super) fn work_ended<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     }
 }
 
+/// While it lives, no replica of a partition starts.
+pub(crate) struct Pause<'a, H: Host>(&'a Rc<H>, TopicIdPartition);
+
+/// `None` if a replica can still change the log.
+pub(crate) fn pause<H: Host>(host: &Rc<H>, id: TopicIdPartition) -> Option<Pause<'_, H>> {
+    (host.replicas().get(&id).is_none() && host.replicas().stopping.borrow_mut().insert(id))
+        .then(|| Pause(host, id))
+}
+
+impl<H: Host> Drop for Pause<'_, H> {
+    fn drop(&mut self) {
+        work_ended(self.0, self.1);
+    }
+}
+
 /// Why a leader does not append.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LeadError {
@@ -385,6 +400,13 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
     for PartitionReply { id, reply } in replies {
         if let Some(hosted) = host.replicas().get(id) {
             host.witness(&hosted, Seen::Replied { from, reply });
+            if matches!(reply.body, coord::replica::ReplyBody::Position { .. }) {
+                let manifest = hosted.log.manifest().filter(|manifest| manifest.last_epoch.is_some());
+                hosted
+                    .replica
+                    .borrow_mut()
+                    .set_tiered_end(manifest.map_or(storage::Offset::ZERO, |manifest| manifest.end));
+            }
             input(host, &hosted, |replica, now_ms, effects| replica.replied(from, reply, now_ms, effects));
             hosted.answer_deleted();
         }

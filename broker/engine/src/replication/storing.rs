@@ -30,13 +30,13 @@ pub fn receive<H: Host>(
 ) -> impl Future<Output = ()> + use<H> {
     let (done, all_done) = oneshot::channel();
     let frame = Rc::new(done);
-    for PartitionAppends { id, append, consumers_from, batches } in appends {
+    for PartitionAppends { id, append, consumers_from, batches, seed } in appends {
         let Some(hosted) = host.replicas().get(&id) else {
             // The metadata is on its way; then the replica introduces itself to its leader.
             host.replicas().note_early(id, Heard { epoch: append.leader_epoch, round: append.round, route });
             continue;
         };
-        let arrived = Arrived { route, append, consumers_from, batches, _frame: Rc::clone(&frame) };
+        let arrived = Arrived { route, append, consumers_from, batches, seed, _frame: Rc::clone(&frame) };
         enqueue(host, &hosted, Work::Append(arrived));
     }
     drop(frame);
@@ -162,7 +162,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
             if was_suspect && restart_at.is_some() {
                 aside::keep(hosted, *consumers_from).await;
             }
-            if let Err(error) = cut_durably(host, hosted, restart_at, truncate_to, &mut effects).await {
+            let restart = restart_at.map(|at| (at, arrived.seed.as_deref().cloned().unwrap_or_default()));
+            if let Err(error) = cut_durably(host, hosted, restart, truncate_to, &mut effects).await {
                 return give_up(host, hosted, error);
             }
             for batch in &batches[skip..] {
@@ -242,12 +243,14 @@ async fn cut_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
 async fn cut_durably<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
-    restart_at: Option<Offset>,
+    restart: Option<(Offset, storage::remote::Seed)>,
     truncate_to: Option<Offset>,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
-    if let Some(at) = restart_at {
-        retry_while_full(host, hosted, async || host.store().restart_at(&hosted.id, at).await).await?;
+    let restart_at = restart.as_ref().map(|(at, _)| *at);
+    if let Some((at, seed)) = restart {
+        retry_while_full(host, hosted, async || host.store().restart_with(&hosted.id, at, &seed).await)
+            .await?;
     }
     if let Some(to) = truncate_to {
         retry_while_full(host, hosted, async || host.store().truncate_to(&hosted.id, to).await).await?;

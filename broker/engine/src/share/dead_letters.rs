@@ -111,6 +111,11 @@ async fn read_letters<H: ShareHost>(
 ) -> Result<DeadLetters, String> {
     let offsets = queue.log.offsets();
     let from = Offset(due[0].0.start).max(offsets.log_start_offset);
+    if queue.log.is_downloading(from) {
+        host.timeout(RETRY_BACKOFF_MAX, queue.log.downloaded(from))
+            .await
+            .ok_or("timed out reading the records from tiered storage")?;
+    }
     let read = queue
         .log
         .read(from, offsets.high_watermark, READ_BYTES, true)

@@ -28,6 +28,8 @@ use crate::node::share_sessions::Holder;
 const READS_MAX: usize = 64;
 /// A wait for `min_bytes` notices released records after this time.
 const MIN_BYTES_CHECK: Duration = Duration::from_millis(100);
+/// How long a partition whose records are in the bucket may delay the others of a fetch.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(100);
 
 /// What a fetch got from one partition.
 #[derive(Debug, Default)]
@@ -140,6 +142,12 @@ impl ShareFetch {
         queue: &Queue<H::Disk>,
         run: Range<i64>,
     ) -> Result<Option<Read>, ReadError> {
+        let start = Offset(run.start);
+        if queue.log.is_downloading(start)
+            && host.timeout(DOWNLOAD_WAIT, queue.log.downloaded(start)).await.is_none()
+        {
+            return Ok(None);
+        }
         let reserve = async |bytes| match host.response_budget().try_acquire(bytes) {
             None => host.timeout(BUDGET_WAIT, host.response_budget().acquire(bytes)).await,
             permit => permit,
@@ -157,7 +165,9 @@ impl ShareFetch {
         if outcome.bytes == 0 {
             outcome = log.read(from, Offset(end), 1, true).await?;
         }
-        if outcome.bytes > self.bytes_left && !self.demand.is_first {
+        if outcome.bytes > self.bytes_left && !self.demand.is_first
+            || outcome.bytes == 0 && log.is_remote(from)
+        {
             return Ok(None);
         }
         let aborted = if is_read_committed {

@@ -29,13 +29,13 @@ use crate::transactions::peers::{self, respond};
 /// After this time a request is repeated, at the node that the metadata names by then.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<BrokerId> {
+pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<BrokerId> {
     Some(host.image().topic_by_id(id.topic_id)?.partition(id.partition)?.leader)
         .filter(|leader| leader.is_some())
 }
 
 /// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the link.
-async fn detached<R: 'static>(
+pub(crate) async fn detached<R: 'static>(
     host: &impl ShareHost,
     request: impl Future<Output = Option<R>> + 'static,
 ) -> Option<R> {

@@ -78,7 +78,7 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
     log.check_readable().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
     let end = queue.readable_end(&config);
     let start = match config.offset_reset {
-        OffsetReset::Earliest => log.offsets().log_start_offset.0,
+        OffsetReset::Earliest => log.exact_log_start_offset().map_err(|_| ErrorCode::LEADER_NOT_AVAILABLE)?.0,
         OffsetReset::Latest => end,
         OffsetReset::ByDuration(age_ms) => {
             let found = log.offset_for_timestamp(host.wall_clock_ms().0.saturating_sub(age_ms).max(0)).await;

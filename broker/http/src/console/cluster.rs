@@ -86,8 +86,13 @@ async fn observe(operator: Operator<'_>, view: &View) -> Observation {
         };
         Some(Problem::produce_rejected(broker.0, &cause?))
     });
-    let (quorum, refusals) = join(quorum, join_all(refusals)).await;
-    observation.reported.extend(refusals.into_iter().flatten());
+    let tiering = view.active().into_iter().map(async |broker| {
+        let cause =
+            timeout(HEALTH_TIMEOUT, operator.client().tiering_failure(broker.0)).await.ok()?.ok()??;
+        Some(Problem::tiering_failing(broker.0, &cause))
+    });
+    let (quorum, (refusals, tiering)) = join(quorum, join(join_all(refusals), join_all(tiering))).await;
+    observation.reported.extend(refusals.into_iter().chain(tiering).flatten());
     observation.lacks_controller = quorum.is_none();
     if let Some(quorum) = quorum {
         let members = quorum.members.iter().map(|member| Member {

@@ -65,7 +65,18 @@ pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> 
     let leaders = kafka::leaders_in(&topic, page.items.iter().map(|(index, _)| index.0));
     let replicas = kafka::replicas([&topic], |_| true);
     let client = operator.client();
-    let (logs, sizes) = futures::join!(client.log_ranges(&leaders), client.partition_sizes(&replicas));
+    let tiering = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.leader.0)
+        .filter(|leader| *leader >= 0 && topic.is_tiered())
+        .collect();
+    let (logs, sizes, mut tiered) = futures::join!(
+        client.log_ranges(&leaders),
+        client.partition_sizes(&replicas),
+        client.tiered_logs(&tiering)
+    );
+    tiered.retain(|partition, _| partition.topic == name);
     let failed: BTreeSet<i32> = logs.failed_brokers().into_iter().chain(sizes.failed_brokers()).collect();
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let partitions = page.missing(failed).map(|(index, partition)| {
@@ -82,6 +93,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> 
             "start_offset": log.map(|log| log.start),
             "end_offset": log.map(|log| log.end),
             "bytes": sizes.found.get(&key),
+            "remote_bytes": tiered.get(&key).map(|log| log.remote_bytes),
         })
     });
     Ok(Response::json(&json!({
@@ -89,6 +101,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> 
         "id": protocol::uuid_text(topic.id),
         "is_internal": topic.is_internal(),
         "bytes": sizes.found.values().sum::<u64>(),
+        "remote_bytes": tiered.values().map(|log| log.remote_bytes).reduce(|sum, bytes| sum + bytes),
         "partitions": partitions,
     })))
 }

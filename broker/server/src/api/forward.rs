@@ -93,7 +93,16 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         ApiKey::UpdateFeatures => whole!(UpdateFeaturesRequest),
         ApiKey::UnregisterBroker => whole!(UnregisterBrokerRequest),
         // The handler explains that the upgrade is not finalized.
-        ApiKey::UnregisterController if may_have_old_controller => Ok(None),
+        ApiKey::UnregisterController | ApiKey::RestoreCluster | ApiKey::CloneTopic
+            if may_have_old_controller =>
+        {
+            Ok(None)
+        }
+        ApiKey::RestoreCluster => whole!(RestoreClusterRequest),
+        ApiKey::CloneTopic if super::remote::clone_topic::authorize(call, &call.decode()?).is_err() => {
+            Ok(None)
+        }
+        ApiKey::CloneTopic => forward::<messages::CloneTopicRequest<'_>>(call, None, |_| {}).await,
         ApiKey::UnregisterController => whole!(UnregisterControllerRequest),
         // Older releases know only version 0, which has the same response.
         ApiKey::AddRaftVoter if may_have_old_controller && has_cluster_permissions(call) => {

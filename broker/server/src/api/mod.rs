@@ -5,7 +5,7 @@
 //! - `old_versions`: error codes for clients that predate them;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `records`, `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `telemetry`: the handlers.
+//! - `records`, `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `remote`, `telemetry`: the handlers.
 
 pub mod authorize;
 mod call;
@@ -21,6 +21,7 @@ pub(crate) mod operator;
 pub mod operator_links;
 pub mod own_requests;
 mod records;
+mod remote;
 mod repair;
 mod security;
 mod share;

@@ -186,6 +186,14 @@ served! {
     VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
     /// On the leader.
     AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];
+    /// Of tiered storage; no Kafka broker has this and the next three.
+    ListRestorePoints 0..=0 by remote::list_restore_points on Broker needs [Cluster Describe];
+    /// Also reports the progress.
+    RestoreCluster 0..=0 by remote::restore_cluster on ActiveController needs [Cluster Alter];
+    /// Of `brokerctl topic clone`.
+    CloneTopic 0..=0 by remote::clone_topic on ActiveController needs [Topic Read, Topic DescribeConfigs, Topic Create, Cluster Create, Topic Write];
+    /// The sizes in the bucket.
+    DescribeTieredLogs 0..=0 by remote::describe_tiered_logs on Broker needs [Cluster Describe];
 }
 
 /// A refused request costs the client its connection.

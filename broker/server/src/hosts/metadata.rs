@@ -62,6 +62,7 @@ impl MetadataHost for Shard {
         kinds::tell::<_, GroupCoordinator>(self, change);
         kinds::tell::<_, TransactionCoordinator>(self, change);
         kinds::tell::<_, ZnodeCoordinator>(self, change);
+        kinds::tell::<_, coord::remote::Catalog>(self, change);
         home::leadership_changed(self);
     }
 

@@ -72,6 +72,7 @@ impl Shard {
         let missing = follow::missing::<_, GroupCoordinator>(&**self);
         self.groups.collect(&shard, missing, samples);
         self.queues.collect(samples);
+        self.remote.collect(&shard, clock::monotonic_ms(), samples);
         self.transactions.collect(follow::missing::<_, TransactionCoordinator>(&**self), samples);
         self.znodes.collect(&shard, follow::missing::<_, ZnodeCoordinator>(&**self), samples);
         if self.id == controller::CONTROLLER_SHARD {

@@ -9,6 +9,7 @@ mod groups;
 mod lifecycle;
 mod metadata;
 mod metrics;
+mod remote;
 pub mod replication;
 mod share;
 mod transactions;

@@ -83,6 +83,8 @@ pub struct Shard {
     pub groups: Groups<Shard>,
     /// Share partitions that this shard leads.
     pub queues: broker_engine::share::Queues<storage::disk::DirectDisk>,
+    /// Tiered storage.
+    pub remote: broker_engine::remote::Remote<Shard>,
     /// Coordinators of transactional ids.
     pub transactions: Transactions<Shard>,
     /// ZooKeeper's clients, and their tree.

@@ -80,6 +80,10 @@ pub struct AlterConfigs {
 /// What a decision has to know of the broker's own settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigRules {
+    /// Whether topics may get `remote.storage.enable`.
+    pub allows_tiering: bool,
+    /// Whether a topic stays tiered if its `remote.storage.enable` is deleted.
+    pub tiers_all_topics: bool,
     /// Configs of brokers that only their files can set.
     pub read_only: BTreeSet<&'static str>,
     /// The broker's settings for groups, which are the limits of a group's own.
@@ -130,6 +134,12 @@ fn alter_one(
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
             super::znodes_topic::check_configs(name, &topic.configs, &configs)?;
+            super::restore::check_not_restoring(image)?;
+            let mut configs = configs;
+            if rules.tiers_all_topics && topic.is_tiered() {
+                configs.entry("remote.storage.enable".to_owned()).or_insert_with(|| "true".to_owned());
+            }
+            super::tiering::check_configs(name, &topic.configs, &configs, rules.allows_tiering)?;
             let id = topic.id;
             Ok(changes(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
                 topic_id: id,

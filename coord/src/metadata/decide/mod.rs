@@ -16,9 +16,11 @@ mod producer_ids;
 mod reassignments;
 mod rebalance;
 mod replication;
+mod restore;
 mod security;
 #[cfg(test)]
 mod testing;
+mod tiering;
 mod tokens;
 mod topics;
 mod znodes_topic;
@@ -45,10 +47,13 @@ pub use replication::{
     balance_leaders, broker_heartbeat, elect_missing_leaders, elect_replica_leader, fence_broker,
     reassign_partition, reassignments, register_replica_broker, relieve_full_brokers, unfence_broker,
 };
+pub use restore::{begin_restore, check_restorable, restore_metadata};
 pub use security::{
     AlterCredential, AlterQuotas, CredentialOutcomes, alter_credentials, alter_quotas, create_acls,
     delete_acls,
 };
+pub(super) use tiering::is_true;
+pub use tiering::{clone_topic, tier_all_topics};
 pub use tokens::{TokenChange, alter_token, create_token, remove_expired_tokens};
 pub use topics::{
     CreateTopicsOptions, CreateTopicsReply, CreatedTopic, DeleteTopicsReply, DeletedTopic, NewTopic,

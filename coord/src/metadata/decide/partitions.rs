@@ -70,6 +70,12 @@ fn add_partitions(
 ) -> Result<Option<MetadataRecord>, CoordError> {
     let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
     super::znodes_topic::check_new_partitions(&topic.name)?;
+    super::restore::check_not_restoring(image)?;
+    if &*topic.name == crate::metadata::names::REMOTE_LOGS_TOPIC {
+        return Err(CoordError::InvalidPartitions(
+            "The catalog of tiered storage has a fixed number of partitions.".to_owned(),
+        ));
+    }
     let current = topic.partitions.len() as i32;
     let wanted = command.count;
     if wanted == current {

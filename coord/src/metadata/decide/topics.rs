@@ -36,6 +36,8 @@ pub struct NewTopic {
 /// What holds for all topics of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreateTopicsOptions {
+    /// Whether topics may have `remote.storage.enable`.
+    pub allows_tiering: bool,
     /// Checks everything, creates nothing.
     pub validate_only: bool,
     /// `num.partitions`
@@ -165,6 +167,7 @@ fn plan_topic(
     check_name(image, &topic.name, new_collisions)?;
     let configs = check_configs(&topic.configs)?;
     super::configs::check_format(image, config::ConfigResourceType::Topic, &configs)?;
+    super::tiering::check_configs(&topic.name, &BTreeMap::new(), &configs, options.allows_tiering)?;
     let partitions = if topic.assignments.is_empty() {
         place_partitions(image, topic, options, context)?
     } else {
@@ -174,7 +177,7 @@ fn plan_topic(
     Ok(TopicPlan { configs, partitions })
 }
 
-fn check_name(
+pub(super) fn check_name(
     image: &MetadataImage,
     name: &str,
     new_collisions: &HashMap<String, &str>,
@@ -182,6 +185,7 @@ fn check_name(
     if image.topic(name).is_some() {
         return Err(CoordError::TopicAlreadyExists(name.to_owned()));
     }
+    super::restore::check_not_restoring(image)?;
     names::validate(name)?;
     if name == names::CLUSTER_METADATA_TOPIC {
         let text = format!("Creation of internal topic {name} is prohibited.");
@@ -318,6 +322,7 @@ pub fn delete_topics(image: &MetadataImage, selectors: &[TopicSelector]) -> Deci
                 let text = if by_name { "Duplicate topic name." } else { "Duplicate topic id." };
                 Err(CoordError::InvalidRequest(text.to_owned()))
             }
+            _ if image.restoring().is_some() => Err(CoordError::Restoring),
             None if by_name => Err(CoordError::UnknownTopicOrPartition),
             None => Err(CoordError::UnknownTopicId),
             Some(topic) if chosen[&topic.id] > 1 => {

@@ -142,10 +142,19 @@ impl<T: Transport> Client<T> {
 
     /// Why a broker rejects produce requests. `None` if it accepts them, is unreachable, or is another implementation.
     pub async fn produce_refusal(&self, broker: i32) -> Result<Option<String>, ClientError> {
+        self.broker_status(broker, PRODUCE_REFUSAL_CONFIG).await
+    }
+
+    /// The same for the reason that tiered storage fails on a broker.
+    pub async fn tiering_failure(&self, broker: i32) -> Result<Option<String>, ClientError> {
+        self.broker_status(broker, protocol::client::TIERING_FAILURE_CONFIG).await
+    }
+
+    async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
         let resource = DescribeConfigsResource {
             resource_type: ResourceKind::Broker.wire(),
             resource_name: broker.to_string().into(),
-            configuration_keys: Some(vec![PRODUCE_REFUSAL_CONFIG.into()]),
+            configuration_keys: Some(vec![name.into()]),
             ..Default::default()
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
@@ -157,7 +166,7 @@ impl<T: Transport> Client<T> {
                 check(|| format!("describing the config of broker {broker}"), denied, None)?;
             }
             let mut configs = response.results.iter().flat_map(|result| &result.configs);
-            let found = configs.find(|config| config.name == PRODUCE_REFUSAL_CONFIG);
+            let found = configs.find(|config| config.name == name);
             Ok::<_, ClientError>(found.and_then(|config| config.value.as_deref()).map(str::to_owned))
         };
         match reason.await {

@@ -12,6 +12,7 @@ mod reassignment;
 mod replica_lag;
 mod storage;
 mod throttle;
+mod tiering;
 mod topics;
 mod users;
 
@@ -29,5 +30,6 @@ pub use reassignment::{Election, Reassignment, ReplicaAssignments};
 pub use replica_lag::FollowerLags;
 pub use storage::{LogDir, ReplicaSize};
 pub use throttle::{Throttle, ThrottledRates};
+pub use tiering::{RestorePlan, RestorePoint, RestoreProgress, TieredLog};
 pub use topics::{CreatedTopic, NewTopic};
 pub use users::ScramUser;

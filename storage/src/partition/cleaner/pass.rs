@@ -143,9 +143,20 @@ pub(crate) fn is_of_this_log(error: &StorageError) -> bool {
 }
 
 impl LogState {
+    /// Not during a restore, nor while the log has a [`Cut`](crate::partition::Cut).
+    pub(crate) fn may_begin_pass(&self) -> bool {
+        self.is_compacted() && self.upload_limit().is_none() && !self.is_unverified()
+    }
+
     /// Whether compaction looks after this log.
     pub(crate) fn is_compacted(&self) -> bool {
-        self.config.cleanup_compact && self.uncleanable.is_none() && self.is_online() && !self.is_damaged()
+        let is_local = self.config.tiering.is_none()
+            || self.config.planted.has(crate::planted::PlantedBug::LocalCleanerOn);
+        self.config.cleanup_compact
+            && is_local
+            && self.uncleanable.is_none()
+            && self.is_online()
+            && !self.is_damaged()
     }
 
     fn facts(&self, now_ms: i64) -> LogFacts<'_> {
@@ -273,6 +284,10 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             let ends: Vec<Offset> = state.segments.iter().skip(1).map(|s| s.base_offset).collect();
             (found, state.segments[..closed].to_vec(), ends, dirty_segments(&facts).start)
         };
+        if !self.log.state.borrow().may_begin_pass() {
+            return Err(Stop::Abandoned);
+        }
+        self.log.state.borrow_mut().rewriting(found.first_uncleanable);
         let aborted = self.aborted_below(found.first_uncleanable).await?;
         let outcomes = Arc::new(Outcomes::new(&aborted, self.log.state.borrow().config.planted));
         let mut stats = CleanStats::default();
@@ -338,7 +353,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     fn go_on(&self) -> Result<(), Stop> {
         let is_there = self.log.state.borrow().is_online()
             && !self.log.state.borrow().is_damaged()
-            && !self.is_outdated();
+            && !self.is_outdated()
+            && (self.log.state.borrow().config.tiering.is_none() || self.log.state.borrow().is_compacted());
         let switches = &self.shared().switches;
         match is_there && !switches.closing.get() && switches.failed.borrow().is_none() {
             true => Ok(()),

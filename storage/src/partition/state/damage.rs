@@ -67,6 +67,8 @@ impl LogState {
 
     /// It has replaced the segment with these offsets.
     pub fn repaired(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
+        // The other replica may have compacted them with any committed record.
+        self.rewriting(self.log.high_watermark);
         let log = &mut self.log;
         log.damage.remove(offsets);
         log.has_unrecorded_repair = true;

@@ -242,6 +242,12 @@ blocking! {
     fn is_cordoned(broker: i32) -> ClientResult<bool>;
     fn upgrade_features(levels: &[(&str, i16)], validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
+    fn tiering_failure(broker: i32) -> ClientResult<Option<String>>;
+    fn restore_points() -> ClientResult<Vec<RestorePoint>>;
+    fn restore_cluster(request: &protocol::messages::RestoreClusterRequest<'_>) -> ClientResult<RestorePlan>;
+    fn restore_progress() -> ClientResult<Option<RestoreProgress>>;
+    fn clone_topic(source: &str, name: &str) -> ClientResult<Uuid>;
+    fn tiered_logs(brokers: &BTreeSet<i32>) -> BTreeMap<TopicPartition, TieredLog>;
     fn damaged_replicas(broker: i32) -> ClientResult<Vec<DamagedReplica>>;
     fn verify_log(broker: i32, partition: &TopicPartition) -> ClientResult<bool>;
     fn accept_log_loss(leader: &DamagedReplica, range: DamagedRange, force: bool, validate_only: bool) -> ClientResult<()>;

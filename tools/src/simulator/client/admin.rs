@@ -14,11 +14,14 @@ use crate::simulator::message::{
 use crate::simulator::queues::DEAD_LETTER_TOPIC;
 use crate::simulator::settings::Workload;
 
+use crate::simulator::tiering::{CLONES, Variant};
+
 /// See the module.
 #[derive(Debug)]
 pub struct Admin {
     base: Base<()>,
     has_created: bool,
+    attempts: u32,
     allows_unclean_election: bool,
     /// How often it does something. µs; `None` if it only makes the topics.
     pace_us: Option<u64>,
@@ -41,6 +44,7 @@ impl Admin {
         Admin {
             base: Base::default(),
             has_created: false,
+            attempts: 0,
             allows_unclean_election,
             pace_us,
             lowers_min_insync,
@@ -58,12 +62,21 @@ impl Admin {
         self.has_created |= self.base.metadata.partitions.len() >= 5;
         if !self.has_created {
             self.base.wants_metadata = true;
-            self.ask(AdminCommand::CreateTopics(self.topics()), env);
+            // The chosen point may expire by a late write.
+            self.attempts += 1;
+            match env.oracle.tiering.and_then(|variant| variant.restores_to_ms) {
+                Some(time_ms) => {
+                    self.ask(AdminCommand::Restore(if self.attempts > 100 { i64::MAX } else { time_ms }), env)
+                }
+                None => self.ask(AdminCommand::CreateTopics(self.topics(env.oracle.tiering)), env),
+            }
             return env.now_us + 100_000;
         }
         let Some(pace_us) = self.pace_us.filter(|_| !env.is_ending) else { return env.now_us + 500_000 };
         self.base.wants_metadata = true;
-        if self.deletes_records && env.random.one_in(2) {
+        if env.oracle.tiering.is_some_and(|variant| variant.clones) && env.random.one_in(3) {
+            self.ask(AdminCommand::ToggleClone(format!("{CLONES}{}", env.random.below(2))), env);
+        } else if self.deletes_records && env.random.one_in(2) {
             self.delete_records(env);
         } else if let Some(command) = self.choose(env) {
             self.ask(command, env);
@@ -71,7 +84,7 @@ impl Admin {
         env.now_us + env.random.between(pace_us / 4, pace_us * 2)
     }
 
-    fn topics(&self) -> Vec<NewTopic> {
+    fn topics(&self, tiering: Option<Variant>) -> Vec<NewTopic> {
         let topic = |name: &str, partitions| NewTopic {
             name: name.to_owned(),
             num_partitions: partitions,
@@ -85,13 +98,23 @@ impl Admin {
         let mut topics = vec![topic(OFFSETS_TOPIC, 2), topic("t0", 2), topic("t1", 1)];
         match self.workload {
             Workload::Groups => {}
-            Workload::Transactions => topics.push(topic(TRANSACTIONS_TOPIC, 2)),
+            Workload::Transactions | Workload::Tiering => topics.push(topic(TRANSACTIONS_TOPIC, 2)),
             Workload::Queues => {
                 let mut dead_letters = topic(DEAD_LETTER_TOPIC, 1);
                 dead_letters.configs.push((DEAD_LETTERS_ENABLED.to_owned(), Some("true".to_owned())));
                 topics.extend([topic(TRANSACTIONS_TOPIC, 2), dead_letters]);
             }
             Workload::Znodes => topics.push(topic(ZNODES_TOPIC, 1)),
+        }
+        if let Some(variant) = tiering {
+            for data in topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
+                data.configs.push(("remote.storage.enable".to_owned(), Some("true".to_owned())));
+                data.configs.extend(
+                    (variant.compacts && data.name == "t0")
+                        .then(|| (CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned()))),
+                );
+            }
+            topics.push(topic(coord::metadata::names::REMOTE_LOGS_TOPIC, 1));
         }
         if self.workload.compacts() {
             for own in topics.iter_mut().filter(|topic| is_internal(&topic.name)) {

@@ -86,6 +86,9 @@ impl Consumer {
         if let Response::OffsetListed(Ok((offset, epoch))) = response {
             let position = Position { offset: *offset, epoch: *epoch, validated_in: LeaderEpoch::UNKNOWN };
             self.positions.insert(id, position);
+            if self.reset == OffsetSpec::Earliest && *offset > Offset::ZERO && env.oracle.is_tiered(id) {
+                env.oracle.out_of_range(id, Offset::ZERO, *offset);
+            }
             return;
         }
         let Some(position) = self.positions.get_mut(&id) else {

@@ -63,6 +63,14 @@ pub struct ClientEnv<'a> {
 }
 
 impl ClientEnv<'_> {
+    /// A key for a record, if a topic is compacted. Some are rare.
+    fn key(&mut self) -> Option<Vec<u8>> {
+        self.oracle
+            .tiering
+            .filter(|variant| variant.compacts)
+            .map(|_| vec![(self.random.bits() & self.random.bits()) as u8 % 64])
+    }
+
     fn any_broker(&mut self) -> BrokerId {
         BrokerId(self.random.below(self.brokers as u64) as i32)
     }

@@ -84,6 +84,7 @@ impl Producer {
             self.start_over(env);
         }
         let is_quiet = env.is_ending || self.quiet_from_us.is_some_and(|from_us| env.now_us >= from_us);
+        env.oracle.quiet_producers.extend((is_quiet && self.batches.is_empty()).then_some(self.producer_id));
         // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still remember its batch.
         let has_room = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT);
         if !is_quiet && self.partition.is_some() && has_room {
@@ -107,7 +108,9 @@ impl Producer {
         });
         for sequence in (0..records).map(|delta| sequence_after(base_sequence, delta)) {
             let value = [self.producer_id.to_be_bytes(), i64::from(sequence).to_be_bytes()].concat();
-            builder.append(env.now_us as i64 / 1_000, None, Some(&value), &[]);
+            let key = env.key();
+            let is_tombstone = key.is_some() && env.random.one_in(4);
+            builder.append(env.now_us as i64 / 1_000, key.as_deref(), (!is_tombstone).then_some(&value), &[]);
         }
         let bytes = builder.build().expect("no codec is involved");
         Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, number: None }

@@ -50,8 +50,9 @@ pub struct Transactor {
 
 impl Transactor {
     /// The transactor of that number, which speaks that version of the transaction protocol.
-    pub fn new(number: u32, version: i16) -> Self {
-        Transactor { character: Character { number, version }, instances: Vec::new(), started: 0 }
+    /// It has had so many processes already.
+    pub fn new(number: u32, version: i16, started: u32) -> Self {
+        Transactor { character: Character { number, version }, instances: Vec::new(), started }
     }
 
     pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {

@@ -4,13 +4,16 @@ use std::rc::Rc;
 
 use broker_engine::controller::ControllerError;
 use broker_engine::controller::commands::{submit, submit_view};
+use broker_engine::data::host::AppendHost;
+use broker_engine::remote::backup;
 use broker_engine::replication::Host;
 use coord::CoordError;
 use coord::config::ConfigResourceType;
 use coord::group::GroupConfig;
 use coord::metadata::decide::{
     AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, CreateTopicsOptions, ElectionType,
-    Reassignment, alter_replica_configs, create_topics, elect_replica_leader, reassign_partition,
+    Reassignment, TopicSelector, alter_replica_configs, create_topics, delete_topics, elect_replica_leader,
+    reassign_partition,
 };
 
 use crate::simulator::message::{AdminCommand, Response};
@@ -30,6 +33,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
     match command {
         AdminCommand::CreateTopics(topics) => {
             let options = CreateTopicsOptions {
+                allows_tiering: true,
                 validate_only: false,
                 default_partitions: 1,
                 default_replication_factor: 3,
@@ -53,6 +57,33 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
                 &[("min.insync.replicas", &value.to_string())],
             )
             .await
+        }
+        AdminCommand::ToggleClone(name) if shard.image().topic(&name).is_some() => {
+            submit(shard, move |image, _| Ok(delete_topics(image, &[TopicSelector::Name(name)])))
+                .await
+                .map(drop)
+        }
+        AdminCommand::ToggleClone(name) => {
+            backup::clone_topic(Rc::clone(shard), "t0".to_owned(), name)
+                .await
+                .map_err(|_| ControllerError::Busy)?;
+            shard.tell(crate::simulator::shard::Event::Count("clones"));
+            Ok(())
+        }
+        AdminCommand::Restore(time_ms) => {
+            // An operator waits for the brokers.
+            if shard.image().brokers().len() < 3 {
+                return Err(ControllerError::Busy);
+            }
+            let options = backup::RestoreOptions {
+                backup: None,
+                time_ms,
+                allows_partial: false,
+                is_forced: true,
+                enforces_acls: true,
+                validate_only: false,
+            };
+            backup::restore(Rc::clone(shard), options).await.map(drop).map_err(|_| ControllerError::Busy)
         }
         AdminCommand::ConfigureQueue => {
             let configs = [
@@ -86,7 +117,12 @@ async fn set_configs(
     });
     let resource =
         AlterConfigs { resource_type, resource_name, edit: ConfigEdit::Incremental(changes.collect()) };
-    let rules = ConfigRules { read_only: Default::default(), group: GroupConfig::default() };
+    let rules = ConfigRules {
+        allows_tiering: true,
+        tiers_all_topics: false,
+        read_only: Default::default(),
+        group: GroupConfig::default(),
+    };
     let altered = submit_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
     Ok(altered.await?.remove(0)?)
 }

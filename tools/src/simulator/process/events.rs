@@ -62,7 +62,10 @@ impl Process {
             Event::DeletionAcknowledged(id, before) => env.oracle.deleted(id, before),
             Event::Cleaned(id, left) => env.oracle.cleaned(id, self.id, &left),
             Event::Verified(id, content) => env.oracle.repaired(id, self.id, &content),
-            Event::Cut { restart_at, truncate_to, .. } => {
+            Event::Cut { id, restart_at, truncate_to } => {
+                if let Some((start, log)) = restart_at.zip(env.shard.log(id)) {
+                    env.oracle.seeded(&log, start);
+                }
                 env.oracle.count("restarts of a log", u64::from(restart_at.is_some()));
                 env.oracle.count("truncations", u64::from(truncate_to.is_some()));
             }
@@ -105,7 +108,10 @@ impl Process {
         env.trace.mix(high_watermark.0 as u64);
         env.oracle.shown(id, (self.id, epoch), &known.memory, known.shown, high_watermark);
         known.shown = known.shown.max(high_watermark);
-        let offsets = env.shard.log(id).map(|log| log.offsets());
+        let offsets = env
+            .shard
+            .log(id)
+            .map(|log| storage::LogOffsets { log_start_offset: log.local_start_offset(), ..log.offsets() });
         // It may have gone on since.
         if let Some(offsets) = offsets.filter(|offsets| offsets.high_watermark == high_watermark)
             && let Some(known) = env.shard.known(id)

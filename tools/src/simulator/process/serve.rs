@@ -114,7 +114,13 @@ impl Process {
 
     fn metadata(&self, env: &Env<'_>) -> ClusterMetadata {
         let mut partitions = Vec::new();
-        for topic in env.shard.shard().image().topics() {
+        for topic in env
+            .shard
+            .shard()
+            .image()
+            .topics()
+            .filter(|topic| !topic.name.starts_with(crate::simulator::tiering::CLONES))
+        {
             for (index, partition) in topic.indexed_partitions() {
                 partitions.push(PartitionMetadata {
                     topic: topic.name.to_string(),
@@ -202,7 +208,7 @@ impl Process {
         let offsets = hosted.log.offsets();
         match spec {
             OffsetSpec::Earliest => {
-                let start = offsets.log_start_offset;
+                let start = hosted.log.exact_log_start_offset().map_err(|error| error.code())?;
                 let of_start = hosted.log.epoch_for_offset(start, self.epoch_for_clients(epoch));
                 Ok((start, of_start.unwrap_or(LeaderEpoch::UNKNOWN)))
             }
@@ -228,7 +234,7 @@ impl Process {
         };
         let deleting = Rc::clone(&shard);
         shard.spawn(Box::pin(async move {
-            let deleted = hosted.log.delete_records(before).await;
+            let deleted = broker_engine::remote::delete_records(&deleting, &hosted.log, before).await;
             deleting.tell(Event::Trimmed);
             let is_done = match deleted {
                 Ok(start) => {

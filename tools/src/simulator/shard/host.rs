@@ -105,6 +105,7 @@ pub struct Shard {
     pub(super) append_rejections: Rejections,
     pub(super) share: super::queues::Share,
     pub(super) groups: Groups<Shard>,
+    pub(super) remote: broker_engine::remote::Remote<Shard>,
     pub(super) transactions: Transactions<Shard>,
     pub(super) znodes: Znodes<Shard>,
     /// Questions to other brokers about transactions.
@@ -153,6 +154,7 @@ impl Shard {
             append_queue: AppendQueue::default(),
             append_rejections: Rejections::default(),
             share: Default::default(),
+            remote: broker_engine::remote::Remote::new(super::remote::remote_settings(!seed)),
             groups: Groups::new(group_config(planted)),
             transactions: Transactions::new(transaction_config(first_epoch, planted)),
             znodes: Znodes::new(znode_settings(planted)),

@@ -85,6 +85,10 @@ impl Life {
         let shard = self.shard.clone();
         self.spawn(async move {
             let id = log.id();
+            if log.is_remote(from) {
+                shard.events.push(Event::Count("reads from the bucket"));
+                shard.timeout(std::time::Duration::from_millis(200), log.downloaded(from)).await;
+            }
             let mut reading = Box::pin(log.read(from, upper, READ_BYTES, true));
             let read = match futures::poll!(&mut reading) {
                 Poll::Ready(read) => read,
@@ -179,7 +183,7 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
         let log = store.partition(&id).expect("it is in the table");
         if shard.disks.damages.get() > 0 {
             let offsets = log.offsets();
-            found.push((id, Content::new(offsets.log_start_offset, offsets.log_end_offset, Vec::new())));
+            found.push((id, Content::new(log.local_start_offset(), offsets.log_end_offset, Vec::new())));
             continue;
         }
         if log.is_damaged() {
@@ -199,6 +203,7 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     shard.tell_coordinators(Change::AppendsPossible);
     broker_engine::repair::start(shard).await;
     assert!(broker_engine::metadata::replicas::open(shard), "logs are opened when the broker is registered");
+    super::remote::start(shard);
     Ok(())
 }
 
@@ -213,10 +218,13 @@ async fn read_all(log: &PartitionLog<SimDisk>) -> Result<Content, ReadError> {
 
 /// The same below an offset.
 pub(super) async fn read_up_to(log: &PartitionLog<SimDisk>, end: Offset) -> Result<Content, ReadError> {
-    let start = log.offsets().log_start_offset;
+    let start = log.local_start_offset();
     let (mut next, mut batches) = (start, Vec::new());
     while next < end {
-        let read = log.read(next, end, READ_BYTES, true).await?;
+        let read = match log.config().tiering.is_some() || log.is_unverified() {
+            true => log.read_for_replica(next, end, READ_BYTES, true).await?,
+            false => log.read(next, end, READ_BYTES, true).await?,
+        };
         let found = parse(&read.slices)?;
         if found.is_empty() && log.config().cleanup_compact {
             // What is left has been compacted away.

@@ -26,9 +26,12 @@ use crate::simulator::faults::Profile;
 use crate::simulator::random::Random;
 use crate::simulator::settings::Settings;
 
+use crate::simulator::tiering::{CLONES, SimBucket};
+
 /// The disks that a process starts with.
 pub(super) struct Disks {
     pub logs: SimDisk,
+    pub bucket: Option<SimBucket>,
     pub metadata: MetadataStorage,
     /// How often the log disk was damaged since all its logs were last found intact.
     pub damages: Rc<Cell<u64>>,
@@ -53,6 +56,7 @@ pub struct Logs {
     disk: SimDisk,
     metadata: MetadataStorage,
     controller_config: ControllerConfig,
+    bucket: Option<SimBucket>,
     pub(super) config: StoreConfig,
     log_config: LogConfig,
     /// Of its processes; each has chances of its own.
@@ -126,12 +130,18 @@ impl Logs {
             character,
             sync_us: profile.sync_us,
             life: None,
+            bucket: None,
             known: Known::new(),
             backup: None,
             damages: Rc::default(),
             is_disk_failing: false,
             is_full: false,
         }
+    }
+
+    /// With tiered storage.
+    pub fn with_bucket(self, bucket: Option<SimBucket>) -> Self {
+        Logs { bucket, ..self }
     }
 
     /// The longest frame that this broker takes from others. Bytes.
@@ -148,6 +158,7 @@ impl Logs {
         self.metadata.disk.set_pace(move |op| of_metadata.write_through_operation(op));
         let disks = Disks {
             logs: self.disk.clone(),
+            bucket: self.bucket.clone(),
             metadata: self.metadata.clone(),
             damages: Rc::clone(&self.damages),
         };
@@ -283,7 +294,14 @@ impl Logs {
             Event::Read { id, request, from, cuts, result, aborted } => {
                 let known = self.known.get(&id).filter(|known| known.cuts == cuts);
                 let result = known.map_or(Err(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER), |_| result);
-                let problem = result.as_ref().ok().and_then(|batches| known?.misread(from, batches));
+                // Chunks may be compacted. The client checks them.
+                let is_local =
+                    self.bucket.is_none() || self.log(id).is_some_and(|log| from >= log.local_start_offset());
+                let problem = result
+                    .as_ref()
+                    .ok()
+                    .filter(|_| is_local)
+                    .and_then(|batches| known?.misread(from, batches));
                 match problem {
                     Some(problem) => Event::Broken(Some(id), format!("{id}: {problem}")),
                     None => Event::Read { id, request, from, cuts, result, aborted },
@@ -295,7 +313,7 @@ impl Logs {
 
     /// Where the store lets a log begin now. What lies before is forgotten.
     pub fn follow_log_start(&mut self, id: TopicIdPartition) -> Option<Offset> {
-        let start = self.log(id)?.offsets().log_start_offset;
+        let start = self.log(id)?.local_start_offset();
         self.known.get_mut(&id)?.advance_start(start);
         Some(start)
     }
@@ -305,9 +323,13 @@ impl Logs {
         let former = std::mem::take(&mut self.known);
         for (id, content) in found {
             let log = self.life().shard.store.get().and_then(|store| store.partition(&id));
+            // What tiered storage writes to a log is known only when it is complete.
+            let is_loading = self.bucket.is_some()
+                && log.as_ref().is_none_or(|log| log.topic().starts_with(CLONES))
+                || self.shard().metadata.image.current().restoring().is_some();
             // A log that was dropped since may have been compacted.
             let is_compacted = log.is_none_or(|log| log.config().cleanup_compact);
-            let known = former.get(&id);
+            let known = former.get(&id).filter(|_| !is_loading);
             if self.is_damaged() {
                 // Reading it now would reveal the damage to the broker. The scrub compares it in the end.
                 let assumed = known.map(|known| known.memory.within(content.start(), content.end()));
@@ -337,7 +359,7 @@ impl Logs {
     pub fn crash(&mut self, random: u64) {
         // A start that has moved may be on the disk before anybody is told of it.
         for id in self.ids() {
-            let start = self.log(id).map(|log| log.offsets().log_start_offset);
+            let start = self.log(id).map(|log| log.local_start_offset());
             if let (Some(start), Some(known)) = (start, self.known.get_mut(&id)) {
                 known.memory.advance_start(start);
             }

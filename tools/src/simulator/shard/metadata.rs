@@ -29,9 +29,14 @@ impl MetadataHost for Shard {
     }
 
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
-        match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
+        let config = match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
             true => compacted(&self.log_config),
             false => self.log_config.clone(),
+        };
+        if topic_configs.contains_key("remote.storage.enable") {
+            super::remote::tiered(config)
+        } else {
+            config
         }
     }
 
@@ -59,6 +64,7 @@ impl MetadataHost for Shard {
         kinds::tell::<_, GroupCoordinator>(self, change);
         kinds::tell::<_, TransactionCoordinator>(self, change);
         kinds::tell::<_, ZnodeCoordinator>(self, change);
+        kinds::tell::<_, coord::remote::Catalog>(self, change);
         home::leadership_changed(self);
     }
 
@@ -73,7 +79,7 @@ impl MetadataHost for Shard {
 
     fn witness_created(&self, log: &PartitionLog<Self::Disk>) {
         let offsets = log.offsets();
-        let start = offsets.log_start_offset;
+        let start = log.local_start_offset();
         self.tell(match offsets.log_end_offset == start {
             true => Event::Created(log.id(), Content::new(start, start, Vec::new())),
             false => Event::Broken(Some(log.id()), format!("a new log is not empty: {offsets:?}")),

@@ -9,6 +9,7 @@
 //! | [`metadata`] | what it is to the broker's code that follows the metadata |
 //! | [`coordinators`], [`transactions`], [`znodes`] | what it is to the broker's coordinators of groups and of transactions, and to the tree of znodes |
 //! | [`cleaning`], [`scrub`] | compaction and the scrub |
+//! | [`remote`] | what it is to tiered storage |
 //! | [`moves`] | moves of replicas between data directories |
 //! | [`damage`] | what faults do to its files |
 //! | [`link`], [`asking`] | links to other brokers, and what is asked of them about transactions |
@@ -31,6 +32,7 @@ mod logs;
 mod metadata;
 mod moves;
 mod queues;
+mod remote;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -43,4 +45,4 @@ pub use content::{Content, StoredBatch};
 pub use event::{ClientRequest, Event};
 pub use host::Shard;
 pub use logs::Logs;
-pub use timers::Conditions;
+pub use timers::{Conditions, Timers};

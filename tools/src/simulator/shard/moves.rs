@@ -72,9 +72,9 @@ async fn check_copy(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let summary = |log: &PartitionLog<SimDisk>| {
         let offsets = log.offsets();
-        let last_epoch = (offsets.log_end_offset > offsets.log_start_offset)
+        let last_epoch = (offsets.log_end_offset > log.local_start_offset())
             .then(|| log.epoch_of_record(storage::Offset(offsets.log_end_offset.0 - 1)));
-        (offsets.log_start_offset..offsets.log_end_offset, last_epoch, log.producers())
+        (log.local_start_offset()..offsets.log_end_offset, last_epoch, log.producers())
     };
     let (expected, committed) = (summary(source), source.offsets().high_watermark);
     let disk = shard.disks.logs.after_power_loss(Survival::AnySubset, shard.random.borrow_mut().bits());

@@ -132,13 +132,8 @@ pub static WITHOUT_MEANING: &[Group] = &[
         names: &["group.share.*", "group.streams.*", "share.*"],
     },
     Group {
-        reason: "tiered storage is not supported",
-        names: &[
-            "remote.log.*",
-            "remote.fetch.max.wait.ms",
-            "remote.list.offsets.request.timeout.ms",
-            "follower.fetch.last.tiered.offset.enable",
-        ],
+        reason: "tiered storage is built in; see remote_url",
+        names: &["remote.log.*", "follower.fetch.last.tiered.offset.enable"],
     },
     Group {
         reason: "metrics are served over HTTP; see `admin`",
@@ -268,12 +263,6 @@ pub static REFUSED: &[Refusal] = &[
         matters: Matters::Always,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
         reason: "Java plugins are not supported, and ignoring this one would change principal names; see ssl.principal.mapping.rules",
-    },
-    Refusal {
-        names: &["remote.log.storage.system.enable"],
-        matters: Matters::Always,
-        is_harmless: |value| !value.eq_ignore_ascii_case("true"),
-        reason: "tiered storage is not supported; set it to false to keep all data on the broker's disk",
     },
     Refusal {
         names: &["ssl.keystore.type", "ssl.truststore.type", "tls.type"],

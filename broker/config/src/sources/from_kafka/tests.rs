@@ -187,7 +187,6 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
         ),
         ("create.topic.policy.class.name=org.example.Mine".to_owned(), "would lift the restrictions"),
         ("principal.builder.class=org.example.Mine".to_owned(), "would change principal names"),
-        ("remote.log.storage.system.enable=True".to_owned(), "tiered storage is not supported"),
         ("max.connections.per.ip=0".to_owned(), "requires max.connections.per.ip.overrides"),
         ("advertised.host.name={{ host }}".to_owned(), "unexpanded placeholder {{ host }}"),
         (format!("{sasl}ssl.keystore.type=PKCS11"), "only PEM, JKS and PKCS12"),

@@ -38,6 +38,7 @@ impl Knowledge {
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::BrokerFencing { .. }
             | MetadataRecord::ProducerIds { .. }
+| MetadataRecord::Backup(_)
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::NodeDirectory(_)

@@ -57,6 +57,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     // Only sent to a node that has listed a streams group.
     (ApiKey::StreamsGroupDescribe, 1),
     (ApiKey::WriteTxnMarkers, 1),
+    // Only sent for a tiered topic.
+    (ApiKey::DescribeTieredLogs, 0),
     // Only sent for a share group.
     (ApiKey::AlterShareGroupOffsets, 0),
     (ApiKey::DescribeShareGroupOffsets, 1),

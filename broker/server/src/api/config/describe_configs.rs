@@ -23,7 +23,7 @@ use coord::group::GroupConfig;
 use coord::metadata::{MetadataImage, names};
 use coord::security::Operation;
 use protocol::ErrorCode;
-use protocol::client::PRODUCE_REFUSAL_CONFIG;
+use protocol::client::{PRODUCE_REFUSAL_CONFIG, TIERING_FAILURE_CONFIG};
 use protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -37,7 +37,9 @@ use crate::shard::Shard;
 /// Answers from this shard's image and from the settings.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
-    let refusal = match asks_for_refusal(&request) {
+    let tiering_failure =
+        if asks_for(&request, TIERING_FAILURE_CONFIG) { call.shard.tiering_failure().await } else { None };
+    let refusal = match asks_for(&request, PRODUCE_REFUSAL_CONFIG) {
         true => {
             let told = |controller: &Rc<Shard>| ready(controller.produce_refusal());
             call.shard.mesh.call(CONTROLLER_SHARD, told).await
@@ -55,6 +57,7 @@ pub async fn handle(call: Call) -> Answer {
         Vec::new()
     };
     settings.extend(refusal.map(kafka_names::produce_refusal));
+    settings.extend(tiering_failure.map(kafka_names::tiering_failure));
     let known = Known {
         authorize: &|kind, name| check_configs(&call, Operation::DescribeConfigs, kind, name),
         image: &image,
@@ -83,10 +86,10 @@ fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
 }
 
 /// Whether somebody asks by its name for what is no setting.
-fn asks_for_refusal(request: &DescribeConfigsRequest<'_>) -> bool {
+fn asks_for(request: &DescribeConfigsRequest<'_>, status: &str) -> bool {
     let mut names =
         request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
-    names.any(|name| name == PRODUCE_REFUSAL_CONFIG)
+    names.any(|name| name == status)
 }
 
 /// What the answer is made from.

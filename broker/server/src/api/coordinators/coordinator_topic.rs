@@ -36,6 +36,32 @@ pub async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     create(shard, znodes_topic).await
 }
 
+/// Creates `__remote_logs` if it does not exist.
+pub async fn ensure_catalog_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    if shard.remote.catalogs.topic().is_some() {
+        return Ok(());
+    }
+    create(shard, catalog_topic).await
+}
+
+fn catalog_topic(_: &Config, brokers: usize) -> NewTopic {
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("segment.bytes", "16777216"),
+        ("max.message.bytes", "1048588"),
+        ("min.insync.replicas", if brokers >= 3 { "2" } else { "1" }),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    NewTopic {
+        name: coord::metadata::names::REMOTE_LOGS_TOPIC.to_owned(),
+        num_partitions: 16,
+        replication_factor: brokers.clamp(1, 3) as i16,
+        configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
+        ..NewTopic::default()
+    }
+}
+
 /// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
 fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);

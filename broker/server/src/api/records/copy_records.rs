@@ -34,7 +34,9 @@ pub async fn handle(call: Call) -> Answer {
             copying.push(match led {
                 Ok(led) => {
                     let copy = partition_copy(&call, led, partition, timeout);
-                    Either::Left(call.shard.mesh.call(led.owner, move |shard| copy::copy(shard, copy)))
+                    Either::Left(call.shard.mesh.call(led.owner, move |shard| {
+                        copy::copy(shard, copy, broker_engine::remote::delete_records)
+                    }))
                 }
                 Err(failure) => Either::Right(ready(CopyOutcome::refused(failure))),
             });

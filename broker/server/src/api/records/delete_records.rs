@@ -81,7 +81,7 @@ async fn delete(
     if !log.config().cleanup_delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let start = log.delete_records(before).await.map_err(|error| error.code())?;
+    let start = broker_engine::remote::delete_records(&shard, &log, before).await?;
     match shard.timeout(timeout, log_start::records_deleted(&shard, &led.id, start)).await {
         Some(CommitOutcome::Committed) => Ok(start.0),
         Some(CommitOutcome::NotLeader) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),

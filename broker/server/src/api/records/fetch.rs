@@ -194,7 +194,7 @@ pub async fn read_or_wait(
     call: &Call,
     plan: &FetchPlan,
     limits: &ReadLimits,
-    wait: FetchWait,
+    mut wait: FetchWait,
 ) -> (Few<ReadResult>, Few<Permit>) {
     let shard = &call.shard;
     let mut bytes_before = None;
@@ -203,6 +203,10 @@ pub async fn read_or_wait(
         groups.iter().for_each(|(owner, _)| call.note_call(*owner));
         let memory = read_shards(shard, &groups, limits, &mut results).await;
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
+        if bytes == 0 && bytes_before.is_none() && results.iter().any(|result| result.is_downloading) {
+            let remote_wait = Duration::from_millis(shard.config().remote_fetch_max_wait_ms.into());
+            wait = FetchWait { min_bytes: 1, deadline: wait.deadline.max(Instant::now() + remote_wait) };
+        }
         let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::is_urgent);
         // Woken for more, but no further whole batch fits the limits: this is what there is.
         let is_stuck = bytes_before.is_some_and(|before| bytes <= before);

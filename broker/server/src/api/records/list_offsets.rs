@@ -178,18 +178,40 @@ async fn answer(shard: Rc<Shard>, question: Question) -> Result<Place, ErrorCode
         leader_epoch,
         log_start_offset,
     };
-    let found = match question.timestamp {
-        LATEST => return Ok(place(UNKNOWN, end, current_epoch)),
-        EARLIEST | EARLIEST_LOCAL => {
-            let start = offsets.log_start_offset;
-            let epoch = log.epoch_for_offset(start, question.held.led_in());
-            return Ok(place(UNKNOWN, start, epoch.map_or(UNKNOWN as i32, |epoch| epoch.0)));
-        }
-        // There is no tier, so nothing has been moved to it.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Place::NOWHERE),
-        MAX_TIMESTAMP => log.max_timestamp().await.map_err(|error| error.code())?,
-        timestamp => log.offset_for_timestamp(timestamp).await.map_err(|error| error.code())?,
+    let at = |offset| {
+        place(
+            UNKNOWN,
+            offset,
+            log.epoch_for_offset(offset, question.held.led_in()).map_or(UNKNOWN as i32, |epoch| epoch.0),
+        )
     };
+    let is_tiered = log.config().tiering.is_some();
+    let lookup = match question.timestamp {
+        LATEST => return Ok(place(UNKNOWN, end, current_epoch)),
+        EARLIEST if asks_leader => {
+            return log.exact_log_start_offset().map(at).map_err(|_| ErrorCode::OFFSET_NOT_AVAILABLE);
+        }
+        EARLIEST | EARLIEST_LOCAL => return Ok(at(log.local_start_offset())),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let Some(manifest) = log.manifest().filter(|manifest| manifest.last_epoch.is_some()) else {
+                let is_pending = is_tiered
+                    && question.timestamp == EARLIEST_PENDING_UPLOAD
+                    && log.local_start_offset() < end;
+                return Ok(if is_pending { at(log.local_start_offset()) } else { Place::NOWHERE });
+            };
+            return Ok(at(Offset(manifest.end.0 - i64::from(question.timestamp == LATEST_TIERED))));
+        }
+        MAX_TIMESTAMP => futures::future::Either::Left(log.max_timestamp()),
+        timestamp => futures::future::Either::Right(log.offset_for_timestamp(timestamp)),
+    };
+    let timeout =
+        std::time::Duration::from_millis(shard.config().remote_list_offsets_request_timeout_ms.into());
+    let found = if is_tiered {
+        broker_runtime::timeout(timeout, lookup).await.ok_or(ErrorCode::REQUEST_TIMED_OUT)?
+    } else {
+        lookup.await
+    };
+    let found = found.map_err(|error| error.code())?;
     Ok(match found {
         Some(found) if found.offset < end => place(found.timestamp, found.offset, found.leader_epoch.0),
         _ if question.or_end => place(UNKNOWN, end, current_epoch),

@@ -56,8 +56,9 @@ pub async fn handle(call: Call) -> Answer {
 pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
     let creates_all = call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
     let may_create = |name: &str| {
-        // The ZooKeeper tree's topic gets its configs from the broker, never from a client.
-        let is_reserved = name == ZNODES_TOPIC && !call.session.is_node;
+        // These get their configs from the broker, never from a client.
+        let is_reserved = [ZNODES_TOPIC, coord::metadata::names::REMOTE_LOGS_TOPIC].contains(&name)
+            && !call.session.is_node;
         !is_reserved && (creates_all || call.check(Operation::Create, ResourceType::Topic, name).is_ok())
     };
     let denied = request.topics.extract_if(.., |topic| !may_create(&topic.name));

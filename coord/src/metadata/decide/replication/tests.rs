@@ -43,6 +43,7 @@ impl Cluster {
             configs: vec![("min.insync.replicas".to_owned(), Some(min_insync_replicas.to_owned()))],
         };
         let options = CreateTopicsOptions {
+            allows_tiering: true,
             validate_only: false,
             default_partitions: 1,
             default_replication_factor: 3,
@@ -327,7 +328,12 @@ fn a_change_of_min_insync_replicas_reaches_the_leader_with_the_state_in_which_it
             resource_name: "t".to_owned(),
             edit: ConfigEdit::Incremental(vec![change]),
         };
-        let rules = ConfigRules { read_only: Default::default(), group: GroupConfig::default() };
+        let rules = ConfigRules {
+            allows_tiering: true,
+            tiers_all_topics: false,
+            read_only: Default::default(),
+            group: GroupConfig::default(),
+        };
         cluster
             .run(|view| Ok(alter_replica_configs(view, &[resource], &rules, false)))
             .unwrap()

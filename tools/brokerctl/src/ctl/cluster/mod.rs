@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `finalize` | `cluster finalize` |
 //! | `rebalance` | `cluster rebalance` |
+//! | `restore` | `cluster restore`, `cluster restore-points` |
 //! | `health` | how partitions are, and how far replicas are behind |
 //! | `problems` | what keeps the cluster from being well |
 
@@ -11,6 +12,7 @@ mod finalize;
 mod health;
 mod problems;
 mod rebalance;
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -38,7 +40,7 @@ A partition is listed if it is offline, under-replicated or being reassigned. LA
 behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
 
 --check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
-a partition is offline or under-replicated, a replica is damaged, a broker rejects produce requests, or a partition of __consumer_offsets has no working group coordinator. \
+a partition is offline or under-replicated, a replica is damaged, a broker rejects produce requests, tiered storage is failing, or a partition of __consumer_offsets has no working group coordinator. \
 They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// Between two looks at a cluster that is waited for.
@@ -70,6 +72,10 @@ enum ClusterCommand {
     Finalize(finalize::FinalizeArgs),
     /// Spread replicas, disk use and leaders evenly over the brokers
     Rebalance(rebalance::RebalanceArgs),
+    /// Restore a lost cluster from its bucket onto this empty one
+    Restore(restore::RestoreArgs),
+    /// List the restore points in the bucket
+    RestorePoints,
 }
 
 impl ClusterArgs {
@@ -119,6 +125,8 @@ pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     match &args.command {
         Some(ClusterCommand::Finalize(args)) => finalize::run(args, global, out),
         Some(ClusterCommand::Rebalance(args)) => rebalance::run(args, global, out),
+        Some(ClusterCommand::Restore(args)) => restore::run(args, global, out),
+        Some(ClusterCommand::RestorePoints) => restore::list_points(global, out),
         None => show(args, global, out),
     }
 }

@@ -17,6 +17,8 @@ use super::{Broker, Cluster, check_all_visible};
 pub struct Complaints {
     /// Brokers that refuse produce, and why.
     pub produce_refusals: Vec<(i32, String)>,
+    /// Brokers on which tiered storage fails, and why.
+    pub tiering_failures: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
     pub uncoordinated: Vec<UnavailableCoordinator>,
     /// An authorization failure that hides a part of the cluster's state.
@@ -46,7 +48,10 @@ impl Complaints {
                 Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                     complaints.denied = Some(error.to_string());
                 }
-                refusal => complaints.produce_refusals.extend(refusal?.map(|cause| (id, cause))),
+                refusal => {
+                    complaints.produce_refusals.extend(refusal?.map(|cause| (id, cause)));
+                    complaints.tiering_failures.extend(client.tiering_failure(id)?.map(|cause| (id, cause)));
+                }
             }
             match client.damaged_replicas(id) {
                 Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {}
@@ -64,6 +69,9 @@ impl Complaints {
         let refusals = self.produce_refusals.iter();
         let mut problems: Vec<Problem> =
             refusals.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
+        problems.extend(
+            self.tiering_failures.iter().map(|(broker, cause)| Problem::tiering_failing(*broker, cause)),
+        );
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
         for UnavailableCoordinator { partition, broker, code } in &self.uncoordinated {
             by_cause.entry((*broker, code.code())).or_default().push(*partition);

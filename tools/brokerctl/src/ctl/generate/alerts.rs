@@ -169,6 +169,24 @@ pub static OF_BROKERS: &[Alert] = &[
         "2h",
         "a compaction pass is taking very long, or compaction has stalled",
     ),
+    critical(
+        "TieringFails",
+        "broker_remote_failing > 0",
+        "5m",
+        "[tiered storage](tiered-storage.md#failures-and-monitoring) cannot upload, read or delete; 'brokerctl cluster' names the cause",
+    ),
+    alert(
+        "UploadsBehind",
+        "deriv(broker_remote_upload_lag_bytes[30m]) > 1e6",
+        "1h",
+        "records arrive faster than they are uploaded, so the disk fills up",
+    ),
+    alert(
+        "RestorePointOld",
+        "time() - broker_restore_point_timestamp_seconds > 900",
+        "5m",
+        "a restore would lose more than 15 minutes; look for offline partitions, and in the log of the active controller",
+    ),
     alert(
         "ClockDoubted",
         "broker_clock_doubted_seconds != 0",

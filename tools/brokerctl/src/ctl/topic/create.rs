@@ -34,6 +34,22 @@ pub struct CreateArgs {
     check: bool,
 }
 
+/// Runs `topic clone`.
+pub fn clone(
+    client: &mut Client,
+    source: &str,
+    name: &str,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
+    let id = protocol::uuid_text(client.clone_topic(source, name)?);
+    match json {
+        true => writeln!(out, "{}", json!({ "name": name, "id": id, "source": source })),
+        false => writeln!(out, "cloned topic {source} to {name}"),
+    }
+    .map_err(CtlError::stdout)
+}
+
 /// Runs `topic create`.
 pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let topic = NewTopic {

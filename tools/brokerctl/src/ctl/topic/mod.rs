@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `create` | `topic create` |
+//! | `create` | `topic create`, `topic clone` |
 //! | `show` | `topic list`, `topic describe` |
 //! | `change` | `topic alter`, `topic delete` |
 
@@ -23,6 +23,13 @@ use crate::client::{Client, Topic};
 pub enum TopicCommand {
     /// Create a topic
     Create(create::CreateArgs),
+    /// Create a topic with the records and configs of a tiered one, without copying its objects
+    Clone {
+        /// The tiered topic
+        source: String,
+        /// The new topic
+        name: String,
+    },
     /// List topics
     List {
         /// Topic names, patterns such as 'orders-*', or regular expressions such as '/orders-[0-9]+/' [default: all]
@@ -102,6 +109,7 @@ pub fn run(
             let names = chosen(&mut client, names)?;
             names.iter().try_for_each(|name| show::describe(&mut client, name, global.json, out))
         }
+        TopicCommand::Clone { source, name } => create::clone(&mut client, source, name, global.json, out),
         TopicCommand::Alter(args) => change::alter(&mut client, args, global.json, out),
         TopicCommand::Delete { names, if_exists, yes } => {
             let names = chosen_or_missing(&mut client, names, *if_exists)?;

@@ -57,6 +57,7 @@ struct Description {
     end: BTreeMap<TopicPartition, i64>,
     /// Bytes of each partition's log at its leader.
     sizes: BTreeMap<TopicPartition, u64>,
+    tiered: BTreeMap<TopicPartition, kafka_client::TieredLog>,
     configs: BTreeMap<String, String>,
 }
 
@@ -87,13 +88,19 @@ fn describe_topic(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let partitions: Vec<TopicPartition> = topic.topic_partitions().collect();
-    let description = Description {
+    let mut description = Description {
+        tiered: BTreeMap::new(),
         start: client.offsets([&topic], &partitions, OffsetSpec::Earliest)?,
         end: client.offsets([&topic], &partitions, OffsetSpec::Latest)?,
         sizes: sizes(client, &PartitionsByBroker::leaders([&topic], &partitions))?,
         configs: own_configs(client, name, json)?,
         topic,
     };
+    if description.configs.contains_key("remote.storage.enable") {
+        description.tiered =
+            client.tiered_logs(&description.topic.partitions.iter().map(|p| p.leader).collect());
+        description.tiered.retain(|partition, _| partition.topic == name);
+    }
     match json {
         true => writeln!(out, "{}", description.json()),
         false => description.write(out),
@@ -138,12 +145,16 @@ impl Description {
             .iter()
             .map(|p| {
                 let partition = TopicPartition::new(&self.topic.name, p.index);
+                let tiered = self.tiered.get(&partition);
                 json!({
                     "partition": p.index, "leader": p.leader, "leader_epoch": p.leader_epoch,
                     "replicas": p.replicas, "in_sync_replicas": p.in_sync_replicas,
                     "log_start_offset": self.start.get(&partition),
                     "log_end_offset": self.end.get(&partition),
                     "bytes": self.sizes.get(&partition),
+                    "remote_bytes": tiered.map(|log| log.remote_bytes),
+                    "local_start_offset": tiered.map(|log| log.local_start),
+                    "tiered_end_offset": tiered.map(|log| log.tiered_end),
                 })
             })
             .collect();
@@ -171,13 +182,21 @@ impl Description {
         if !self.sizes.is_empty() {
             write!(out, "   {}", bytes_text(self.sizes.values().sum()))?;
         }
+        if !self.tiered.is_empty() {
+            write!(
+                out,
+                " local   {} remote",
+                bytes_text(self.tiered.values().map(|log| log.remote_bytes).sum())
+            )?;
+        }
         writeln!(out)?;
         for (name, value) in &self.configs {
             writeln!(out, "  {} = {}", printable(name), printable(value))?;
         }
         let row = |p: &crate::client::Partition| {
             let partition = TopicPartition::new(&self.topic.name, p.index);
-            vec![
+            let tiered = self.tiered.get(&partition);
+            let mut cells = vec![
                 p.index.to_string(),
                 p.leader.to_string(),
                 p.leader_epoch.to_string(),
@@ -186,11 +205,21 @@ impl Description {
                 cell(self.start.get(&partition)),
                 cell(self.end.get(&partition)),
                 cell(self.sizes.get(&partition).map(|bytes| bytes_text(*bytes))),
-            ]
+            ];
+            if !self.tiered.is_empty() {
+                cells.extend([
+                    cell(tiered.map(|log| bytes_text(log.remote_bytes))),
+                    cell(tiered.map(|log| log.local_start)),
+                    cell(tiered.map(|log| log.tiered_end)),
+                ]);
+            }
+            cells
         };
         let rows: Vec<Vec<String>> = self.topic.partitions.iter().map(row).collect();
         let header =
             ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START OFFSET", "END OFFSET", "SIZE"];
-        write_table(out, &header, &rows)
+        let tiers =
+            ["REMOTE SIZE", "LOCAL START", "TIERED END"].into_iter().filter(|_| !self.tiered.is_empty());
+        write_table(out, &header.into_iter().chain(tiers).collect::<Vec<_>>(), &rows)
     }
 }

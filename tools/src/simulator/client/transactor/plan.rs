@@ -65,7 +65,12 @@ impl Plan {
                 ..BatchOptions::default()
             });
             for _ in 0..records {
-                builder.append(env.now_us as i64 / 1_000, None, Some(work.encode().as_bytes()), &[]);
+                builder.append(
+                    env.now_us as i64 / 1_000,
+                    env.key().as_deref(),
+                    Some(work.encode().as_bytes()),
+                    &[],
+                );
             }
             plan.writes.push(Write {
                 partition: output.id,

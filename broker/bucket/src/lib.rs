@@ -1,0 +1,13 @@
+//! The object store of tiered storage: S3, GCS, Azure or a directory.
+//!
+//! - `location`: checks the settings and builds the client;
+//! - `credentials`: where access keys come from; `keys`: encryption of restore points;
+//! - `store`: [`storage::remote::Bucket`] on low-priority threads, which do the HTTP, TLS and checksums.
+
+mod credentials;
+mod keys;
+mod location;
+mod store;
+
+pub use location::Location;
+pub use store::ObjectBucket;

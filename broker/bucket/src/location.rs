@@ -1,0 +1,127 @@
+//! Builds the client for a URL. Nothing is sent yet.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+
+use crate::credentials::{AWS, AZURE, GOOGLE};
+
+/// For how long a failing request is retried, and a silent one awaited.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The settings `remote_*` that say where the bucket is.
+#[derive(Debug, Clone, Copy)]
+pub struct Location<'a> {
+    /// `s3://`, `gs://` or `az://` with a bucket and an optional prefix, or `file://` with a directory.
+    pub url: &'a str,
+    /// Replaces the cloud's own endpoint.
+    pub endpoint: Option<&'a str>,
+    /// The region of an S3 bucket.
+    pub region: Option<&'a str>,
+    /// `environment`, `instance`, or the path of a file.
+    pub credentials: &'a str,
+}
+
+impl Location<'_> {
+    /// The client, and the prefix of all names.
+    pub(crate) fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+        let invalid = |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", self.url);
+        let (scheme, rest) = self.url.split_once("://").unwrap_or_default();
+        if scheme == "file" && rest.starts_with('/') {
+            // Creating it would hide a file system that is not mounted.
+            std::fs::read_dir(rest).map_err(|error| invalid(&error))?;
+            let store = LocalFileSystem::new_with_prefix(rest).map_err(|error| invalid(&error))?;
+            return Ok((Arc::new(store.with_fsync(true)), Path::default()));
+        }
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_bucket =
+            !bucket.is_empty() && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        let options = ClientOptions::new()
+            .with_allow_http(self.is_plain_http()?)
+            .with_timeout(4 * TIMEOUT)
+            .with_read_timeout(TIMEOUT);
+        let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
+        let retry = RetryConfig { backoff, retry_timeout: TIMEOUT, ..RetryConfig::default() };
+        let store = match scheme {
+            "s3" if is_bucket => {
+                let builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
+                let builder = AWS
+                    .options(self.credentials)?
+                    .into_iter()
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value));
+                let builder = self.endpoint.into_iter().fold(builder, |builder, url| {
+                    builder.with_config(object_store::aws::AmazonS3ConfigKey::S3Endpoint, url)
+                });
+                self.region
+                    .into_iter()
+                    .fold(builder, AmazonS3Builder::with_region)
+                    .with_bucket_name(bucket)
+                    .build()
+                    .map(shared)
+            }
+            "gs" if is_bucket => {
+                let builder = GoogleCloudStorageBuilder::new().with_client_options(options).with_retry(retry);
+                let builder = GOOGLE
+                    .options(self.credentials)?
+                    .into_iter()
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value));
+                self.endpoint
+                    .into_iter()
+                    .fold(builder, GoogleCloudStorageBuilder::with_base_url)
+                    .with_bucket_name(bucket)
+                    .build()
+                    .map(shared)
+            }
+            "az" if is_bucket => {
+                let builder = MicrosoftAzureBuilder::new().with_client_options(options).with_retry(retry);
+                let builder = AZURE
+                    .options(self.credentials)?
+                    .into_iter()
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value));
+                self.endpoint
+                    .map(str::to_owned)
+                    .into_iter()
+                    .fold(builder, MicrosoftAzureBuilder::with_endpoint)
+                    .with_container_name(bucket)
+                    .build()
+                    .map(shared)
+            }
+            _ => {
+                return Err(invalid(
+                    &"expected s3://BUCKET, gs://BUCKET, az://CONTAINER or file:///DIRECTORY",
+                ));
+            }
+        };
+        Ok((
+            store.map_err(|error| invalid(&crate::store::describe(&error)))?,
+            Path::parse(prefix).map_err(|error| invalid(&error))?,
+        ))
+    }
+
+    fn is_plain_http(&self) -> Result<bool, String> {
+        let Some(endpoint) = self.endpoint else { return Ok(false) };
+        if endpoint.contains('@') {
+            return Err(
+                "remote_endpoint must not contain a user or password; use remote_credentials".to_owned()
+            );
+        }
+        match endpoint.split_once("://") {
+            Some((scheme @ ("http" | "https"), host))
+                if !host.is_empty() && host.chars().all(|c| c.is_ascii_graphic()) =>
+            {
+                Ok(scheme == "http")
+            }
+            _ => Err(format!("remote_endpoint = {endpoint}: expected an http:// or https:// URL")),
+        }
+    }
+}
+
+fn shared(store: impl ObjectStore) -> Arc<dyn ObjectStore> {
+    Arc::new(store)
+}

@@ -1,0 +1,236 @@
+//! Runs the requests of the shards on threads of its own.
+
+use std::error::Error;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{GetOptions, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt};
+use storage::remote::{Bucket, Checksummed, Pending, RemoteError, Upload};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::Location;
+use crate::keys::Keys;
+
+/// The directory in which each node announces itself before it writes anything else.
+const NODES: &str = "nodes";
+const NICE: i32 = 10;
+/// Threads for the files of a directory, and for DNS.
+const BLOCKING_THREADS: usize = 16;
+
+static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+
+/// A bucket. Clones share their connections.
+#[derive(Debug, Clone)]
+pub struct ObjectBucket {
+    store: Arc<dyn ObjectStore>,
+    prefix: Path,
+    keys: Arc<Keys>,
+    /// In a directory: something that exists while its file system is mounted.
+    sentinel: Option<PathBuf>,
+}
+
+impl ObjectBucket {
+    /// Checks the settings and reads the credentials. The error names the setting.
+    pub fn open(location: Location<'_>, key_file: Option<&std::path::Path>) -> Result<Self, String> {
+        let keys = Arc::new(key_file.map(Keys::read).transpose()?.unwrap_or_default());
+        let sentinel = location.url.strip_prefix("file://").map(|root| PathBuf::from(root).join(NODES));
+        location.connect().map(|(store, prefix)| ObjectBucket { store, prefix, keys, sentinel })
+    }
+
+    /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must precede any request.
+    pub fn start_threads(count: usize) -> std::io::Result<()> {
+        let mut builder = Builder::new_multi_thread();
+        builder
+            .worker_threads(count)
+            .max_blocking_threads(BLOCKING_THREADS)
+            .thread_name("bucket")
+            .enable_all();
+        // SAFETY: takes no pointers. On Linux it affects only the calling thread.
+        builder.on_thread_start(|| _ = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) });
+        drop(RUNTIME.set(builder.build()?));
+        Ok(())
+    }
+
+    /// A write creates its directories, and would succeed on the disk beneath a lost mount.
+    fn check_mounted(&self, name: &str) -> impl Future<Output = Result<(), Failure>> + use<> {
+        let sentinel = self.sentinel.clone().filter(|_| !name.starts_with(NODES));
+        async move {
+            let Some(sentinel) = sentinel else { return Ok(()) };
+            let is_mounted = tokio::task::spawn_blocking(move || sentinel.exists()).await?;
+            is_mounted.then_some(()).ok_or_else(|| "the directory is empty or not mounted".into())
+        }
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Starts a request at once. Dropping the result does not cancel it.
+fn run<T: Send + 'static>(
+    action: &'static str,
+    name: &str,
+    request: impl Future<Output = Result<T, Failure>> + Send + 'static,
+) -> Pending<T> {
+    let (task, name) = (RUNTIME.get().expect("the threads are started").spawn(request), name.to_owned());
+    Box::pin(async move {
+        task.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| RemoteError::Request {
+            action,
+            name,
+            cause: describe(&*error),
+        })
+    })
+}
+
+/// One line, with the root cause that HTTP clients leave out.
+pub(crate) fn describe(error: &dyn Error) -> String {
+    let text = error.to_string();
+    let root =
+        std::iter::successors(error.source(), |error| (*error).source()).last().map(ToString::to_string);
+    let text =
+        root.filter(|root| !text.contains(root)).map_or(text.clone(), |root| format!("{text}: {root}"));
+    text.chars().take(1_000).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+impl Bucket for ObjectBucket {
+    fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
+        let (store, path) = (Arc::clone(&self.store), self.path(name));
+        let mounted = self.check_mounted(name);
+        run("write", name, async move {
+            mounted.await?;
+            Ok(store.put(&path, bytes.into()).await.map(drop)?)
+        })
+    }
+
+    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
+        let (store, path, owned) = (Arc::clone(&self.store), self.path(name), name.to_owned());
+        let mounted = self.check_mounted(name);
+        let begun = run("write", name, async move {
+            mounted.await?;
+            Ok(Multipart { name: owned, upload: Some(store.put_multipart(&path).await?) })
+        });
+        Box::pin(async move { Ok(Box::new(begun.await?) as Box<dyn Upload>) })
+    }
+
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
+        let (store, path) = (Arc::clone(&self.store), self.path(name));
+        run("read", name, async move {
+            let range = position..position + lengths.iter().sum::<usize>() as u64;
+            match store
+                .get_opts(&path, GetOptions { range: Some(range.into()), ..GetOptions::default() })
+                .await?
+                .payload
+            {
+                GetResultPayload::File(file, _) => {
+                    Ok(tokio::task::spawn_blocking(move || read_file(&file, position, &lengths)).await??)
+                }
+                GetResultPayload::Stream(body) => read_body(body, &lengths).await,
+            }
+        })
+    }
+
+    fn get(&self, name: &str) -> Pending<Bytes> {
+        let (store, path) = (Arc::clone(&self.store), self.path(name));
+        run("read", name, async move { Ok(store.get(&path).await?.bytes().await?) })
+    }
+
+    fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {
+        self.keys.encrypt(plaintext)
+    }
+
+    fn decrypt(&self, ciphertext: &[u8]) -> Option<Bytes> {
+        self.keys.decrypt(ciphertext)
+    }
+
+    fn list(&self, directory: &str) -> Pending<Vec<String>> {
+        let (store, path) = (Arc::clone(&self.store), self.path(directory));
+        run("list", directory, async move {
+            Ok(store
+                .list(Some(&path))
+                .map_ok(|object| object.location.filename().unwrap_or_default().to_owned())
+                .try_collect()
+                .await?)
+        })
+    }
+
+    fn delete(&self, names: &[String]) -> Pending<()> {
+        let (store, paths) =
+            (Arc::clone(&self.store), names.iter().map(|name| Ok(self.path(name))).collect::<Vec<_>>());
+        run("delete", names.first().map_or("", String::as_str), async move {
+            let mut results = store.delete_stream(stream::iter(paths).boxed());
+            while let Some(result) = results.next().await {
+                if !matches!(result, Err(object_store::Error::NotFound { .. })) {
+                    result?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+fn read_file(
+    file: &std::fs::File,
+    mut position: u64,
+    lengths: &[usize],
+) -> std::io::Result<Vec<Checksummed>> {
+    let read = |length: &usize| {
+        let mut piece = vec![0; *length];
+        file.read_exact_at(&mut piece, position)?;
+        position += *length as u64;
+        Ok(Checksummed::new(piece.into()))
+    };
+    lengths.iter().map(read).collect()
+}
+
+async fn read_body(
+    mut body: stream::BoxStream<'static, object_store::Result<Bytes>>,
+    lengths: &[usize],
+) -> Result<Vec<Checksummed>, Failure> {
+    let (mut pieces, mut received) = (Vec::new(), Bytes::new());
+    for &length in lengths {
+        let mut piece = Vec::with_capacity(length);
+        while piece.len() < length {
+            if received.is_empty() {
+                received = body.try_next().await?.ok_or("the object is truncated")?;
+            }
+            piece.extend_from_slice(&received.split_to(received.len().min(length - piece.len())));
+        }
+        pieces.push(Checksummed::new(piece.into()));
+    }
+    Ok(pieces)
+}
+
+struct Multipart {
+    name: String,
+    /// `None` once it is complete.
+    upload: Option<Box<dyn MultipartUpload>>,
+}
+
+impl Upload for Multipart {
+    fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
+        let part = self.upload.as_mut().expect("completing consumes it").put_part(bytes.into());
+        run("write", &self.name, async move { Ok(part.await?) })
+    }
+
+    fn complete(mut self: Box<Self>) -> Pending<()> {
+        run("write", &self.name.clone(), async move {
+            self.upload.as_mut().expect("it is completed once").complete().await?;
+            self.upload = None;
+            Ok(())
+        })
+    }
+}
+
+impl Drop for Multipart {
+    fn drop(&mut self) {
+        if let Some(mut upload) = self.upload.take() {
+            drop(run("abort", &self.name, async move { Ok(upload.abort().await?) }));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Clones a topic: uploads its tail, copies its manifests, and creates a topic that starts at their ends.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coord::error::CoordError;
+use coord::metadata::decide::{self, Decision};
+use coord::remote::{Command, Report, Step};
+use futures::{StreamExt, TryStreamExt, stream};
+use storage::remote::family_of;
+use storage::{LeaderEpoch, TopicIdPartition};
+use uuid::Uuid;
+
+use super::Refusal;
+use super::cuts::settled_leadership;
+use super::steps::{active_brokers, ask_all};
+use crate::controller::commands::submit;
+use crate::remote::state::Failure;
+use crate::remote::writer::Writer;
+use crate::remote::{RemoteHost, catalog};
+
+/// Less than the timeout of a forwarded request.
+const FLUSH_TIMEOUT_MS: i64 = 20_000;
+const COMMANDS_AT_ONCE: usize = 64;
+
+/// Returns the clone's id. It has at least the records that were acknowledged when this was called.
+pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: String) -> Result<Uuid, Refusal> {
+    if host.remote().settings.tiers_all_topics {
+        submit(&host, |image, _| Ok(Decision { records: decide::tier_all_topics(image), reply: () })).await?;
+    }
+    let checked_name = name.clone();
+    let checked = submit(&host, move |image, context| {
+        let source = image.topic(&source).ok_or(CoordError::UnknownTopicOrPartition)?.clone();
+        let id = Uuid::from_u64_pair(family_of(source.id), context.new_id().as_u64_pair().1);
+        decide::clone_topic(image, &source, (id, &checked_name), LeaderEpoch(0), context)?;
+        Ok(Decision::unchanged((source, id)))
+    });
+    let (source, id) = checked.await?;
+    let partitions: BTreeSet<_> =
+        source.indexed_partitions().map(|(index, _)| TopicIdPartition::new(source.id, index)).collect();
+    await_flush(&host, source.id, partitions.clone()).await?;
+    let copies = stream::iter(partitions)
+        .map(|partition| catalog::send(&host, partition, Command::Clone(id, host.random_bits())));
+    let last_epoch = copies
+        .buffered(COMMANDS_AT_ONCE)
+        .try_fold(None, async |last, copy| Ok(copy.and_then(|copy| copy.last_epoch).max(last)));
+    let epoch =
+        LeaderEpoch(last_epoch.await.map_err(Failure::Catalog)?.map_or(0, |epoch| epoch.0.saturating_add(1)));
+    submit(&host, move |image, context| decide::clone_topic(image, &source, (id, &name), epoch, context))
+        .await?;
+    Ok(id)
+}
+
+async fn await_flush<H: RemoteHost>(
+    host: &Rc<H>,
+    topic_id: Uuid,
+    mut left: BTreeSet<TopicIdPartition>,
+) -> Result<(), Failure> {
+    let (token, deadline_ms) = (host.random_bits(), host.now_ms() + FLUSH_TIMEOUT_MS);
+    loop {
+        let report = ask_all(host, &active_brokers(&**host), token, Step::Flush(topic_id)).await;
+        for log in &report.logs {
+            if host.partition_state(&log.id).is_some_and(|state| state.leader_epoch == log.epoch)
+                && log.is_tiered
+            {
+                left.remove(&log.id);
+            }
+        }
+        let Some(first) = left.first() else { return Ok(()) };
+        if host.now_ms() >= deadline_ms {
+            let cause = report.error.unwrap_or_else(|| {
+                "it has an open transaction, is unavailable, or is behind with its uploads".to_owned()
+            });
+            return Err(Failure::Step(format!("timed out uploading partition {}: {cause}", first.partition)));
+        }
+        host.sleep(host.remote().settings.ticks(1) / 10).await;
+    }
+}
+
+/// Reports the partitions whose chunks have reached the high watermark at the first call with this token.
+pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Report {
+    let mut report = Report { error: host.remote().failure(host.now_ms()), ..Report::default() };
+    for log in host.store().tiered_logs().iter().filter(|log| log.id().topic_id == topic_id) {
+        let Some((leadership, writer)) = settled_leadership(host, log).zip(Writer::of(host, log)) else {
+            continue;
+        };
+        let (mut flushes, now_ms) = (writer.flushes.borrow_mut(), host.now_ms());
+        flushes.retain(|_, (_, since_ms)| now_ms - *since_ms < FLUSH_TIMEOUT_MS);
+        let (end, _) = *flushes.entry(token).or_insert((log.offsets().high_watermark, now_ms));
+        match log.manifest().is_some_and(|manifest| manifest.end >= end) {
+            true => report.logs.push(leadership),
+            false => log.require_tiered(end),
+        }
+    }
+    report
+}

@@ -1,0 +1,124 @@
+//! A shard's part in the cuts of a restore point.
+//!
+//! Logs are cut at their high watermarks, which cover all that anybody was told. Transaction coordinators go on appending during the
+//! pause, but send neither responses nor markers, so no transaction begins, grows or ends beyond what their state says.
+
+use std::cell::RefMut;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::metadata::names::{GROUP_METADATA_TOPIC, ZNODES_TOPIC, is_internal};
+use coord::remote::{Leadership, Report};
+use futures::channel::oneshot;
+use storage::disk::Disk;
+use storage::partition::Cut;
+use storage::{PartitionLog, ProducerId};
+
+use crate::remote::RemoteHost;
+
+/// After so long the controller has given up a round that it has not had packed.
+const ROUND_TICKS: i64 = 20;
+
+pub(super) struct Round<D: Disk> {
+    token: u64,
+    /// Ends the pause when it is dropped, and what the coordinators had at its start.
+    pause: Option<(oneshot::Sender<()>, Report)>,
+    pub logs: Vec<CutLog<D>>,
+}
+
+pub(super) struct CutLog<D: Disk> {
+    pub log: PartitionLog<D>,
+    pub leadership: Leadership,
+    pub cut: Cut,
+}
+
+pub(super) fn leadership_of(log: &PartitionLog<impl Disk>) -> Option<Leadership> {
+    Some(Leadership { id: log.id(), epoch: log.led_in()?, is_tiered: log.config().tiering.is_some() })
+}
+
+/// The same, if the log's high watermark is not behind that of an earlier leader.
+pub(super) fn settled_leadership<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Option<Leadership> {
+    let leadership = leadership_of(log).filter(|_| log.check_readable().is_ok() && !log.is_unverified())?;
+    let replica = host.replicas().get(&log.id()).filter(|replica| replica.leader_epoch() == leadership.epoch);
+    replica.map_or(!log.is_replicated(), |replica| replica.knows_latest_offset()).then_some(leadership)
+}
+
+/// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are saved with their logs.
+pub(super) fn is_saved_whole(topic: &str) -> bool {
+    [GROUP_METADATA_TOPIC, ZNODES_TOPIC].contains(&topic)
+}
+
+fn round<H: RemoteHost>(host: &H, token: u64) -> Option<RefMut<'_, Round<H::Disk>>> {
+    RefMut::filter_map(host.remote().backup.round.borrow_mut(), |round| {
+        round.as_mut().filter(|round| round.token == token)
+    })
+    .ok()
+}
+
+fn after<H: RemoteHost>(host: &Rc<H>, delay: Duration, act: impl FnOnce(&H) + 'static) {
+    let shard = Rc::clone(host);
+    host.spawn(Box::pin(async move {
+        shard.sleep(delay).await;
+        act(&shard);
+    }));
+}
+
+pub(super) fn prepare<H: RemoteHost>(host: &Rc<H>, token: u64) -> Report {
+    host.remote().backup.round.replace(Some(Round { token, pause: None, logs: Vec::new() }));
+    after(host, host.remote().settings.ticks(ROUND_TICKS), move |host| drop(end(host, token)));
+    let config = host.log_config(&Default::default());
+    let policy: Vec<_> =
+        [config.cleanup_compact.then_some("compact"), config.cleanup_delete.then_some("delete")]
+            .into_iter()
+            .flatten()
+            .collect();
+    let topic_defaults = vec![
+        format!("cleanup.policy={}", policy.join(",")),
+        format!("retention.bytes={}", config.retention_bytes),
+        format!("retention.ms={}", config.retention_ms),
+    ];
+    Report {
+        topic_defaults,
+        key_sample: host.remote().bucket().ok().and_then(|bucket| bucket.encrypt(b"")),
+        ..Report::default()
+    }
+}
+
+pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, ms: u32) -> Option<Report> {
+    let (coordinators, mut state) = (&host.transactions().coordinators, Report::default());
+    for partition in coordinators.partitions() {
+        partition.look(|coordinator| {
+            state.logs.push(Leadership {
+                id: partition.log.log().id(),
+                epoch: partition.leader_epoch,
+                is_tiered: false,
+            });
+            state.committing.extend(coordinator.committing().map(ProducerId));
+        });
+    }
+    round(&**host, token).map(|mut round| round.pause = Some((coordinators.pause(), state)))?;
+    after(host, Duration::from_millis(ms.into()), move |host| drop(resume(host, token)));
+    Some(Report::default())
+}
+
+pub(super) fn cut(host: &impl RemoteHost, token: u64, of_internal: bool) -> Option<Report> {
+    let (mut round, mut report) = (round(host, token)?, Report::default());
+    let logs = host.store().partitions().into_iter().filter_map(|id| host.store().partition(&id));
+    for log in
+        logs.filter(|log| if of_internal { is_saved_whole(log.topic()) } else { !is_internal(log.topic()) })
+    {
+        if let Some(leadership) = settled_leadership(host, &log) {
+            report.logs.push(leadership);
+            round.logs.push(CutLog { cut: log.cut(), log, leadership });
+        }
+    }
+    Some(report)
+}
+
+pub(super) fn resume(host: &impl RemoteHost, token: u64) -> Option<Report> {
+    Some(round(host, token)?.pause.take()?.1)
+}
+
+pub(super) fn end<H: RemoteHost>(host: &H, token: u64) -> Option<Round<H::Disk>> {
+    host.remote().backup.round.borrow_mut().take_if(|round| round.token == token)
+}

@@ -1,0 +1,92 @@
+//! What is due while this node is the active controller.
+
+use std::rc::Rc;
+
+use coord::metadata::decide::{Decision, tier_all_topics};
+use coord::metadata::names::{REMOTE_LOGS_TOPIC, ZNODES_TOPIC};
+use coord::metadata::{Backup, MetadataImage, MetadataRecord};
+use storage::data_dir::FormatVersion;
+
+use super::{restore, round};
+use crate::controller::commands::submit;
+use crate::remote::RemoteHost;
+use crate::remote::state::Failure;
+
+const LOGGER: &str = "broker::remote";
+
+pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    let (mut due_ms, mut attempt, mut tiered_at) = (host.now_ms(), 0, -1);
+    while !host.is_closing() {
+        host.sleep(settings.ticks(1)).await;
+        if !host.metadata().is_active() || host.image().format_version() < FormatVersion::V2 {
+            attempt = 0;
+            continue;
+        }
+        if host.image().restoring().is_some() {
+            restore::drive(&host).await;
+            continue;
+        }
+        let offset = host.image().next_offset();
+        let tier_all =
+            || submit(&host, |image, _| Ok(Decision { records: tier_all_topics(image), reply: () }));
+        if settings.tiers_all_topics && offset != tiered_at && tier_all().await.is_ok() {
+            tiered_at = offset;
+        }
+        let began_ms = host.now_ms();
+        if began_ms < due_ms || !has_something_to_save(&host.image()) {
+            continue;
+        }
+        match Box::pin(save(&host, attempt)).await {
+            Ok(()) => {
+                (due_ms, attempt) = (began_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)
+            }
+            Err(error) if attempt >= round::ATTEMPTS => {
+                remote.note_failure(host.now_ms(), "writing a restore point", &error)
+            }
+            Err(error) => {
+                broker_log::debug!(%error, "retrying a restore point");
+                attempt += 1;
+            }
+        }
+    }
+}
+
+/// A cluster that waits for a restore must not add a backup of its own.
+fn has_something_to_save(image: &MetadataImage) -> bool {
+    image.backup().is_some()
+        || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC].iter().any(|name| image.topic(name).is_some())
+}
+
+async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), Failure> {
+    let _starting = host.remote().backup.starting.lock().await;
+    if host.image().backup().is_none() {
+        create_backup(host).await?;
+    }
+    let backup = host
+        .image()
+        .backup()
+        .filter(|backup| backup.restoring.is_none())
+        .cloned()
+        .ok_or(Failure::Outdated)?;
+    match host.remote().settings.point_interval_ms {
+        0 => round::retire(&**host, &backup).await,
+        _ => round::run(host, &backup, attempt).await,
+    }
+}
+
+/// The claim comes first, so that from then on a bucket without it is the wrong one.
+async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
+    crate::remote::probe::check_shared(&**host, &[])?;
+    let backup = Backup {
+        id: host.random_bits().max(1),
+        owner: host.random_bits() >> 32,
+        sequence_base: 0,
+        restoring: None,
+    };
+    storage::remote::Archive { bucket: host.remote().bucket()?, id: backup.id }.claim(backup.owner).await?;
+    let decide =
+        move |image: &MetadataImage| image.backup().is_none().then_some(MetadataRecord::Backup(backup));
+    Ok(submit(host, move |image, _| Ok(Decision { records: decide(image).into_iter().collect(), reply: () }))
+        .await?)
+}

@@ -1,0 +1,202 @@
+//! Restores a shard's logs from the packs of a point. Chunks stay in the bucket.
+//!
+//! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it goes on at its log end offset.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord::coordinator::CoordinatorRecord;
+use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::{Backup, Restoring};
+use coord::remote::{Catalog, Command, Report};
+use coord::znode::ZnodeRecord;
+use futures::{StreamExt, stream};
+use protocol::records::{
+    BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
+};
+use storage::remote::{Archive, PackId, Piece, Point, SavedLog, Seed};
+use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
+
+use super::steps::reach;
+use crate::coordinators::CoordinatorHost;
+use crate::remote::state::{Failure, take_quota};
+use crate::remote::{RemoteHost, catalog};
+use crate::replication::replicas::pause;
+
+/// Zxids are offsets, and the lost cluster has used later ones.
+const ZXID_JUMP: i64 = 1 << 28;
+const REQUESTS_AT_ONCE: usize = 8;
+const LOGS_AT_ONCE: usize = 64;
+
+pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Result<Report, Failure> {
+    reach(&*host, metadata_offset).await?;
+    let Some(Backup { id, owner, restoring: Some(restoring), .. }) = host.image().backup().cloned() else {
+        return Ok(Report::default());
+    };
+    let (remote, archive) = (host.remote(), Archive { bucket: host.remote().bucket()?, id });
+    if !host.log_dirs().offline.is_empty() {
+        return Err(Failure::Step("a data directory is offline".to_owned()));
+    }
+    let point = archive.point(restoring.point).await?;
+    let saved = archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
+    let mut targets = BTreeMap::new();
+    for (id, saved) in saved {
+        targets.insert(
+            id,
+            Target { host: &host, log: host.store().partition(&id).ok_or(Failure::Outdated)?, saved },
+        );
+    }
+    let _paused =
+        targets.keys().map(|id| pause(&host, *id)).collect::<Option<Vec<_>>>().ok_or(Failure::Outdated)?;
+
+    let (mut pieces, mut total) = (Vec::new(), 0);
+    for (id, Target { log, saved, .. }) in &targets {
+        total += saved.pieces.iter().map(|(_, piece)| u64::from(piece.bytes)).sum::<u64>();
+        pieces.extend(
+            saved
+                .pieces
+                .iter()
+                .filter(|(_, piece)| piece.end > log.offsets().log_end_offset)
+                .map(|(pack, piece)| (*pack, *piece, *id)),
+        );
+    }
+    let mut done = total - pieces.iter().map(|(_, piece, _)| u64::from(piece.bytes)).sum::<u64>();
+    remote.backup.filled_bytes.set((done, total));
+    pieces.sort_by_key(|(pack, piece, _)| (*pack, piece.position));
+    let request_bytes =
+        remote.settings.part_bytes.min(remote.settings.memory_bytes / 2 / REQUESTS_AT_ONCE) as u64;
+    let requests =
+        pieces.chunk_by(|a, b| (a.0, a.1.position / request_bytes) == (b.0, b.1.position / request_bytes));
+    let download = async |request: &[(PackId, Piece, TopicIdPartition)]| {
+        let pieces: Vec<_> = request.iter().map(|(_, piece, _)| *piece).collect();
+        take_quota(
+            &*host,
+            &remote.settings.fetch_pace,
+            pieces.iter().map(|piece| piece.bytes as usize).sum(),
+        )
+        .await;
+        archive.read(request[0].0, &pieces).await
+    };
+    let mut downloads =
+        stream::iter(requests.clone()).map(download).buffered(REQUESTS_AT_ONCE).zip(stream::iter(requests));
+    while let Some((downloaded, request)) = downloads.next().await {
+        for (batches, (_, piece, id)) in downloaded?.iter().zip(request) {
+            targets[id].append(batches).await?;
+            done += u64::from(piece.bytes);
+            remote.backup.filled_bytes.set((done, total));
+        }
+    }
+    // A failure must not cancel the others, which may be writing a checkpoint.
+    let finished = stream::iter(targets.values())
+        .map(|target| target.finish(&point, &restoring, owner))
+        .buffered(LOGS_AT_ONCE);
+    finished.fold(Ok(()), async |all, one| all.and(one)).await?;
+    host.store().all_durable().await.map_err(ReadError::from)?;
+    host.store().flush().await.map_err(ReadError::from)?;
+    for target in targets.values() {
+        host.witness_loaded(&target.log).await;
+    }
+    Ok(Report::default())
+}
+
+struct Target<'a, H: RemoteHost> {
+    host: &'a Rc<H>,
+    log: PartitionLog<H::Disk>,
+    saved: SavedLog,
+}
+
+impl<H: RemoteHost> Target<'_, H> {
+    fn end(&self) -> Offset {
+        self.log.offsets().log_end_offset
+    }
+
+    /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest from its leader.
+    fn check_restoring(&self) -> Result<(), Failure> {
+        self.host.image().restoring().map(drop).ok_or(Failure::Outdated)
+    }
+
+    async fn start_at(&self, start: Offset) -> Result<(), Failure> {
+        self.check_restoring()?;
+        if self.end() < start {
+            let seed = self.saved.manifest.as_ref().map(Seed::at_end_of).unwrap_or_default();
+            self.host.store().restart_with(&self.log.id(), start, &seed).await?;
+        }
+        Ok(())
+    }
+
+    /// Appends those of the batches that the log lacks.
+    async fn append(&self, batches: &[u8]) -> Result<(), Failure> {
+        for batch in iter_batches(batches) {
+            let batch = batch?.checked()?;
+            if batch.next_offset() > self.end().max(self.saved.start).0 {
+                self.start_at(self.saved.start.min(Offset(batch.base_offset()))).await?;
+                self.append_one(&batch).await?;
+            }
+        }
+        CoordinatorHost::<Catalog>::yield_now(&**self.host).await;
+        Ok(())
+    }
+
+    async fn append_one(&self, batch: &CheckedBatch<'_>) -> Result<(), Failure> {
+        loop {
+            self.log.writable(std::slice::from_ref(batch)).map_err(ReadError::from)?;
+            self.host.store().wait_for_room().await;
+            self.check_restoring()?;
+            match self.log.append_replica(batch, self.host.wall_clock_ms()) {
+                Err(AppendError::SegmentNotReady { .. }) => {
+                    self.host.sleep(self.host.remote().settings.ticks(1) / 100).await
+                }
+                appended => return appended.map(drop).map_err(|error| Failure::Step(error.to_string())),
+            }
+        }
+    }
+
+    async fn append_new(&self, batch: Bytes, offset: Offset) -> Result<(), Failure> {
+        let mut batch = Vec::from(batch);
+        assign(&mut batch, offset.0, self.log.latest_leader_epoch().map_or(0, |epoch| epoch.0), None);
+        self.append(&batch).await
+    }
+
+    /// Ends the log's transactions and sessions, and registers its chunks.
+    async fn finish(&self, point: &Point, restoring: &Restoring, owner: u64) -> Result<(), Failure> {
+        self.start_at(self.saved.start).await?;
+        let mut producers = self.log.producers();
+        producers.sort_by_key(|producer| producer.producer_id);
+        for producer in producers.iter().filter(|producer| producer.transaction_start.is_some()) {
+            let marker = EndTxnMarker {
+                committed: point.committing.contains(&producer.producer_id),
+                coordinator_epoch: i32::MAX,
+            };
+            let batch =
+                end_txn_marker(producer.producer_id.0, producer.producer_epoch, marker, point.id.time_ms);
+            self.append_new(batch, self.end().max(self.saved.end)).await?;
+        }
+        if **self.log.topic() == *ZNODES_TOPIC {
+            self.append_new(
+                new_session_secret(restoring).ok_or(Failure::Outdated)?,
+                Offset(self.saved.end.0 + ZXID_JUMP * i64::from(point.id.restores_until(owner))),
+            )
+            .await?;
+        }
+        self.log.advance_log_start(self.saved.start)?;
+        if let Some(manifest) = &self.saved.manifest {
+            catalog::send(
+                self.host,
+                self.log.id(),
+                Command::Import(manifest.descendant(self.host.random_bits())),
+            )
+            .await
+            .map_err(Failure::Catalog)?;
+        }
+        Ok(())
+    }
+}
+
+fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
+    let (key, value) =
+        ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(restoring.point.time_ms, Some(&key), value.as_deref(), &[]);
+    batch.build().ok()
+}

@@ -1,0 +1,83 @@
+//! Restore points, restores and clones. The active controller drives them, by [steps](coord::remote::Step) on every shard.
+//!
+//! | on the controller | on each shard |
+//! |---|---|
+//! | `duty`: what is due; `steps`: sending steps | `steps`: receiving them |
+//! | `round`: one restore point, and the expiry of old ones | `cuts`: the pause and the cuts; `packer`: packs |
+//! | `restore`: the claim, metadata and progress | `fill`: logs |
+//! | `clone` | `clone`: uploading the source's tail |
+
+mod clone;
+mod cuts;
+pub(super) mod duty;
+mod fill;
+mod packer;
+mod restore;
+mod round;
+pub(super) mod steps;
+
+use std::cell::{Cell, RefCell};
+
+pub use clone::clone_topic;
+use coord::remote::Report;
+use protocol::ErrorCode;
+pub use restore::{RestoreOptions, RestorePlan, list_points, progress, restore};
+use storage::disk::Disk;
+
+use super::state::Failure;
+use crate::controller::ControllerError;
+
+/// Why an operator's request has failed.
+#[derive(Debug)]
+pub struct Refusal(pub ErrorCode, pub String);
+
+impl Refusal {
+    fn invalid(text: impl Into<String>) -> Self {
+        Refusal(ErrorCode::INVALID_REQUEST, text.into())
+    }
+}
+
+impl From<ControllerError> for Refusal {
+    fn from(error: ControllerError) -> Self {
+        Refusal(error.code(), error.to_string())
+    }
+}
+
+impl From<storage::remote::RemoteError> for Refusal {
+    fn from(error: storage::remote::RemoteError) -> Self {
+        Failure::from(error).into()
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(error: Failure) -> Self {
+        Refusal(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string())
+    }
+}
+
+/// One shard's state.
+pub(super) struct State<D: Disk> {
+    round: RefCell<Option<cuts::Round<D>>>,
+    chain: RefCell<packer::Chain<D>>,
+    /// The latest pack or fill.
+    job: RefCell<Option<steps::Job>>,
+    /// What a fill has written, and will have.
+    filled_bytes: Cell<(u64, u64)>,
+    /// On the controller: how far a restore is.
+    progress: RefCell<Report>,
+    /// On the controller: held while a restore begins.
+    starting: tokio::sync::Mutex<()>,
+}
+
+impl<D: Disk> Default for State<D> {
+    fn default() -> Self {
+        State {
+            round: RefCell::default(),
+            chain: RefCell::default(),
+            job: RefCell::default(),
+            filled_bytes: Cell::default(),
+            progress: RefCell::default(),
+            starting: Default::default(),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Saves a shard's logs up to their cuts, with one object. A new leader begins with a base entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord::remote::{Catalog, Leadership, PackOrder, Report};
+use storage::disk::Disk;
+use storage::remote::codec::Document;
+use storage::remote::{Archive, Manifest, PackEntry, PackId, PackIndex, Piece};
+use storage::{Offset, PartitionLog, TopicIdPartition};
+
+use super::cuts::{self, CutLog, is_saved_whole, leadership_of};
+use super::steps::reach;
+use crate::coordinators::CoordinatorHost;
+use crate::remote::output::Output;
+use crate::remote::state::{Failure, name_of, take_quota};
+use crate::remote::writer::Writer;
+use crate::remote::{RemoteHost, upload};
+
+/// A log that is so many chunks behind is left to its uploads.
+const BACKLOG_CHUNKS: usize = 4;
+/// How long chunks that are due may take. What they lack then goes into the pack.
+const UPLOAD_TICKS: i64 = 20;
+
+/// What the shard's packs hold.
+pub(super) struct Chain<D: Disk> {
+    /// Counts the rounds.
+    round: u64,
+    /// By round.
+    packs: BTreeMap<u64, PackId>,
+    logs: BTreeMap<TopicIdPartition, (PartitionLog<D>, Saved)>,
+}
+
+impl<D: Disk> Default for Chain<D> {
+    fn default() -> Self {
+        Chain { round: 0, packs: BTreeMap::new(), logs: BTreeMap::new() }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Saved {
+    leadership: Leadership,
+    /// Those of its base and of its last entry.
+    rounds: (u64, u64),
+    end: Offset,
+    /// The generation, revision and end of its manifest.
+    version: Option<(u64, u64, Offset)>,
+}
+
+pub(super) async fn pack<H: RemoteHost>(
+    host: Rc<H>,
+    token: u64,
+    order: PackOrder,
+) -> Result<Report, Failure> {
+    let logs = cuts::end(&*host, token).ok_or(Failure::Outdated)?.logs;
+    // A leadership that lasts until then is the one in the point's metadata.
+    reach(&*host, order.metadata_offset).await?;
+    await_chunks(&*host, &logs).await;
+    let chain = &host.remote().backup.chain;
+    chain.borrow_mut().logs.retain(|id, (log, saved)| {
+        !order.is_first
+            && leadership_of(log) == Some(saved.leadership)
+            && host.store().partition(id).is_some_and(|known| known.is_same(log))
+    });
+    let mut id = PackId {
+        owner: order.owner,
+        sequence: order.sequence,
+        nonce: host.random_bits(),
+        index_position: 0,
+        index_bytes: 0,
+    };
+    let mut output =
+        Output::new(&*host, Archive { bucket: host.remote().bucket()?, id: order.backup }.pack_name(&id));
+    let (round, mut report) = (chain.borrow().round + 1, Report::default());
+    let (mut entries, mut changed) = (Vec::new(), Vec::new());
+    for cut in logs {
+        let last = chain.borrow().logs.get(&cut.log.id()).map(|(_, saved)| *saved);
+        let last = last.filter(|last| round - last.rounds.0 < host.remote().settings.base_rounds);
+        let is_behind = is_backlogged(&*host, &cut.log);
+        let saved = save(&*host, &mut output, &cut, last, round, is_behind).await.and_then(|new| {
+            if let Some((entry, saved)) = new {
+                entries.push(entry);
+                changed.push((cut.log.id(), (cut.log.clone(), saved)));
+            }
+            if is_behind { Err(Failure::Backlog) } else { Ok(()) }
+        });
+        match saved {
+            Ok(()) => report.logs.push(cut.leadership),
+            Err(error @ Failure::Bucket(_)) => return Err(error),
+            Err(error) => report.error = Some(format!("{}: {error}", name_of(&cut.log))),
+        }
+    }
+    if !entries.is_empty() {
+        let index = PackIndex { nonce: id.nonce, entries }.to_bytes();
+        (id.index_position, id.index_bytes) = (output.position(), index.len() as u32);
+        output.write(&index).await?;
+        output.finish().await?;
+        host.remote().packed_bytes.add(id.index_position + index.len() as u64);
+        chain.borrow_mut().packs.insert(round, id);
+    }
+    let chain = &mut *chain.borrow_mut();
+    chain.round = round;
+    chain.logs.extend(changed);
+    let needed: BTreeSet<_> = chain.logs.values().map(|(_, saved)| saved.rounds).collect();
+    chain.packs.retain(|round, _| needed.iter().any(|(first, last)| (first..=last).contains(&round)));
+    Ok(Report { packs: chain.packs.values().copied().collect(), ..report })
+}
+
+fn is_backlogged<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> bool {
+    let (end, limit) =
+        (log.uploadable_end(host.wall_clock_ms().0), BACKLOG_CHUNKS * host.remote().settings.chunk_bytes);
+    log.manifest().is_some_and(|manifest| {
+        manifest.end < end && log.available_bytes(manifest.end, end, limit).is_ok_and(|bytes| bytes >= limit)
+    })
+}
+
+/// Records that fill a part become a chunk first, so that they are uploaded only once.
+async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
+    let settings = &host.remote().settings;
+    let deadline_ms = host.now_ms() + UPLOAD_TICKS * settings.tick_ms;
+    for writer in
+        logs.iter().filter(|cut| cut.leadership.is_tiered).filter_map(|cut| Writer::of(host, &cut.log))
+    {
+        let is_due = || {
+            !writer.is_open.get()
+                || upload::due_end(host, &writer).is_some() && !is_backlogged(host, &writer.log)
+        };
+        while host.now_ms() < deadline_ms
+            && writer.failures.get() == 0
+            && writer.check_leadership().is_ok()
+            && is_due()
+        {
+            host.sleep(settings.ticks(1) / 4).await;
+        }
+    }
+}
+
+/// Writes what is new in a log since its `last` entry.
+async fn save<H: RemoteHost>(
+    host: &H,
+    output: &mut Output<'_, H>,
+    CutLog { log, leadership, cut }: &CutLog<H::Disk>,
+    last: Option<Saved>,
+    round: u64,
+    is_behind: bool,
+) -> Result<Option<(PackEntry, Saved)>, Failure> {
+    cut.stop_uploads();
+    let is_whole = is_saved_whole(log.topic());
+    let (manifest, first, end) = match log.config().tiering {
+        Some(tiering) => {
+            let mut manifest =
+                Manifest::clone(&*Writer::of(host, log).ok_or(Failure::Outdated)?.current().await?);
+            if tiering.is_copy_disabled && manifest.end < cut.end {
+                // Its offsets must not be used again: groups have committed them.
+                (manifest.end, manifest.last_epoch) = (cut.end, None);
+                manifest.raise_log_start(if manifest.extents.is_empty() { cut.end } else { Offset::ZERO });
+            }
+            let (first, packed) = (manifest.end, last.map_or(Offset::ZERO, |last| last.end));
+            (Some(manifest), first, if is_behind { first.max(packed) } else { cut.end })
+        }
+        None => (None, if is_whole { log.local_start_offset() } else { cut.end }, cut.end),
+    };
+    let version = manifest.as_ref().map(|manifest| (manifest.generation, manifest.revision, manifest.end));
+    let check = || {
+        (leadership_of(log) == Some(*leadership) && first <= cut.end).then_some(()).ok_or(Failure::Outdated)
+    };
+    check()?;
+    if last.is_some_and(|last| (last.end, last.version) == (end, version)) {
+        return Ok(None);
+    }
+    // Compaction may have removed a tombstone or a marker that the packs lack.
+    let is_rewritten = |offset| is_whole && log.rewritten_below() > offset;
+    let last = last.filter(|last| {
+        first < last.end && !is_rewritten(last.end) && last.version.is_none_or(|(.., end)| end <= first)
+    });
+    let start = last.map_or(first, |last| last.end);
+    let pieces = copy(host, output, log, start, end).await?;
+    check()?;
+    if is_rewritten(last.map_or(end, |last| last.end)) {
+        return Err(Failure::Outdated);
+    }
+    let manifest = manifest.filter(|_| last.is_none_or(|last| last.version != version));
+    let saved = Saved {
+        leadership: *leadership,
+        rounds: (last.map_or(round, |last| last.rounds.0), round),
+        end,
+        version,
+    };
+    Ok(Some((PackEntry { id: log.id(), is_base: last.is_none(), manifest, start, end, pieces }, saved)))
+}
+
+async fn copy<H: RemoteHost>(
+    host: &H,
+    output: &mut Output<'_, H>,
+    log: &PartitionLog<H::Disk>,
+    mut next: Offset,
+    end: Offset,
+) -> Result<Vec<Piece>, Failure> {
+    let (settings, bucket, mut pieces) = (&host.remote().settings, host.remote().bucket()?, Vec::new());
+    while next < end {
+        let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
+        if read.bytes == 0 {
+            return if read.next_offset >= end { Ok(pieces) } else { Err(Failure::Outdated) };
+        }
+        let batches = Bytes::from({ read.slices }.concat());
+        protocol::records::iter_batches(&batches).try_for_each(|batch| batch?.check_crc())?;
+        let encrypted = is_saved_whole(log.topic()).then(|| bucket.encrypt(&batches)).flatten();
+        let (is_encrypted, bytes) = (encrypted.is_some(), encrypted.unwrap_or(batches));
+        next = read.next_offset;
+        pieces.push(Piece::of(&bytes, output.position(), is_encrypted, next));
+        take_quota(host, &settings.copy_pace, bytes.len()).await;
+        output.write(&bytes).await?;
+        CoordinatorHost::<Catalog>::yield_now(host).await;
+    }
+    Ok(pieces)
+}

@@ -1,0 +1,224 @@
+//! The controller's side of one restore point.
+//!
+//! Transaction coordinators pause, offsets and znodes are cut, then the data. So committed offsets are never ahead of the records, and a
+//! transaction that commits has all of its records. An entry in the metadata log then proves that the same leaders led throughout.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord::metadata::decide::{Decision, tier_all_topics};
+use coord::metadata::names::TRANSACTION_STATE_TOPIC;
+use coord::metadata::{Backup, MetadataImage, MetadataRecord, encode_entry};
+use coord::planted::PlantedBug;
+use coord::remote::{Catalog, Leadership, PackOrder, Report, Step};
+use coord::types::BrokerId;
+use futures::future::join_all;
+use storage::TopicIdPartition;
+use storage::remote::codec::Document;
+use storage::remote::{Archive, Point, PointId, Points};
+
+use super::cuts::is_saved_whole;
+use super::steps::{active_brokers, ask, ask_all};
+use crate::controller::commands::submit;
+use crate::coordinators::CoordinatorHost;
+use crate::remote::state::Failure;
+use crate::remote::{RemoteHost, collector, probe};
+
+const LOGGER: &str = "broker::remote";
+
+/// The limit of the pause. It doubles with each attempt.
+const PAUSE_MS: u32 = 100;
+/// After so many failed attempts a partial point is better than none.
+pub(super) const ATTEMPTS: u32 = 4;
+/// Listing the packs takes many requests, so it waits for this many expired points.
+const EXPIRED_POINTS: usize = 4;
+
+fn term(host: &impl RemoteHost) -> Option<u64> {
+    host.metadata().controller.get()?.term()
+}
+
+/// Writes a point.
+pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u32) -> Result<(), Failure> {
+    let (remote, owner, first_term) = (host.remote(), backup.owner, term(&**host));
+    let archive = Archive { bucket: remote.bucket()?, id: backup.id };
+    let points = archive.points().await?;
+    probe::check_owner(&**host, backup).await?;
+    let (token, brokers) = (host.random_bits(), active_brokers(&**host));
+    // Also opens the links, which would take too long during the pause.
+    let prepared = join_all(brokers.iter().map(async |node| match probe::check_shared(&**host, &[*node]) {
+        Ok(()) => ask(host, *node, token, &Step::Prepare).await,
+        Err(error) => Report::failed(error),
+    }))
+    .await;
+    let nodes: Vec<_> = brokers
+        .into_iter()
+        .zip(&prepared)
+        .filter(|(_, report)| report.error.is_none())
+        .map(|(node, _)| node)
+        .collect();
+    let has_same_key = |report: &Report| {
+        report
+            .key_sample
+            .as_ref()
+            .map_or(archive.bucket.encrypt(b"").is_none(), |sample| archive.bucket.decrypt(sample).is_some())
+    };
+    if !prepared.iter().filter(|report| report.error.is_none()).all(has_same_key) {
+        return Err(Failure::Step("the nodes have different keys in restore_point_key_file".to_owned()));
+    }
+    // A partial point takes what it misses from the owner's earlier ones. The predecessor's are better than none.
+    let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
+    let allows_partial = attempt >= ATTEMPTS && has_fallback;
+    let (mut cuts, paused) = cut(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS)).await;
+    let time_ms = host.wall_clock_ms().0;
+    cuts = prepared.into_iter().fold(Report::default(), Report::merge).merge(cuts).merge(paused.clone());
+    let image = confirm(host).await?;
+    let checked = check_complete(&image, &cuts, allows_partial)
+        .and_then(|_| (term(&**host) == first_term).then_some(()).ok_or(Failure::Outdated));
+    if checked.is_err() {
+        ask_all(host, &nodes, token, Step::Abandon).await;
+        return checked;
+    }
+
+    let metadata_offset = image.next_offset();
+    let (sequence, number) =
+        (backup.sequence_base.saturating_add(metadata_offset as u64), points.next_number(owner));
+    if let Some(newest) =
+        points.kept.last().filter(|newest| newest.owner == owner && newest.sequence >= sequence)
+    {
+        broker_log::warn!(
+            "the bucket has restore points that are newer than the cluster's disks; they expire as usual"
+        );
+        let records =
+            vec![MetadataRecord::Backup(Backup { sequence_base: newest.sequence, ..backup.clone() })];
+        submit(host, move |_, _| Ok(Decision { records, reply: () })).await?;
+        return Err(Failure::Outdated);
+    }
+    let order =
+        Step::Pack(PackOrder { backup: backup.id, owner, sequence, metadata_offset, is_first: number == 1 });
+    let mut packed = Report::busy();
+    while packed.is_busy {
+        packed = ask_all(host, &nodes, token, order.clone()).await;
+    }
+    // A cut whose report has timed out may have been made out of order.
+    let in_order: BTreeSet<_> = cuts.logs.into_iter().collect();
+    packed.logs.retain(|log| in_order.contains(log));
+    let saved = Report { error: cuts.error, ..paused }.merge(packed);
+    let missed = check_complete(&image, &saved, allows_partial)?;
+
+    let oldest_kept = points.oldest_needed(owner, expired_before_ms(&**host));
+    let id = PointId { owner, sequence, number, oldest_kept, time_ms, is_complete: missed.is_empty() };
+    let snapshot = Bytes::from(host.offload(move || encode_entry(&image.snapshot())).await);
+    let encrypted = archive.bucket.encrypt(&snapshot);
+    let point = Point {
+        id,
+        packs: saved.packs,
+        committing: saved.committing,
+        missed,
+        topic_defaults: cuts.topic_defaults,
+        interval_ms: remote.settings.point_interval_ms,
+        is_encrypted: encrypted.is_some(),
+        metadata: encrypted.unwrap_or(snapshot),
+    };
+    archive.bucket.put(&archive.point_name(&id), point.to_bytes()).await?;
+    if !id.is_complete {
+        broker_log::warn!(
+            missed_partitions = point.missed.len(),
+            cause = saved.error,
+            "the restore point is partial"
+        );
+    }
+    if points.expired.len() >= EXPIRED_POINTS
+        && let Err(error) = delete_expired(&**host, backup, &points).await
+    {
+        remote.note_failure(host.now_ms(), "deleting restore points", &error);
+    }
+    Ok(())
+}
+
+/// The reports of the cuts, and of the coordinators that were paused throughout.
+async fn cut<H: RemoteHost>(host: &Rc<H>, nodes: &[BrokerId], token: u64, pause_ms: u32) -> (Report, Report) {
+    let pausing = ask_all(host, nodes, token, Step::Pause(pause_ms)).await;
+    let mut steps = [Step::CutInternal, Step::CutData];
+    if host.replicas().planted().has(PlantedBug::DataCutBeforeOffsets) {
+        steps.reverse();
+    }
+    let mut cuts = Report::default();
+    for step in steps {
+        cuts = cuts.merge(ask_all(host, nodes, token, step).await);
+    }
+    let paused = ask_all(host, nodes, token, Step::Resume).await;
+    (cuts, if pausing.error.is_some() { Report { committing: paused.committing, ..pausing } } else { paused })
+}
+
+/// The committed metadata from after this call began.
+async fn confirm<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, Failure> {
+    let tiers_all = host.remote().settings.tiers_all_topics;
+    let confirmed = submit(host, move |image, _| {
+        // A topic that is too new to be tiered would be restored empty.
+        let mut records = if tiers_all { tier_all_topics(image) } else { Vec::new() };
+        records.push(MetadataRecord::NoOp);
+        let mut reply = image.clone();
+        reply.replay_all(&records).expect("they were decided on this image");
+        Ok(Decision { records, reply })
+    });
+    Ok(confirmed.await?)
+}
+
+/// The partitions whose leaders are not in the report, if this attempt may have any.
+fn check_complete(
+    image: &MetadataImage,
+    report: &Report,
+    allows_partial: bool,
+) -> Result<Vec<TopicIdPartition>, Failure> {
+    let (reported, mut missed) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
+    for topic in image.topics().filter(|topic| {
+        !topic.is_internal() || is_saved_whole(&topic.name) || *topic.name == *TRANSACTION_STATE_TOPIC
+    }) {
+        let is_tiered = topic.is_tiered();
+        for (partition, state) in topic.indexed_partitions() {
+            let id = TopicIdPartition::new(topic.id, partition);
+            // It would be restored empty anyway.
+            let is_dispensable = !is_tiered && !topic.is_internal() && !state.leader.is_some();
+            if is_dispensable || reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered }) {
+                continue;
+            }
+            if !allows_partial {
+                return Err(Failure::Step(
+                    report
+                        .error
+                        .clone()
+                        .unwrap_or_else(|| format!("{}-{partition} is unavailable", topic.name)),
+                ));
+            }
+            missed.push(id);
+        }
+    }
+    Ok(missed)
+}
+
+fn expired_before_ms(host: &impl RemoteHost) -> i64 {
+    CoordinatorHost::<Catalog>::now(host).proven.0.saturating_sub(host.remote().settings.point_retention_ms)
+}
+
+async fn delete_expired(host: &impl RemoteHost, backup: &Backup, points: &Points) -> Result<(), Failure> {
+    let archive = Archive { bucket: host.remote().bucket()?, id: backup.id };
+    let Some(horizon) = points.horizon(backup.owner) else { return Ok(()) };
+    collector::delete(host, archive.packs_before(Some(horizon)).await?).await?;
+    collector::delete(host, points.expired.iter().map(|id| archive.point_name(id)).collect()).await
+}
+
+/// With restore points disabled, the last ones go after their retention. Until then they keep all objects from being deleted.
+pub(super) async fn retire(host: &impl RemoteHost, backup: &Backup) -> Result<(), Failure> {
+    let archive = Archive { bucket: host.remote().bucket()?, id: backup.id };
+    let Points { expired, kept } = archive.points().await?;
+    if kept.iter().all(|id| id.time_ms <= expired_before_ms(host)) {
+        for ids in [expired, kept] {
+            probe::check_owner(host, backup).await?;
+            collector::delete(host, ids.iter().map(|id| archive.point_name(id)).collect()).await?;
+        }
+        probe::check_owner(host, backup).await?;
+        collector::delete(host, archive.packs_before(None).await?).await?;
+    }
+    Ok(())
+}

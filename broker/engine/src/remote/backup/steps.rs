@@ -1,0 +1,147 @@
+//! Carries a step from the controller to every shard of the brokers, and merges their reports.
+
+use std::rc::Rc;
+
+use broker_runtime::placement::ShardId;
+use bytes::Bytes;
+use coord::remote::{Report, Step};
+use coord::types::BrokerId;
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, Shared, join_all};
+use protocol::messages::{BackupStepRequest, BackupStepResponse};
+use storage::remote::codec::Document;
+
+use super::{clone, cuts, fill, packer};
+use crate::remote::RemoteHost;
+use crate::remote::state::Failure;
+use crate::share::peers::detached;
+use crate::transactions::peers;
+
+const VERSION: i16 = 0;
+
+/// A step that outlasts its request.
+pub(super) struct Job {
+    token: u64,
+    report: Shared<LocalBoxFuture<'static, Report>>,
+}
+
+/// Has one broker take a step.
+pub(super) async fn ask<H: RemoteHost>(host: &Rc<H>, node: BrokerId, token: u64, step: &Step) -> Report {
+    let mut report = if node == host.broker_id() {
+        take_on_all_shards(host, token, step).await
+    } else {
+        let request = BackupStepRequest {
+            token: token as i64,
+            step: Vec::from(step.to_bytes()).into(),
+            ..Default::default()
+        };
+        let (shard, read) =
+            (Rc::clone(host), |response: BackupStepResponse<'_>| Report::from_bytes(&response.report).ok());
+        let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok()? });
+        detached(&**host, sent).await.unwrap_or_else(|| Report::failed("no response"))
+    };
+    report.error = report.error.map(|error| format!("broker {node}: {error}"));
+    report
+}
+
+/// Has some brokers take it at once.
+pub(super) async fn ask_all<H: RemoteHost>(
+    host: &Rc<H>,
+    nodes: &[BrokerId],
+    token: u64,
+    step: Step,
+) -> Report {
+    join_all(nodes.iter().map(|node| ask(host, *node, token, &step)))
+        .await
+        .into_iter()
+        .fold(Report::default(), Report::merge)
+}
+
+pub(super) fn active_brokers(host: &impl RemoteHost) -> Vec<BrokerId> {
+    host.image().brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+}
+
+pub(in crate::remote) async fn answer<H: RemoteHost>(
+    host: &Rc<H>,
+    request: &BackupStepRequest<'_>,
+) -> Vec<Bytes> {
+    let report = match Step::from_bytes(&request.step) {
+        Ok(step) => take_on_all_shards(host, request.token as u64, &step).await,
+        Err(error) => Report::failed(error),
+    };
+    peers::respond(
+        &BackupStepResponse { report: Vec::from(report.to_bytes()).into(), ..Default::default() },
+        VERSION,
+    )
+}
+
+async fn take_on_all_shards<H: RemoteHost>(host: &Rc<H>, token: u64, step: &Step) -> Report {
+    let reports = (0..host.count()).map(|shard| {
+        let step = step.clone();
+        host.call(ShardId(shard), move |host| take(Rc::clone(host), token, step).boxed_local())
+    });
+    join_all(reports).await.into_iter().fold(Report::default(), Report::merge)
+}
+
+async fn take<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
+    let state = &host.remote().backup;
+    if let Err(error) = host.remote().bucket() {
+        return Report::failed(error);
+    }
+    let report = match step {
+        Step::Prepare if is_working(&*host) => {
+            Some(Report::failed("it is still uploading an earlier restore point"))
+        }
+        Step::Prepare => Some(cuts::prepare(&host, token)),
+        Step::Pause(ms) => cuts::pause(&host, token, ms),
+        Step::CutInternal => cuts::cut(&*host, token, true),
+        Step::CutData => cuts::cut(&*host, token, false),
+        Step::Resume => cuts::resume(&*host, token),
+        Step::Abandon => cuts::end(&*host, token).map(|_| Report::default()),
+        Step::Pack(order) => Some(run_job(&host, token, packer::pack(Rc::clone(&host), token, order)).await),
+        Step::Fill(offset) => {
+            let report = run_job(&host, token, fill::fill(Rc::clone(&host), offset)).await;
+            // The next request tries again.
+            state.job.borrow_mut().take_if(|job| report.error.is_some() && job.report.peek().is_some());
+            let (done_bytes, total_bytes) = state.filled_bytes.get();
+            Some(Report { done_bytes, total_bytes, ..report })
+        }
+        Step::Flush(topic_id) => Some(clone::flush(&*host, token, topic_id)),
+    };
+    report.unwrap_or_else(|| Report::failed("the cuts took too long"))
+}
+
+fn is_working(host: &impl RemoteHost) -> bool {
+    host.remote().backup.job.borrow().as_ref().is_some_and(|job| job.report.peek().is_none())
+}
+
+/// Starts `work` once for a token, after that of other tokens, and waits a little for its report.
+async fn run_job<H: RemoteHost>(
+    host: &Rc<H>,
+    token: u64,
+    work: impl Future<Output = Result<Report, Failure>> + 'static,
+) -> Report {
+    let job = &host.remote().backup.job;
+    if !is_working(&**host) && job.borrow().as_ref().is_none_or(|job| job.token != token) {
+        let report = work.map(|done| done.unwrap_or_else(Report::failed)).boxed_local().shared();
+        job.replace(Some(Job { token, report: report.clone() }));
+        host.spawn(report.map(drop).boxed_local());
+    }
+    let running = job.borrow().as_ref().map(|job| (job.token == token, job.report.clone()));
+    let Some((is_own, report)) = running else { return Report::busy() };
+    host.timeout(host.remote().settings.ticks(1), report)
+        .await
+        .filter(|_| is_own)
+        .unwrap_or_else(Report::busy)
+}
+
+/// Waits until the shard's metadata has reached an offset.
+pub(super) async fn reach(host: &impl RemoteHost, offset: i64) -> Result<(), Failure> {
+    for _ in 0..100 {
+        if host.image().next_offset() >= offset {
+            return Ok(());
+        }
+        host.sleep(host.remote().settings.ticks(1) / 10).await;
+    }
+    Err(Failure::Outdated)
+}

@@ -1,0 +1,100 @@
+//! Commands to a partition's catalog. They use the links of [transactions](crate::transactions::peers).
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord::remote::{Catalog, CatalogReply, Command};
+use protocol::frame::decode_request_header;
+use protocol::messages::{RemoteLogRequest, RemoteLogResponse};
+use protocol::{ApiKey, ErrorCode, Message};
+use storage::remote::Manifest;
+use storage::remote::codec::Document;
+use storage::{PartitionId, TopicIdPartition};
+
+use super::RemoteHost;
+use crate::coordinators::ask;
+use crate::share::peers::{detached, leader_of};
+use crate::transactions::peers;
+
+const VERSION: i16 = 0;
+
+/// The partition of `__remote_logs` with the manifest of `id`, and those of its clones.
+fn home_of(host: &impl RemoteHost, id: TopicIdPartition) -> Result<TopicIdPartition, ErrorCode> {
+    let topic = host.remote().catalogs.topic().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    let index =
+        storage::remote::family_of(id.topic_id).wrapping_add(id.partition.0 as u64) % topic.partitions as u64;
+    Ok(TopicIdPartition::new(topic.id, PartitionId(index as i32)))
+}
+
+/// A success is committed. After an error the command may still take effect.
+pub(super) async fn send<H: RemoteHost>(
+    host: &Rc<H>,
+    id: TopicIdPartition,
+    command: Command,
+) -> CatalogReply {
+    let _permit = host.remote().commands.acquire().await;
+    let node = leader_of(&**host, home_of(&**host, id)?).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    if node == host.broker_id() {
+        return submit(host, id, command).await;
+    }
+    let request = RemoteLogRequest {
+        topic_id: id.topic_id,
+        partition: id.partition.0,
+        command: Vec::from(command.to_bytes()).into(),
+        ..Default::default()
+    };
+    let read = |response: RemoteLogResponse<'_>| match ErrorCode(response.error_code) {
+        ErrorCode::NONE if response.manifest.is_empty() => Ok(None),
+        ErrorCode::NONE => {
+            Manifest::from_bytes(&response.manifest).map(Some).map_err(|_| ErrorCode::CORRUPT_MESSAGE)
+        }
+        code => Err(code),
+    };
+    let shard = Rc::clone(host);
+    let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok() });
+    detached(&**host, sent).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
+}
+
+async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Command) -> CatalogReply {
+    let home = home_of(&**host, id)?;
+    let submitted = host.call(host.owner_of(&home), move |host| {
+        let host = Rc::clone(host);
+        async move {
+            // A later leader of the catalog knows at least this metadata. If it lacks the topic of a manifest, that was deleted.
+            host.partition_state(&id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+            ask::submit(&host, home.partition.0, None, move |catalog: &mut Catalog, _, token| {
+                catalog.command(id, command, token)
+            })
+            .await?
+        }
+    });
+    submitted.await
+}
+
+/// Responds to another node's request about tiered storage, share groups or transactions.
+pub async fn answer<H: RemoteHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+    let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    if header.request_api_key == ApiKey::BackupStep as i16
+        && let Ok(request) = Message::decode(&mut body, header.request_api_version)
+    {
+        return super::backup::steps::answer(&host, &request).await;
+    }
+    if header.request_api_key != ApiKey::RemoteLog as i16 {
+        return crate::share::peers::answer(host, frame.clone()).await;
+    }
+    let Ok(request) = RemoteLogRequest::decode(&mut body, header.request_api_version) else {
+        return Vec::new();
+    };
+    let Ok(command) = Command::from_bytes(&request.command) else { return Vec::new() };
+    let response =
+        match submit(&host, TopicIdPartition::new(request.topic_id, PartitionId(request.partition)), command)
+            .await
+        {
+            Ok(manifest) => RemoteLogResponse {
+                manifest: manifest.map_or_else(Vec::new, |manifest| manifest.to_bytes().into()).into(),
+                ..Default::default()
+            },
+            Err(code) => RemoteLogResponse { error_code: code.0, ..Default::default() },
+        };
+    peers::respond(&response, VERSION)
+}

@@ -1,0 +1,132 @@
+//! Compacts the chunks of the logs that this shard leads. The local cleaner leaves them alone: it could drop a tombstone whose key has
+//! an older value in the bucket.
+
+use std::rc::Rc;
+
+use storage::partition::cleaner::{CleanerConfig, CleanerHost};
+use storage::remote::{ChunkBuilder, Compactor, Extent, Rewrite, due_for_compaction};
+use storage::{Offset, ProvenWallClockMs};
+
+use super::output::Output;
+use super::state::{Failure, name_of, take_quota};
+use super::writer::Writer;
+use super::{RemoteHost, pages, probe};
+
+const LOGGER: &str = "broker::remote";
+
+/// The least time between two looks at a log. After a failure, or a look at its pages, it is the retention check interval.
+const BACKOFF_TICKS: i64 = 1;
+
+/// Compacts the log that has waited longest among those that are due. Returns whether there was one.
+pub async fn compact_next<H: RemoteHost>(
+    host: &Rc<H>,
+    cleaner: &impl CleanerHost,
+    config: &CleanerConfig,
+    now_ms: ProvenWallClockMs,
+) -> bool {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    let may_be_due = |writer: &&Rc<Writer<H::Disk>>| {
+        let config = writer.log.config();
+        let is_ready = config.cleanup_compact
+            && config.tiering.is_some_and(|tiering| !tiering.is_copy_disabled)
+            && writer.is_open.get()
+            && host.now_ms() >= writer.next_compaction_ms.get();
+        writer.log.manifest().filter(|_| is_ready).is_some_and(|manifest| {
+            manifest.extents.iter().any(|extent| extent.is_page && extent.end > manifest.clean_end)
+                || due_for_compaction(&manifest.extents, &manifest, &config, now_ms.0).is_some()
+        })
+    };
+    let writer = remote
+        .writers
+        .borrow()
+        .values()
+        .filter(may_be_due)
+        .min_by_key(|writer| writer.next_compaction_ms.get())
+        .cloned();
+    let Some(writer) = writer.filter(|_| probe::check_shared(&**host, &[]).is_ok()) else { return false };
+    let result = Box::pin(compact(host, &writer, cleaner, config, now_ms.0)).await;
+    let backoff_ms = if matches!(result, Ok(true)) { 0 } else { settings.retention_interval_ms };
+    writer.next_compaction_ms.set(host.now_ms() + backoff_ms.max(BACKOFF_TICKS * settings.tick_ms));
+    if let Err(error) = result {
+        writer.abandon().await;
+        if matches!(error, Failure::Bucket(_) | Failure::Batch(_)) {
+            remote.note_failure(host.now_ms(), &format!("compacting {}", name_of(&writer.log)), &error);
+        }
+    }
+    true
+}
+
+/// Returns whether a pass was due.
+async fn compact<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    cleaner: &impl CleanerHost,
+    cleaner_config: &CleanerConfig,
+    now_ms: i64,
+) -> Result<bool, Failure> {
+    let (manifest, config, id) = (writer.current().await?, writer.log.config(), writer.log.id());
+    let chunks = pages::chunks(&**host, id, &manifest.extents).await?;
+    let Some(due @ [.., last]) = due_for_compaction(&chunks, &manifest, &config, now_ms) else {
+        return Ok(false);
+    };
+    let compactor = Compactor { host: cleaner, downloads: host.remote().downloads()?, id, config: &config };
+    let mut state = compactor.map_keys(due, manifest.clean_end..last.end, cleaner_config, now_ms).await?;
+    let end = state.end();
+    let mut left = &due[..due.partition_point(|chunk| chunk.start < end)];
+    while !left.is_empty() {
+        // A chunk expires with its newest record, so merging must not keep renewing it.
+        let period = |chunk: &Extent| {
+            (config.cleanup_delete && config.retention_ms >= 0)
+                .then(|| chunk.max_timestamp / (config.retention_ms / 4).max(1))
+        };
+        let sizes =
+            left.iter().take_while(|chunk| period(chunk) == period(&left[0])).scan(0, |bytes, chunk| {
+                *bytes += chunk.bytes;
+                Some(*bytes)
+            });
+        let count = sizes.take_while(|bytes| *bytes <= host.remote().settings.chunk_bytes as u64).count();
+        let run;
+        (run, left) = left.split_at(count.max(1));
+        let new;
+        (state, new) = rewrite(&**host, writer, &compactor, state, run).await?;
+        if !writer.log.config().cleanup_compact || host.is_closing() {
+            return Err(Failure::Outdated);
+        }
+        // Or a consumer could read a value from the disk, and miss its tombstone in the bucket.
+        writer.log.delete_records(run[run.len() - 1].end.min(end)).await?;
+        pages::replace(host, writer, run, new, if left.is_empty() { end } else { Offset::ZERO }).await?;
+    }
+    host.remote().compactions.increment();
+    broker_log::info!(partition = name_of(&writer.log), clean_to = end.0, "tiered log compacted");
+    Ok(true)
+}
+
+/// Uploads what stays of a run of chunks as one chunk, unless nothing does.
+async fn rewrite<H: RemoteHost>(
+    host: &H,
+    writer: &Writer<H::Disk>,
+    compactor: &Compactor<'_, impl CleanerHost>,
+    mut state: Rewrite,
+    run: &[Extent],
+) -> Result<(Rewrite, Option<Extent>), Failure> {
+    let (settings, object) = (&host.remote().settings, writer.current().await?.object(host.random_bits()));
+    let mut chunk =
+        ChunkBuilder::new(object, run[0].start, settings.block_bytes as u32, run[run.len() - 1].created_ms);
+    let mut output = Output::outside_budget(host, object.name(compactor.id));
+    for old in run {
+        let write = async |batches: bytes::Bytes| -> Result<(), Failure> {
+            writer.check_leadership()?;
+            chunk.add(&batches)?;
+            take_quota(host, &settings.copy_pace, batches.len()).await;
+            Ok(output.write(&batches).await?)
+        };
+        state = compactor.rewrite(state, old, write).await?;
+    }
+    let (extent, footer) = state.finish(chunk);
+    if extent.bytes > 0 {
+        output.write(&footer).await?;
+        output.finish().await?;
+        host.remote().uploaded_bytes.add(extent.bytes);
+    }
+    Ok((state, Some(extent).filter(|extent| extent.bytes > 0)))
+}

@@ -1,0 +1,24 @@
+//! What tiered storage needs from its shard.
+
+use std::rc::Rc;
+
+use coord::remote::Catalog;
+use protocol::ErrorCode;
+
+use super::Remote;
+use crate::coordinators::CoordinatorHost;
+use crate::share::ShareHost;
+
+/// A shard with tiered logs and catalogs. It reaches other shards and nodes as share partitions do.
+pub trait RemoteHost: ShareHost + CoordinatorHost<Catalog> + crate::controller::ControllerHost {
+    /// Its state.
+    fn remote(&self) -> &Remote<Self>;
+
+    /// Shows the simulator a log that was restored, or restarted at its tiered end.
+    fn witness_loaded(&self, _log: &storage::PartitionLog<Self::Disk>) -> impl Future<Output = ()> {
+        async {}
+    }
+
+    /// Creates `__remote_logs`, unless it exists.
+    fn create_catalog(self: &Rc<Self>) -> impl Future<Output = Result<(), ErrorCode>>;
+}

@@ -1,0 +1,94 @@
+//! Writes an object of any size in parts, within a memory budget.
+
+use broker_runtime::budget::{Budget, Permit, charged};
+use bytes::Bytes;
+use storage::remote::{Pending, RemoteError, Upload};
+
+use super::RemoteHost;
+
+/// An object that is being written. It copies what it is given, so that a slow bucket does not hold on to the tail cache.
+pub(super) struct Output<'a, H> {
+    host: &'a H,
+    name: String,
+    position: u64,
+    /// Replaces the shard's.
+    own_budget: Option<Budget>,
+    part: Option<(Vec<u8>, Permit)>,
+    /// From the second part on.
+    upload: Option<Box<dyn Upload>>,
+    sent: Vec<Pending<()>>,
+}
+
+impl<'a, H: RemoteHost> Output<'a, H> {
+    pub fn new(host: &'a H, name: String) -> Self {
+        Output { host, name, position: 0, own_budget: None, part: None, upload: None, sent: Vec::new() }
+    }
+
+    /// For compaction, which may take hours to fill its one part, and must not hold up uploads.
+    pub fn outside_budget(host: &'a H, name: String) -> Self {
+        Output {
+            own_budget: Some(Budget::new(host.remote().settings.part_bytes as u64)),
+            ..Self::new(host, name)
+        }
+    }
+
+    /// How many bytes were written.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), RemoteError> {
+        let (remote, part_bytes) = (self.host.remote(), self.host.remote().settings.part_bytes);
+        self.position += bytes.len() as u64;
+        while !bytes.is_empty() {
+            if self.part.as_ref().is_some_and(|(part, _)| part.len() == part_bytes) {
+                self.send_part().await?;
+            }
+            let (part, _) = match &mut self.part {
+                Some(part) => part,
+                none => {
+                    let permit =
+                        self.own_budget.as_ref().unwrap_or(&remote.upload_memory).acquire(part_bytes).await;
+                    none.insert((Vec::with_capacity(part_bytes), permit))
+                }
+            };
+            let (fitting, rest) = bytes.split_at(bytes.len().min(part_bytes - part.len()));
+            part.extend_from_slice(fitting);
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// The part's memory is released when the bucket's client drops it.
+    fn take_part(&mut self) -> Bytes {
+        let (mut part, permit) = self.part.take().expect("something was written");
+        part.shrink_to_fit();
+        let permit = permit.at_most(part.len());
+        charged(part, permit)
+    }
+
+    async fn send_part(&mut self) -> Result<(), RemoteError> {
+        // In an outage every part would be retried until its own timeout.
+        while let Some(result) = self.sent.first_mut().and_then(futures::FutureExt::now_or_never) {
+            drop(self.sent.remove(0));
+            result?;
+        }
+        let part = self.take_part();
+        let upload = match &mut self.upload {
+            Some(upload) => upload,
+            none => none.insert(self.host.remote().bucket()?.begin_upload(&self.name).await?),
+        };
+        self.sent.push(upload.put_part(part));
+        Ok(())
+    }
+
+    pub async fn finish(mut self) -> Result<(), RemoteError> {
+        let last = self.take_part();
+        let Some(mut upload) = self.upload else {
+            return self.host.remote().bucket()?.put(&self.name, last).await;
+        };
+        self.sent.push(upload.put_part(last));
+        futures::future::try_join_all(self.sent).await?;
+        upload.complete().await
+    }
+}

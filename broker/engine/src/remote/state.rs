@@ -1,0 +1,304 @@
+//! The settings, state and metrics of tiered storage on one shard.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime::budget::Budget;
+use broker_runtime::metrics::{Counter, Samples};
+use coord::remote::Catalog;
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+use protocol::records::BatchError;
+use storage::remote::{Bucket, Downloads, RemoteError};
+use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
+use tokio::sync::{Mutex, Semaphore};
+
+use super::writer::Writer;
+use crate::coordinators::Coordinators;
+use crate::node::BrokerInfo;
+use crate::replication::Host;
+use crate::replication::Pace;
+
+const LOGGER: &str = "broker::remote";
+
+/// Partitions that use the bucket at once, other than for reads.
+const TRANSFERS_MAX: usize = 8;
+/// Commands to catalogs in flight.
+const COMMANDS_MAX: usize = 256;
+/// For so many ticks a failure makes the broker unhealthy. Whatever has failed is retried sooner.
+const FAILURE_TICKS: i64 = 60;
+
+/// So many intervals without a complete restore point make the broker unhealthy.
+const MISSED_POINTS: i64 = 5;
+
+/// Sizes and intervals. The simulator's are small.
+#[derive(Debug, Clone)]
+pub struct RemoteSettings {
+    /// How often due work is started.
+    pub tick_ms: i64,
+    /// This shard's memory for uploads and downloads.
+    pub memory_bytes: usize,
+    /// The size at which a chunk ends, and is uploaded at once.
+    pub chunk_bytes: usize,
+    /// The size of the parts of a multipart upload.
+    pub part_bytes: usize,
+    /// The size at which a block ends.
+    pub block_bytes: usize,
+    /// How long records wait for their upload if they fill a part.
+    pub upload_interval_ms: i64,
+    /// How long they wait otherwise.
+    pub upload_delay_max_ms: i64,
+    /// So many chunks move to a page when a manifest has twice as many.
+    pub recent_chunks: usize,
+    /// The capacity of a page.
+    pub page_chunks: usize,
+    /// Between two retention checks.
+    pub retention_interval_ms: i64,
+    /// How long garbage stays for readers with an older manifest.
+    pub delete_delay_ms: i64,
+    /// Between two searches for orphans.
+    pub sweep_interval_ms: i64,
+    /// Between two restore points; 0 disables them.
+    pub point_interval_ms: i64,
+    /// How far back a restore can go.
+    pub point_retention_ms: i64,
+    /// After so many points a log is packed anew, so that old packs can go.
+    pub base_rounds: u64,
+    /// Whether the controller enables tiering for all topics.
+    pub tiers_all_topics: bool,
+    /// The node's quota for uploads.
+    pub copy_pace: Pace,
+    /// The node's quota for downloads.
+    pub fetch_pace: Pace,
+}
+
+impl RemoteSettings {
+    /// Those of a broker.
+    pub fn of(info: &BrokerInfo) -> Self {
+        let (config, ms) = (&info.config, |ms: u64| ms.min(i64::MAX as u64 / 2) as i64);
+        RemoteSettings {
+            tick_ms: ms(config.log_retention_check_interval_ms).clamp(100, 1_000),
+            memory_bytes: info.shard_remote_bytes() as usize,
+            chunk_bytes: 256 << 20,
+            part_bytes: 8 << 20,
+            block_bytes: 256 << 10,
+            upload_interval_ms: 60_000,
+            upload_delay_max_ms: ms(config.remote_upload_delay_max_ms),
+            recent_chunks: 32,
+            page_chunks: 4_096,
+            retention_interval_ms: ms(config.log_retention_check_interval_ms),
+            delete_delay_ms: ms(config.remote_delete_delay_ms),
+            sweep_interval_ms: 86_400_000,
+            point_interval_ms: ms(config.restore_point_interval_ms),
+            point_retention_ms: ms(config.restore_point_retention_ms),
+            base_rounds: 360,
+            tiers_all_topics: config.remote_tier_all_topics,
+            copy_pace: info.budgets.remote_copy.clone(),
+            fetch_pace: info.budgets.remote_fetch.clone(),
+        }
+    }
+
+    /// How often the controller looks after restore points, also if they are disabled.
+    pub(super) fn listing_interval_ms(&self) -> i64 {
+        if self.point_interval_ms > 0 { self.point_interval_ms } else { 60 * self.tick_ms }
+    }
+
+    pub(super) fn ticks(&self, count: i64) -> Duration {
+        Duration::from_millis((count * self.tick_ms).unsigned_abs())
+    }
+}
+
+/// Why tiering makes no progress.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error(transparent)]
+    Bucket(#[from] RemoteError),
+    #[error("the catalog (__remote_logs) responds with {}", .0.name())]
+    Catalog(ErrorCode),
+    #[error("cannot access the local log: {0}")]
+    Log(#[from] ReadError),
+    #[error("the log has a corrupt batch: {0}")]
+    Batch(#[from] BatchError),
+    #[error("the leadership or the manifest has changed")]
+    Outdated,
+    #[error("the log has lost records below offset {0} that the bucket has; uploads have stopped")]
+    Forked(Offset),
+    #[error("broker {0} has not written to this bucket; all nodes need the same remote_url")]
+    NotShared(BrokerId),
+    #[error(transparent)]
+    Controller(#[from] crate::controller::ControllerError),
+    #[error("its uploads are too far behind")]
+    Backlog,
+    #[error("{0}")]
+    Step(String),
+}
+
+/// See the module.
+pub struct Remote<H: Host> {
+    /// The partitions of `__remote_logs` that the shard leads.
+    pub catalogs: Coordinators<H, Catalog>,
+    pub(super) settings: RemoteSettings,
+    pub(super) backup: super::backup::State<H::Disk>,
+    /// On shard 0: the time of the newest complete restore point, and since when that is known.
+    pub(super) newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
+    pub(super) packed_bytes: Counter,
+    pub(super) compactions: Counter,
+    pub(super) connection: OnceCell<(Rc<dyn Bucket>, Rc<Downloads>)>,
+    pub(super) writers: RefCell<BTreeMap<TopicIdPartition, Rc<Writer<H::Disk>>>>,
+    /// The brokers that have written to the bucket, or why it does not work. `None` before the first probe.
+    pub(super) probed: RefCell<Option<Result<BTreeSet<BrokerId>, RemoteError>>>,
+    pub(super) probe_wanted: Rc<WakeSignal>,
+    pub(super) upload_memory: Budget,
+    pub(super) transfers: Semaphore,
+    pub(super) commands: Semaphore,
+    /// Held while the catalog's topic is being created.
+    pub(super) creation: Mutex<()>,
+    last_failure: RefCell<Option<(MonotonicMs, String)>>,
+    pub(super) uploaded_bytes: Counter,
+    pub(super) downloaded_bytes: Counter,
+    pub(super) deleted_objects: Counter,
+    failures: Counter,
+    /// Set once a log is tiered or the broker has a bucket.
+    pub(super) is_used: Cell<bool>,
+}
+
+impl<H: Host> Remote<H> {
+    /// Does nothing until it is [started](super::start).
+    pub fn new(settings: RemoteSettings) -> Self {
+        Remote {
+            catalogs: Coordinators::default(),
+            connection: OnceCell::new(),
+            backup: Default::default(),
+            newest_point: Cell::default(),
+            packed_bytes: Counter::default(),
+            compactions: Counter::default(),
+            writers: RefCell::default(),
+            probed: RefCell::default(),
+            probe_wanted: WakeSignal::new(),
+            upload_memory: Budget::new((settings.memory_bytes / 4).max(settings.part_bytes) as u64),
+            transfers: Semaphore::new(TRANSFERS_MAX),
+            commands: Semaphore::new(COMMANDS_MAX),
+            creation: Mutex::new(()),
+            last_failure: RefCell::default(),
+            uploaded_bytes: Counter::default(),
+            downloaded_bytes: Counter::default(),
+            deleted_objects: Counter::default(),
+            failures: Counter::default(),
+            is_used: Cell::new(false),
+            settings,
+        }
+    }
+
+    pub(super) fn bucket(&self) -> Result<&dyn Bucket, RemoteError> {
+        Ok(&*self.connection.get().ok_or(RemoteError::NoBucket)?.0)
+    }
+
+    pub(super) fn downloads(&self) -> Result<&Downloads, RemoteError> {
+        Ok(&self.connection.get().ok_or(RemoteError::NoBucket)?.1)
+    }
+
+    pub(super) fn note_failure(&self, now_ms: MonotonicMs, subject: &str, error: &dyn std::fmt::Display) {
+        broker_log::warn!(subject, %error, "tiered storage has failed; retrying");
+        self.failures.increment();
+        self.last_failure.replace(Some((now_ms, format!("{subject}: {error}"))));
+    }
+
+    /// Why tiered storage does not work at present, for the health check.
+    pub fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
+        if let Some(Err(error)) = &*self.probed.borrow() {
+            return Some(error.to_string());
+        }
+        let is_recent = |at_ms| now_ms - at_ms < FAILURE_TICKS * self.settings.tick_ms;
+        if let Some((_, text)) = self.last_failure.borrow().clone().filter(|(at_ms, _)| is_recent(*at_ms)) {
+            return Some(text);
+        }
+        let (_, since_ms) = self.newest_point.get()?;
+        let is_overdue =
+            !is_recent(since_ms) && (now_ms - since_ms) / MISSED_POINTS > self.settings.point_interval_ms;
+        is_overdue.then(|| {
+            format!(
+                "no complete restore point for {} s; see the active controller's log",
+                (now_ms - since_ms) / 1_000
+            )
+        })
+    }
+
+    /// Adds the shard's metrics.
+    pub fn collect(&self, shard: &str, now_ms: MonotonicMs, samples: &mut Samples) {
+        if !self.is_used.get() {
+            return;
+        }
+        let (labels, writers) = ([("shard", shard)], self.writers.borrow());
+        for (name, help, counter) in [
+            (
+                "broker_remote_uploaded_bytes_total",
+                "Bytes of chunks added to the bucket.",
+                &self.uploaded_bytes,
+            ),
+            (
+                "broker_remote_downloaded_bytes_total",
+                "Bytes requested from the bucket.",
+                &self.downloaded_bytes,
+            ),
+            (
+                "broker_remote_deleted_objects_total",
+                "Objects deleted from the bucket.",
+                &self.deleted_objects,
+            ),
+            ("broker_remote_packed_bytes_total", "Bytes uploaded for restore points.", &self.packed_bytes),
+            ("broker_remote_compactions_total", "Compaction passes over tiered logs.", &self.compactions),
+            ("broker_remote_failures_total", "Failed uploads, downloads and deletions.", &self.failures),
+        ] {
+            samples.counter(name, help, &labels, counter.get());
+        }
+        if let Some((time_ms, _)) = self.newest_point.get() {
+            let help = "Time of the newest complete restore point in the bucket, in seconds since the epoch; 0 if there is none.";
+            samples.gauge(
+                "broker_restore_point_timestamp_seconds",
+                help,
+                &[],
+                time_ms.unwrap_or(0) as f64 / 1e3,
+            );
+        }
+        let memory =
+            self.upload_memory.used_bytes() + self.downloads().map_or(0, Downloads::used_bytes) as u64;
+        for (name, help, value) in [
+            (
+                "broker_remote_log_bytes",
+                "Bytes in the bucket, of the partitions that the shard leads.",
+                writers
+                    .values()
+                    .filter_map(|writer| writer.log.manifest())
+                    .map(|manifest| manifest.bytes())
+                    .sum(),
+            ),
+            (
+                "broker_remote_upload_lag_bytes",
+                "Bytes of those partitions that are not in the bucket.",
+                writers.values().map(|writer| writer.untiered_bytes()).sum(),
+            ),
+            ("broker_remote_memory_used_bytes", "Memory of uploads and downloads, in bytes.", memory),
+            (
+                "broker_remote_failing",
+                "1 if tiered storage has failed within the last minute.",
+                self.failure(now_ms).is_some().into(),
+            ),
+        ] {
+            samples.gauge(name, help, &labels, value as f64);
+        }
+    }
+}
+
+/// Waits until a quota allows `bytes`, and takes them.
+pub(super) async fn take_quota(host: &impl Host, pace: &Pace, bytes: usize) {
+    while let ms @ 1.. = pace.wait_ms(host.now_ms()) {
+        host.sleep(Duration::from_millis(ms)).await;
+    }
+    pace.took(bytes);
+}
+
+pub(super) fn name_of(log: &storage::PartitionLog<impl storage::disk::Disk>) -> String {
+    format!("{}-{}", log.topic(), log.id().partition)
+}

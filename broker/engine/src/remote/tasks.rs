@@ -1,0 +1,205 @@
+//! Starts the work that is due for a shard's tiered logs. Without a bucket and without such logs it never wakes.
+
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use coord::remote::Command;
+use futures::future::LocalBoxFuture;
+use storage::remote::{Bucket, DownloadHost, Downloads, RemoteError};
+use storage::{MonotonicMs, PartitionLog, TopicIdPartition};
+
+use super::state::{Failure, name_of, take_quota};
+use super::writer::Writer;
+use super::{RemoteHost, backup, catalog, collector, probe, retention, upload};
+
+/// For so long a follower uses a manifest, and may serve records that were deleted since.
+const FOLLOWER_MANIFEST_TICKS: i64 = 10;
+/// A failover or a broker's start explains so many consecutive failures, other than those of the bucket.
+const TOLERATED_FAILURES: u32 = 10;
+
+/// Starts tiered storage. The shard's logs are open, and know who leads them.
+pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
+    if let Some(bucket) = bucket {
+        let remote = host.remote();
+        let memory_bytes =
+            remote.settings.memory_bytes.saturating_sub(remote.upload_memory.total_bytes() as usize);
+        let downloads = Rc::new(Downloads::new(
+            Rc::clone(&bucket),
+            Box::new(Downloader(Rc::downgrade(host))),
+            memory_bytes,
+        ));
+        host.store().set_downloads(Rc::clone(&downloads));
+        assert!(remote.connection.set((bucket, downloads)).is_ok(), "it is started once");
+        remote.is_used.set(true);
+        host.spawn(Box::pin(probe::run(Rc::clone(host))));
+        host.spawn(Box::pin(collector::run(Rc::clone(host))));
+        if host.shard_id() == crate::controller::CONTROLLER_SHARD {
+            host.spawn(Box::pin(backup::duty::run(Rc::clone(host))));
+            host.spawn(Box::pin(probe::watch_points(Rc::clone(host))));
+        }
+    }
+    host.spawn(Box::pin(run(Rc::clone(host))));
+}
+
+async fn run<H: RemoteHost>(host: Rc<H>) {
+    let remote = host.remote();
+    let (mut followed, mut ticked_ms) = (BTreeMap::new(), host.now_ms());
+    while !host.is_closing() {
+        let (logs, now_ms) = (host.store().tiered_logs(), host.now_ms());
+        followed.retain(|_, asked_ms| now_ms - *asked_ms < FOLLOWER_MANIFEST_TICKS * remote.settings.tick_ms);
+        for log in logs.iter().filter(|log| Writer::of(&*host, log).is_none()) {
+            follow(&host, log, &mut followed);
+        }
+        remote.writers.borrow_mut().retain(|id, writer| {
+            writer.check_leadership().is_ok()
+                && host.store().partition(id).is_some_and(|log| log.is_same(&writer.log))
+        });
+        let due: Vec<_> =
+            remote.writers.borrow().values().filter(|writer| is_due(&*host, writer)).cloned().collect();
+        for writer in due {
+            writer.resumes_ms.set(MonotonicMs::NEVER);
+            host.spawn(Box::pin(lead(Rc::clone(&host), writer)));
+        }
+        if now_ms - ticked_ms >= remote.settings.tick_ms {
+            ticked_ms = now_ms;
+            remote.downloads().into_iter().for_each(Downloads::tick);
+        }
+        remote.is_used.set(remote.is_used.get() || !logs.is_empty());
+        drop(logs);
+        // Many changes arrive together.
+        host.sleep(remote.settings.ticks(1) / 20).await;
+        let changed = host.store().tiered_logs_changed();
+        if remote.is_used.get() {
+            host.timeout(remote.settings.ticks(1), changed).await;
+        } else {
+            changed.await
+        }
+    }
+}
+
+/// A follower has a manifest only while something needs it. `followed` says when each was last requested.
+fn follow<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    followed: &mut BTreeMap<TopicIdPartition, MonotonicMs>,
+) {
+    if !followed.contains_key(&log.id()) && log.manifest().is_some() {
+        log.set_manifest(None);
+    }
+    if log.take_manifest_demand() {
+        followed.insert(log.id(), host.now_ms());
+        let (shard, log) = (Rc::clone(host), log.clone());
+        host.spawn(Box::pin(async move {
+            let described = catalog::send(&shard, log.id(), Command::Describe).await;
+            if log.led_in().is_none() {
+                log.set_manifest(described.ok().flatten().map(Rc::new));
+            }
+        }));
+    }
+}
+
+fn is_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
+    let now_ms = host.now_ms();
+    now_ms >= writer.resumes_ms.get()
+        && match writer.log.manifest() {
+            _ if writer.log.config().tiering.is_none() => !writer.is_removed.get(),
+            None => true,
+            Some(manifest) => {
+                !writer.is_open.get()
+                    || manifest.end < writer.log.local_start_offset()
+                    || end_of_tiered_damage(&writer.log).is_some()
+                    || now_ms >= writer.next_retention_ms.get()
+                    || upload::due_end(host, writer).is_some()
+            }
+        }
+}
+
+/// Records that the leader's disk has lost are read from the bucket instead.
+fn end_of_tiered_damage(log: &PartitionLog<impl storage::disk::Disk>) -> Option<storage::Offset> {
+    let limit = log.manifest().filter(|_| log.is_damaged())?.end.min(log.offsets().high_watermark);
+    let last = log.damage().missing.into_iter().rfind(|missing| missing.start < limit)?;
+    Some(last.end.min(limit)).filter(|end| *end > log.local_start_offset())
+}
+
+async fn lead<H: RemoteHost>(host: Rc<H>, writer: Rc<Writer<H::Disk>>) {
+    let (remote, result) = (host.remote(), work(&host, &writer).await);
+    let failures = if result.is_ok() { 0 } else { writer.failures.get().saturating_add(1) };
+    writer.failures.set(failures);
+    let pause_ticks =
+        if failures > TOLERATED_FAILURES && !matches!(result, Err(Failure::Catalog(_))) { 10 } else { 0 };
+    writer.resumes_ms.set(host.now_ms() + pause_ticks * remote.settings.tick_ms);
+    let Err(failure) = result else { return };
+    if matches!(failure, Failure::Bucket(_)) {
+        remote.probe_wanted.wake();
+    }
+    if failures > TOLERATED_FAILURES || matches!(failure, Failure::Bucket(_) | Failure::Forked(_)) {
+        remote.note_failure(host.now_ms(), &name_of(&writer.log), &failure);
+    }
+}
+
+async fn work<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
+    while writer.log.config().tiering.is_some() {
+        let current = writer.commit(host, |manifest| {
+            // Only a deletion takes the local start beyond the tiered end.
+            if writer.log.local_start_offset() > manifest.end {
+                manifest.raise_log_start(writer.log.local_start_offset());
+            }
+            Some(Vec::new())
+        });
+        current.await?;
+        if let Some(end) = end_of_tiered_damage(&writer.log) {
+            writer.log.delete_records(end).await?;
+        }
+        if host.now_ms() >= writer.next_retention_ms.get() {
+            writer.next_retention_ms.set(
+                host.now_ms()
+                    + host.remote().settings.retention_interval_ms.max(host.remote().settings.tick_ms),
+            );
+            retention::expire(host, writer).await?;
+        }
+        let Some((end, manifest)) =
+            upload::due_end(&**host, writer).zip(writer.log.manifest()).filter(|_| !host.is_closing())
+        else {
+            return Ok(());
+        };
+        upload::upload(host, writer, &manifest, end).await?;
+    }
+    writer.remove(host).await
+}
+
+/// Weak, because the shard owns its downloads.
+struct Downloader<H>(Weak<H>);
+
+impl<H: RemoteHost> Downloader<H> {
+    fn host(&self) -> Rc<H> {
+        self.0.upgrade().expect("only the shard's tasks download")
+    }
+}
+
+impl<H: RemoteHost> DownloadHost for Downloader<H> {
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+        let host = self.host();
+        self.host().spawn(Box::pin(async move {
+            storage::wake::yield_now().await;
+            task.await;
+            drop(host);
+        }));
+    }
+
+    fn admit(&self, bytes: usize) -> LocalBoxFuture<'static, ()> {
+        let host = self.host();
+        host.remote().downloaded_bytes.add(bytes as u64);
+        Box::pin(async move { take_quota(&*host, &host.remote().settings.fetch_pace, bytes).await })
+    }
+
+    fn wake(&self, id: TopicIdPartition) {
+        self.host().store().partition(&id).iter().for_each(PartitionLog::wake_readers);
+    }
+
+    fn failed(&self, id: TopicIdPartition, error: &RemoteError) {
+        let host = self.host();
+        if let Some(log) = host.store().partition(&id) {
+            host.remote().note_failure(host.now_ms(), &name_of(&log), error);
+        }
+    }
+}

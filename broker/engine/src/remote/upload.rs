@@ -1,0 +1,122 @@
+//! Uploads the records at the tiered end as a chunk. It reads them through the log, because segments differ between replicas and
+//! recycled files hold old records.
+
+use std::rc::Rc;
+
+use coord::planted::PlantedBug;
+use coord::remote::Catalog;
+use storage::Offset;
+use storage::remote::{ChunkBuilder, Manifest};
+
+use super::output::Output;
+use super::state::{Failure, take_quota};
+use super::writer::Writer;
+use super::{RemoteHost, pages, probe};
+use crate::coordinators::CoordinatorHost;
+
+/// The end of the records to upload, if an upload is due.
+pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
+    let (settings, log) = (&host.remote().settings, &writer.log);
+    let (start, end) = (log.manifest()?.end, log.uploadable_end(host.wall_clock_ms().0));
+    if start >= end || start < log.local_start_offset() {
+        if !log.is_cut() {
+            writer.waiting_since_ms.set(None);
+        }
+        return None;
+    }
+    let since_ms = writer.waiting_since_ms.get().unwrap_or(host.now_ms());
+    writer.waiting_since_ms.set(Some(since_ms));
+    let waited_ms = host.now_ms() - since_ms;
+    let enough = if waited_ms >= settings.upload_interval_ms || log.is_cut() {
+        settings.part_bytes
+    } else {
+        settings.chunk_bytes
+    };
+    let is_due = log.needed_tiered_end() > start
+        || waited_ms >= settings.upload_delay_max_ms
+        || waited_ms >= span_max_ms(&log.config())
+        || log.available_bytes(start, end, enough).is_ok_and(|bytes| bytes >= enough);
+    is_due.then_some(end)
+}
+
+/// A chunk expires, and is compacted, by the age of its newest record. So its oldest must not be much older.
+fn span_max_ms(config: &storage::LogConfig) -> i64 {
+    let retention = (config.cleanup_delete && config.retention_ms >= 0).then_some(config.retention_ms / 4);
+    let compaction = config.cleanup_compact.then_some(config.max_compaction_lag_ms / 2);
+    retention.into_iter().chain(compaction).fold(config.segment_ms, i64::min)
+}
+
+/// Uploads one chunk of the records below `end`, and adds it to the manifest.
+pub(super) async fn upload<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    end: Offset,
+) -> Result<(), Failure> {
+    let transfer = host.remote().transfers.acquire().await;
+    probe::check_shared(
+        &**host,
+        &host.partition_state(&writer.log.id()).ok_or(Failure::Outdated)?.in_sync_replicas,
+    )?;
+    let mut added = add_chunk(host, writer, manifest, end).await;
+    drop(transfer);
+    if added.is_ok() {
+        added = pages::shorten(host, writer).await;
+    }
+    if added.is_err() {
+        writer.abandon().await;
+    }
+    added
+}
+
+async fn add_chunk<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    end: Offset,
+) -> Result<(), Failure> {
+    let (settings, log, object) = (&host.remote().settings, &writer.log, manifest.object(host.random_bits()));
+    let mut chunk =
+        ChunkBuilder::new(object, manifest.end, settings.block_bytes as u32, host.wall_clock_ms().0);
+    let (mut output, mut next) = (Output::new(&**host, object.name(log.id())), manifest.end);
+    while next < end && !chunk.is_full(settings.chunk_bytes as u64) {
+        writer.check_leadership()?;
+        let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
+        if read.bytes == 0 {
+            break;
+        }
+        take_quota(&**host, &settings.copy_pace, read.bytes).await;
+        next = read.next_offset;
+        for batch in read.slices.iter().flat_map(|slice| protocol::records::iter_batches(slice)) {
+            // Placeholders of leader epochs are for replicas, and no replica copies a chunk.
+            if let Some(batch) =
+                Some(batch?).filter(|batch| !batch.is_placeholder() || batch.next_offset() >= end.0)
+            {
+                chunk.add(batch.bytes())?;
+                output.write(batch.bytes()).await?;
+            }
+        }
+        CoordinatorHost::<Catalog>::yield_now(&**host).await;
+    }
+    if chunk.extent().bytes == 0 {
+        return Err(Failure::Outdated);
+    }
+    let last_epoch = chunk.last_epoch();
+    let (extent, footer) = log.finish_chunk(chunk).await?;
+    output.write(&footer).await?;
+    let finished = output.finish().await;
+    if !host.replicas().planted().has(PlantedBug::AddedBeforeUploaded) {
+        finished?;
+    }
+    if host.partition_state(&log.id()).is_none() {
+        // The catalog may have emptied the deleted topic's directory already.
+        host.remote().bucket()?.delete(&[object.name(log.id())]).await?;
+        return Err(Failure::Outdated);
+    }
+    writer.commit(host, |manifest| manifest.add(extent, last_epoch).map(|()| Vec::new())).await?;
+    host.remote().uploaded_bytes.add(extent.bytes);
+    if extent.end >= end {
+        writer.waiting_since_ms.set(None);
+    }
+    Ok(())
+}

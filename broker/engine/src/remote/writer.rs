@@ -1,0 +1,217 @@
+//! A leader's changes to the manifest of its partition, one at a time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coord::remote::Command;
+use protocol::ErrorCode;
+use storage::disk::Disk;
+
+use storage::remote::{Manifest, ObjectId, Seed};
+use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog};
+use tokio::sync::Mutex;
+
+use super::state::Failure;
+use super::{RemoteHost, catalog};
+
+const LOGGER: &str = "broker::remote";
+
+/// One leadership of a tiered partition.
+pub(super) struct Writer<D: Disk> {
+    pub log: PartitionLog<D>,
+    epoch: LeaderEpoch,
+    /// Held during a command.
+    lock: Mutex<()>,
+    /// Held while listed chunks are moved, replaced or removed.
+    pub editing: Mutex<()>,
+    pub next_compaction_ms: Cell<MonotonicMs>,
+    /// The offsets that clones wait for, and since when, by token.
+    pub flushes: RefCell<BTreeMap<u64, (Offset, MonotonicMs)>>,
+    /// Whether the log's manifest is the catalog's. A failure clears it.
+    pub is_open: Cell<bool>,
+    /// Tiering is disabled, and the catalog has no manifest.
+    pub is_removed: Cell<bool>,
+    /// When its task may run again; never while it is running.
+    pub resumes_ms: Cell<MonotonicMs>,
+    /// Consecutive failures of its task.
+    pub failures: Cell<u32>,
+    pub next_retention_ms: Cell<MonotonicMs>,
+    /// Since when records have been ready for an upload.
+    pub waiting_since_ms: Cell<Option<MonotonicMs>>,
+}
+
+impl<D: Disk> Writer<D> {
+    /// The writer of a log, if this broker leads it.
+    pub fn of(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
+        let (epoch, mut writers) = (log.led_in()?, host.remote().writers.borrow_mut());
+        if let Some(known) =
+            writers.get(&log.id()).filter(|known| known.epoch == epoch && known.log.is_same(log))
+        {
+            return Some(Rc::clone(known));
+        }
+        let writer = Rc::new(Writer {
+            log: log.clone(),
+            epoch,
+            lock: Mutex::new(()),
+            editing: Mutex::new(()),
+            next_compaction_ms: Cell::new(host.now_ms()),
+            flushes: RefCell::default(),
+            is_open: Cell::new(false),
+            is_removed: Cell::new(false),
+            resumes_ms: Cell::new(host.now_ms()),
+            failures: Cell::new(0),
+            next_retention_ms: Cell::new(host.now_ms()),
+            waiting_since_ms: Cell::new(None),
+        });
+        writers.insert(log.id(), Rc::clone(&writer));
+        Some(writer)
+    }
+
+    pub fn check_leadership(&self) -> Result<(), Failure> {
+        (self.log.led_in() == Some(self.epoch)).then_some(()).ok_or(Failure::Outdated)
+    }
+
+    /// About how many bytes are only on local disks.
+    pub fn untiered_bytes(&self) -> u64 {
+        let Some(manifest) = self.log.manifest() else { return 0 };
+        let from = manifest.end.max(self.log.local_start_offset());
+        self.log.available_bytes(from, self.log.offsets().log_end_offset, usize::MAX).unwrap_or(0) as u64
+    }
+
+    async fn send(
+        &self,
+        host: &Rc<impl RemoteHost<Disk = D>>,
+        command: Command,
+    ) -> Result<Option<Manifest>, Failure> {
+        self.check_leadership()?;
+        self.is_open.set(false);
+        let manifest = catalog::send(host, self.log.id(), command).await.map_err(Failure::Catalog)?;
+        self.check_leadership().map(|()| manifest)
+    }
+
+    fn install(&self, manifest: Manifest) -> Rc<Manifest> {
+        let manifest = Rc::new(manifest);
+        self.log.set_manifest(Some(Rc::clone(&manifest)));
+        self.is_open.set(true);
+        manifest
+    }
+
+    async fn fence_others(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<Manifest, Failure> {
+        if host.remote().catalogs.topic().is_none() {
+            let _creating = host.remote().creation.lock().await;
+            host.create_catalog().await.map_err(Failure::Catalog)?;
+        }
+        self.is_removed.set(false);
+        let initial = Manifest::new(host.random_bits(), self.epoch, self.log.local_start_offset());
+        self.send(host, Command::Open(initial)).await?.ok_or(Failure::Outdated)
+    }
+
+    async fn open(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<Rc<Manifest>, Failure> {
+        if let Some(manifest) = self.log.manifest().filter(|_| self.is_open.get()) {
+            return Ok(manifest);
+        }
+        let manifest = self.fence_others(host).await?;
+        if self.log.is_unverified() {
+            self.verify(host, &manifest).await?;
+        }
+        if self.log.damage().is_incomplete
+            && !self.log.is_replicated()
+            && self.log.offsets().log_end_offset < manifest.end
+        {
+            // The only replica has lost its end. It stays incomplete, but lacks only what the bucket lacks too.
+            host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
+        }
+        if !self.log.continues(&manifest) {
+            return Err(Failure::Forked(manifest.end));
+        }
+        Ok(self.install(manifest))
+    }
+
+    /// After an unclean election the bucket wins: a log that lacks the tiered end restarts there.
+    async fn verify(&self, host: &Rc<impl RemoteHost<Disk = D>>, manifest: &Manifest) -> Result<(), Failure> {
+        let id = self.log.id();
+        let _pause = crate::replication::replicas::pause(host, id).ok_or(Failure::Outdated)?;
+        if !self.log.continues(manifest) {
+            broker_log::info!(partition = %id, offset = manifest.end.0, "starting the log at the end of tiered storage");
+            host.store().restart_with(&id, manifest.end, &Seed::at_end_of(manifest)).await?;
+            host.witness_loaded(&self.log).await;
+        }
+        self.check_leadership().map(|()| self.start_leading(host))
+    }
+
+    fn start_leading(&self, host: &Rc<impl RemoteHost<Disk = D>>) {
+        self.log.set_verified();
+        crate::metadata::replicas::tell_again(host, self.log.id());
+    }
+
+    /// Commits a change, which returns the objects that it has dropped, or `None` if it no longer applies.
+    pub async fn commit(
+        &self,
+        host: &Rc<impl RemoteHost<Disk = D>>,
+        change: impl FnOnce(&mut Manifest) -> Option<Vec<ObjectId>>,
+    ) -> Result<Rc<Manifest>, Failure> {
+        let _lock = self.lock.lock().await;
+        let old = Box::pin(self.open(host)).await?;
+        let mut new = Manifest::clone(&old);
+        let garbage = change(&mut new).ok_or(Failure::Outdated)?;
+        if new == *old {
+            return Ok(old);
+        }
+        new.revision += 1;
+        Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(Failure::Outdated)?))
+    }
+
+    /// The manifest that the catalog has, unless a later leader has opened it.
+    pub async fn current(&self) -> Result<Rc<Manifest>, Failure> {
+        if self.failures.get() > 0 && !self.is_open.get() {
+            return Err(Failure::Outdated);
+        }
+        let _lock = self.lock.lock().await;
+        self.check_leadership()?;
+        self.log.manifest().filter(|_| self.is_open.get()).ok_or(Failure::Outdated)
+    }
+
+    /// Makes an object that could not be added an orphan: the next command gets a new writer number.
+    pub async fn abandon(&self) {
+        let _lock = self.lock.lock().await;
+        self.is_open.set(false);
+    }
+
+    /// Deletes the remote part of a log that is no longer tiered.
+    pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), Failure> {
+        let _lock = self.lock.lock().await;
+        self.log.set_manifest(None);
+        if host.remote().catalogs.topic().is_some() && self.send(host, Command::Describe).await?.is_some() {
+            self.send(host, Command::Remove(self.fence_others(host).await?)).await?;
+        }
+        self.is_removed.set(true);
+        if self.log.is_unverified() {
+            self.start_leading(host);
+        }
+        Ok(())
+    }
+}
+
+/// DeleteRecords in both tiers, without waiting for the bucket. Returns the log start offset.
+pub async fn delete_records<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    before: Offset,
+) -> Result<Offset, ErrorCode> {
+    let high_watermark = log.offsets().high_watermark;
+    let mut before = if before.0 == -1 { high_watermark } else { before };
+    let is_tiered = log.config().tiering.is_some() && (Offset::ZERO..=high_watermark).contains(&before);
+    if is_tiered {
+        let writer = Writer::of(&**host, log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let raise = |manifest: &mut Manifest| {
+            manifest.raise_log_start(before);
+            Some(Vec::new())
+        };
+        let manifest = writer.commit(host, raise).await.map_err(|_| ErrorCode::LEADER_NOT_AVAILABLE)?;
+        before = manifest.log_start.min(high_watermark);
+        writer.next_retention_ms.set(host.now_ms());
+    }
+    let local_start = log.delete_records(before).await.map_err(|error| error.code())?;
+    Ok(if is_tiered { before } else { local_start })
+}

@@ -1,0 +1,47 @@
+//! CloneTopic (key 20034): creates a topic that shares the chunks of a tiered one.
+
+use std::rc::Rc;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::remote::backup::{Refusal, clone_topic};
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use protocol::messages::{CloneTopicRequest, CloneTopicResponse};
+
+use crate::api::call::{Answer, Call};
+
+/// Answers when the clone is in the metadata.
+pub async fn handle(call: Call) -> Answer {
+    let request: CloneTopicRequest<'_> = call.decode()?;
+    call.respond(&match clone(&call, &request).await {
+        Ok(topic_id) => CloneTopicResponse { topic_id, ..Default::default() },
+        Err(Refusal(code, message)) => CloneTopicResponse {
+            error_code: code.0,
+            error_message: Some(message.into()),
+            ..Default::default()
+        },
+    })
+}
+
+/// A clone reveals its source's records and configs.
+pub(crate) fn authorize(call: &Call, request: &CloneTopicRequest<'_>) -> Result<(), ErrorCode> {
+    call.check(Operation::Read, ResourceType::Topic, &request.source)?;
+    call.check(Operation::DescribeConfigs, ResourceType::Topic, &request.source)?;
+    if !call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+        call.check(Operation::Create, ResourceType::Topic, &request.name)?;
+    }
+    call.check(Operation::Write, ResourceType::Topic, &request.name)
+}
+
+async fn clone(call: &Call, request: &CloneTopicRequest<'_>) -> Result<uuid::Uuid, Refusal> {
+    authorize(call, request).map_err(super::denied)?;
+    let partitions = call.shard.image().topic(&request.source).map_or(0, |topic| topic.partitions.len());
+    if let Some(quota) = call.mutation_quota(0)
+        && call.charge_mutations(quota, vec![partitions]).await.admitted == 0
+    {
+        return Err(super::denied(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
+    }
+    let (source, name) = (request.source.to_string(), request.name.to_string());
+    call.shard.mesh.call(CONTROLLER_SHARD, move |shard| clone_topic(Rc::clone(shard), source, name)).await
+}

@@ -1,0 +1,68 @@
+//! RestoreCluster (key 20033): begins a restore, or reports its progress.
+
+use std::future::ready;
+use std::rc::Rc;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::remote::backup::{Refusal, RestoreOptions, progress, restore};
+use coord::security::Operation;
+use protocol::ErrorCode;
+use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
+
+use crate::api::call::{Answer, Call};
+
+/// Answers when the restore has begun.
+pub async fn handle(call: Call) -> Answer {
+    let request: RestoreClusterRequest<'_> = call.decode()?;
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+        RestoreClusterResponse {
+            error_code: code.0,
+            error_message: Some(message.into()),
+            ..Default::default()
+        }
+    }))
+}
+
+async fn respond(
+    call: &Call,
+    request: &RestoreClusterRequest<'_>,
+) -> Result<RestoreClusterResponse<'static>, Refusal> {
+    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+    let Some(url) = &request.url else {
+        let report = call.shard.mesh.call(CONTROLLER_SHARD, |shard| ready(progress(&**shard))).await?;
+        return Ok(RestoreClusterResponse {
+            is_restoring: report.is_busy,
+            done_bytes: report.done_bytes as i64,
+            total_bytes: report.total_bytes as i64,
+            obstacle: report.error.map(Into::into),
+            ..Default::default()
+        });
+    };
+    // The chunks stay where they are, so it has to be the cluster's own bucket.
+    let own = call.shard.config().remote_url.as_deref().unwrap_or("not set");
+    if own.trim().trim_end_matches('/') != url.trim().trim_end_matches('/') {
+        return Err(Refusal(
+            ErrorCode::INVALID_REQUEST,
+            format!("The nodes must be started with that remote_url, but it is {own}."),
+        ));
+    }
+    let options = RestoreOptions {
+        backup: Some(request.backup as u64).filter(|id| *id != 0),
+        time_ms: request.time_ms,
+        allows_partial: request.allow_partial,
+        is_forced: request.force,
+        enforces_acls: call.shard.live().authorizer.is_some(),
+        validate_only: request.validate_only,
+    };
+    let plan =
+        call.shard.mesh.call(CONTROLLER_SHARD, move |shard| restore(Rc::clone(shard), options)).await?;
+    Ok(RestoreClusterResponse {
+        backup: plan.backup as i64,
+        time_ms: plan.point.time_ms,
+        topics: plan.topics as i32,
+        uncovered_topics: plan.uncovered.into_iter().map(Into::into).collect(),
+        partial_topics: plan.partial.into_iter().map(Into::into).collect(),
+        is_restoring: !request.validate_only,
+        ..Default::default()
+    })
+}

@@ -1,0 +1,78 @@
+//! A shard as the host of tiered storage.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::hosted::Partition;
+use broker_engine::coordinators::{CoordinatorHost, Coordinators, LoadReport};
+use broker_engine::remote::{Remote, RemoteHost};
+use broker_runtime::clock::monotonic_ms;
+use broker_runtime::placement::ShardId;
+use coord::coordinator::{Now, OutputOf};
+use coord::group::GroupCoordinator;
+use coord::remote::{Catalog, CatalogRecord};
+use protocol::ErrorCode;
+
+use crate::api::coordinators::coordinator_topic;
+use crate::shard::Shard;
+
+const LOGGER: &str = "broker::remote";
+
+impl Shard {
+    /// Why tiered storage fails on this broker, if it does on any shard.
+    pub async fn tiering_failure(&self) -> Option<String> {
+        if self.image().restoring().is_some() {
+            return Some("the cluster is being restored".to_owned());
+        }
+        for shard in (0..self.count()).map(ShardId) {
+            let failure =
+                self.mesh.call(shard, |shard| std::future::ready(shard.remote.failure(monotonic_ms()))).await;
+            if failure.is_some() {
+                return failure;
+            }
+        }
+        None
+    }
+}
+
+impl RemoteHost for Shard {
+    fn remote(&self) -> &Remote<Shard> {
+        &self.remote
+    }
+
+    async fn create_catalog(self: &Rc<Self>) -> Result<(), ErrorCode> {
+        coordinator_topic::ensure_catalog_topic(self).await
+    }
+}
+
+impl CoordinatorHost<Catalog> for Shard {
+    fn coordinators(&self) -> &Coordinators<Shard, Catalog> {
+        &self.remote.catalogs
+    }
+
+    fn new_coordinator(&self) -> Catalog {
+        Catalog::default()
+    }
+
+    fn inform(&self, _: &mut Catalog, _: Now) -> OutputOf<Catalog> {
+        OutputOf::<Catalog>::default()
+    }
+
+    fn count_appended(&self, _: &[CatalogRecord]) {}
+
+    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, Catalog>>], report: &LoadReport) {
+        broker_log::debug!(
+            shard = self.id.0,
+            partitions = partitions.len(),
+            records = report.records,
+            "catalog of tiered storage loaded"
+        );
+    }
+
+    fn now(&self) -> Now {
+        CoordinatorHost::<GroupCoordinator>::now(self)
+    }
+
+    async fn yield_now(&self) {
+        broker_runtime::yield_now().await;
+    }
+}

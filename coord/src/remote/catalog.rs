@@ -1,0 +1,168 @@
+//! Stores manifests, and fences their writers.
+//!
+//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again, which also fences its own
+//! commands that are still in flight. An object of an earlier writer that the manifest lacks can therefore never be added.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use protocol::ErrorCode;
+use storage::remote::{Manifest, ObjectId, family_of};
+use storage::{MonotonicMs, TopicIdPartition};
+
+use super::{CatalogRecord, Command, Garbage, GarbageKey};
+use crate::coordinator::{Coordinator, Now, Output, OutputOf, ReplyToken};
+use crate::metadata::names::REMOTE_LOGS_TOPIC;
+use crate::planted::{Planted, PlantedBug};
+
+/// The manifest after a command.
+pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    manifests: BTreeMap<TopicIdPartition, Manifest>,
+    garbage: BTreeMap<GarbageKey, Garbage>,
+    planted: Planted,
+}
+
+impl Catalog {
+    /// An empty one.
+    pub fn new(planted: Planted) -> Self {
+        Catalog { planted, ..Catalog::default() }
+    }
+
+    /// All manifests.
+    pub fn manifests(&self) -> &BTreeMap<TopicIdPartition, Manifest> {
+        &self.manifests
+    }
+
+    /// What awaits deletion.
+    pub fn garbage(&self) -> &BTreeMap<GarbageKey, Garbage> {
+        &self.garbage
+    }
+
+    /// Decides on a command about a partition.
+    pub fn command(&self, id: TopicIdPartition, command: Command, token: ReplyToken) -> OutputOf<Self> {
+        let current = self.manifests.get(&id);
+        let garbage = |old: &Manifest, objects: Vec<ObjectId>, generations: Vec<u64>| {
+            CatalogRecord::Garbage(
+                GarbageKey { id, generation: old.generation, revision: old.revision },
+                Some(Garbage { objects, generations }),
+            )
+        };
+        let (next, garbage) = match (command, current) {
+            (Command::Clone(topic_id, generation), Some(source)) => {
+                return self.copy(id, source, TopicIdPartition { topic_id, ..id }, generation, token);
+            }
+            (Command::Describe, _) | (Command::Import(_), Some(_)) => {
+                return Output::reply(token, Ok(current.cloned()));
+            }
+            (Command::Open(new) | Command::Import(new), None) => (Some(new), None),
+            (Command::Open(Manifest { leader_epoch, .. }), Some(old)) if leader_epoch >= old.leader_epoch => {
+                (Some(Manifest { leader_epoch, writer: old.writer + 1, ..old.clone() }), None)
+            }
+            (Command::Update(new, objects), Some(old))
+                if succeeds(&new, old) || self.planted.has(PlantedBug::WriterNotChecked) =>
+            {
+                (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
+            }
+            (Command::Remove(known), Some(old)) if known == *old => {
+                (None, Some(garbage(old, Vec::new(), old.generations())))
+            }
+            _ => return Output::reply(token, Err(ErrorCode::FENCED_LEADER_EPOCH)),
+        };
+        let records = [CatalogRecord::Manifest(id, next.clone())].into_iter().chain(garbage).collect();
+        Output { records, ..Output::reply(token, Ok(next)) }
+    }
+
+    /// Fences the source's writer, so that a sweep can find every shared object once nothing refers to it.
+    fn copy(
+        &self,
+        id: TopicIdPartition,
+        source: &Manifest,
+        target: TopicIdPartition,
+        generation: u64,
+        token: ReplyToken,
+    ) -> OutputOf<Self> {
+        if let Some(known) = self.manifests.get(&target) {
+            return Output::reply(token, Ok(Some(known.clone())));
+        }
+        let (fenced, copy) =
+            (Manifest { writer: source.writer + 1, ..source.clone() }, source.descendant(generation));
+        let records = vec![
+            CatalogRecord::Manifest(id, Some(fenced)),
+            CatalogRecord::Manifest(target, Some(copy.clone())),
+        ];
+        Output { records, ..Output::reply(token, Ok(Some(copy))) }
+    }
+
+    /// The manifests that may share objects with the partition, including its own.
+    pub fn relatives(&self, id: TopicIdPartition) -> Vec<Manifest> {
+        let member = |rest| TopicIdPartition {
+            topic_id: uuid::Uuid::from_u64_pair(family_of(id.topic_id), rest),
+            ..id
+        };
+        let family = if self.planted.has(PlantedBug::CloneReferenceIgnored) {
+            id..=id
+        } else {
+            member(0)..=member(u64::MAX)
+        };
+        self.manifests
+            .range(family)
+            .filter(|(other, _)| other.partition == id.partition)
+            .map(|(_, manifest)| manifest.clone())
+            .collect()
+    }
+
+    /// The objects of `key` are deleted.
+    pub fn collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
+        Output { records: vec![CatalogRecord::Garbage(key, None)], ..Output::reply(token, Ok(None)) }
+    }
+}
+
+fn succeeds(new: &Manifest, old: &Manifest) -> bool {
+    let is_allowed = |object: ObjectId| {
+        object == old.object(object.nonce) || old.extents.iter().any(|known| known.object == object)
+    };
+    (new.generation, new.leader_epoch, new.writer, new.revision)
+        == (old.generation, old.leader_epoch, old.writer, old.revision + 1)
+        && new.log_start >= old.log_start
+        && new.end >= old.end
+        && new.extents.iter().all(|extent| is_allowed(extent.object))
+}
+
+impl Coordinator for Catalog {
+    const TOPIC: &'static str = REMOTE_LOGS_TOPIC;
+    type Record<'a> = CatalogRecord;
+    type Reply = CatalogReply;
+    type Message = Infallible;
+
+    fn replay(&mut self, record: &CatalogRecord) {
+        match record.clone() {
+            CatalogRecord::Manifest(id, Some(manifest)) => drop(self.manifests.insert(id, manifest)),
+            CatalogRecord::Manifest(id, None) => drop(self.manifests.remove(&id)),
+            CatalogRecord::Garbage(key, Some(garbage)) => drop(self.garbage.insert(key, garbage)),
+            CatalogRecord::Garbage(key, None) => drop(self.garbage.remove(&key)),
+        }
+    }
+
+    fn loaded(&mut self, _: Now) -> OutputOf<Self> {
+        Output::default()
+    }
+
+    fn next_deadline_ms(&self) -> Option<MonotonicMs> {
+        None
+    }
+
+    fn tick(&mut self, _: Now) -> OutputOf<Self> {
+        Output::default()
+    }
+
+    fn append_refused(&mut self, output: OutputOf<Self>, code: ErrorCode, _: Now) -> OutputOf<Self> {
+        Output {
+            replies: output.replies.into_iter().map(|(token, _)| (token, Err(code))).collect(),
+            ..Output::default()
+        }
+    }
+}

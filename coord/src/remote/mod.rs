@@ -1,0 +1,13 @@
+//! The catalog of tiered storage: the manifest of each tiered partition, and the objects that await deletion.
+//!
+//! - `catalog`: the coordinator of one partition of `__remote_logs`;
+//! - `record`: its commands and records;
+//! - `step`: what the active controller asks of the brokers for restore points, restores and clones.
+
+mod catalog;
+mod record;
+mod step;
+
+pub use catalog::{Catalog, CatalogReply};
+pub use record::{CatalogRecord, Command, Garbage, GarbageKey};
+pub use step::{Leadership, PackOrder, Report, Step};

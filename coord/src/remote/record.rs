@@ -1,0 +1,105 @@
+//! The commands of the catalog, and the records of `__remote_logs`, in the encoding of [`storage::remote::codec`].
+//!
+//! | key | value |
+//! |---|---|
+//! | 0 u8, topic id, partition | [`Manifest`] |
+//! | 1 u8, [`GarbageKey`] | [`Garbage`] |
+
+use bytes::Bytes;
+use protocol::wire::EncodeError;
+use storage::remote::codec::{Document, FormatError, Wire};
+use storage::remote::{Manifest, ObjectId};
+use storage::{TopicIdPartition, wire_struct};
+
+use crate::coordinator::CoordinatorRecord;
+
+/// What a replica asks about its partition. The reply is the manifest afterwards.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Command {
+    /// Changes nothing.
+    Describe,
+    /// Makes the leader of this manifest's epoch the writer. The rest of it is used if the partition has none.
+    Open(Manifest),
+    /// Stores the next revision, which no longer refers to these objects.
+    Update(Manifest, Vec<ObjectId>),
+    /// Deletes this manifest with all its objects.
+    Remove(Manifest),
+    /// Copies the manifest to this topic of the same family, with this generation. The reply is the copy.
+    Clone(uuid::Uuid, u64),
+    /// Stores this manifest from a restore point, unless the partition has one.
+    Import(Manifest),
+}
+storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new));
+
+impl Document for Command {
+    const MAGIC: [u8; 4] = *b"CMND";
+}
+
+/// The change of a manifest that has left some garbage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GarbageKey {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// The manifest's generation.
+    pub generation: u64,
+    /// Its revision before the change.
+    pub revision: u64,
+}
+wire_struct!(GarbageKey: id, generation, revision);
+
+/// Objects that await deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Garbage {
+    /// Those that the manifest has dropped. Its relatives may still refer to them.
+    pub objects: Vec<ObjectId>,
+    /// Those of a manifest that was removed.
+    pub generations: Vec<u64>,
+}
+wire_struct!(Garbage: objects, generations);
+
+impl Document for Garbage {
+    const MAGIC: [u8; 4] = *b"GARB";
+}
+
+/// A record of `__remote_logs`. Without a value it is a tombstone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CatalogRecord {
+    /// A partition's manifest.
+    Manifest(TopicIdPartition, Option<Manifest>),
+    /// Objects to delete.
+    Garbage(GarbageKey, Option<Garbage>),
+}
+
+impl CoordinatorRecord<'_> for CatalogRecord {
+    type Error = FormatError;
+
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, FormatError> {
+        fn parts<K: Wire, V: Document>(
+            mut key: &[u8],
+            value: Option<&[u8]>,
+        ) -> Result<(K, Option<V>), FormatError> {
+            Ok((K::take(&mut key).ok_or(FormatError::Content)?, value.map(V::from_bytes).transpose()?))
+        }
+        match key {
+            [0, key @ ..] => parts(key, value).map(|(key, value)| Self::Manifest(key, value)),
+            [1, key @ ..] => parts(key, value).map(|(key, value)| Self::Garbage(key, value)),
+            _ => Err(FormatError::Content),
+        }
+    }
+
+    fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        fn parts(kind: u8, key: &impl Wire, value: &Option<impl Document>) -> (Bytes, Option<Bytes>) {
+            let mut bytes = vec![kind];
+            key.put(&mut bytes);
+            (bytes.into(), value.as_ref().map(Document::to_bytes))
+        }
+        Ok(match self {
+            Self::Manifest(key, value) => parts(0, key, value),
+            Self::Garbage(key, value) => parts(1, key, value),
+        })
+    }
+
+    fn is_tombstone(&self) -> bool {
+        matches!(self, Self::Manifest(_, None) | Self::Garbage(_, None))
+    }
+}

@@ -1,0 +1,118 @@
+//! What the active controller asks of every shard of the brokers, and their merged reports.
+
+use storage::remote::PackId;
+use storage::remote::codec::Document;
+use storage::{LeaderEpoch, ProducerId, TopicIdPartition, wire_enum, wire_struct};
+use uuid::Uuid;
+
+/// Comes with a random token that names its round or clone. A step whose report [is busy](Report::is_busy) is repeated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Begins a round, and reports the broker's settings.
+    Prepare,
+    /// Transaction coordinators send nothing for at most so many milliseconds.
+    Pause(u32),
+    /// Cuts the logs of groups and znodes.
+    CutInternal,
+    /// Cuts those of other topics.
+    CutData,
+    /// Ends the pause, and fails if it has expired.
+    Resume,
+    /// Saves the logs up to their cuts.
+    Pack(PackOrder),
+    /// Ends a round that has failed.
+    Abandon,
+    /// Restores the replicas, once the metadata has reached this offset.
+    Fill(i64),
+    /// Uploads the stable records of this topic.
+    Flush(Uuid),
+}
+wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic));
+
+impl Document for Step {
+    const MAGIC: [u8; 4] = *b"STEP";
+}
+
+/// See [`Step::Pack`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PackOrder {
+    /// See [`Backup`](crate::metadata::Backup).
+    pub backup: u64,
+    /// See there.
+    pub owner: u64,
+    /// That of the point.
+    pub sequence: u64,
+    /// That of the point's snapshot.
+    pub metadata_offset: i64,
+    /// The owner has no points, so earlier packs may be gone.
+    pub is_first: bool,
+}
+wire_struct!(PackOrder: backup, owner, sequence, metadata_offset, is_first);
+
+/// A partition as its leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Leadership {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// Its leader epoch.
+    pub epoch: LeaderEpoch,
+    /// Whether it is tiered.
+    pub is_tiered: bool,
+}
+wire_struct!(Leadership: id, epoch, is_tiered);
+
+/// The outcome of a step.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    /// It is still in progress.
+    pub is_busy: bool,
+    /// Why it has failed on some shard.
+    pub error: Option<String>,
+    /// The logs for which it is done.
+    pub logs: Vec<Leadership>,
+    /// See [`Point::committing`](storage::remote::Point::committing).
+    pub committing: Vec<ProducerId>,
+    /// The packs that have the logs.
+    pub packs: Vec<PackId>,
+    /// See [`Point::topic_defaults`](storage::remote::Point::topic_defaults).
+    pub topic_defaults: Vec<String>,
+    /// Something that was encrypted with the broker's key, if it has one.
+    pub key_sample: Option<bytes::Bytes>,
+    /// Bytes that a restore has written.
+    pub done_bytes: u64,
+    /// Bytes that it writes in all.
+    pub total_bytes: u64,
+}
+wire_struct!(Report: is_busy, error, logs, committing, packs, topic_defaults, key_sample, done_bytes, total_bytes);
+
+impl Document for Report {
+    const MAGIC: [u8; 4] = *b"REPO";
+}
+
+impl Report {
+    /// Of a step in progress.
+    pub fn busy() -> Self {
+        Report { is_busy: true, ..Report::default() }
+    }
+
+    /// Of one that has failed.
+    pub fn failed(error: impl ToString) -> Self {
+        Report { error: Some(error.to_string()), ..Report::default() }
+    }
+
+    /// Both in one.
+    pub fn merge(mut self, other: Report) -> Self {
+        self.is_busy |= other.is_busy;
+        self.error = self.error.or(other.error);
+        self.logs.extend(other.logs);
+        self.committing.extend(other.committing);
+        self.packs.extend(other.packs);
+        self.topic_defaults.extend(other.topic_defaults);
+        self.topic_defaults.sort();
+        self.topic_defaults.dedup();
+        self.key_sample = self.key_sample.or(other.key_sample);
+        self.done_bytes += other.done_bytes;
+        self.total_bytes += other.total_bytes;
+        self
+    }
+}

@@ -1,0 +1,148 @@
+//! This broker's extensions for tiered storage: restore points, restores, clones and remote sizes.
+
+use std::collections::BTreeMap;
+
+use protocol::messages::{
+    CloneTopicRequest, DescribeTieredLogsRequest, ListRestorePointsRequest, RestoreClusterRequest,
+};
+use uuid::Uuid;
+
+use crate::{Client, ClientError, TopicPartition, Transport, check};
+
+/// A moment that a cluster can be restored to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RestorePoint {
+    /// The id of its backup.
+    pub backup: u64,
+    /// Whether the cluster that was asked writes to that backup.
+    pub is_own: bool,
+    /// When the logs were cut.
+    pub time_ms: i64,
+    /// Whether all logs were saved.
+    pub is_complete: bool,
+}
+
+/// What a restore brings back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestorePlan {
+    /// The id of the backup.
+    pub backup: u64,
+    /// That of the point.
+    pub time_ms: i64,
+    /// How many topics it has.
+    pub topics: usize,
+    /// Those whose records were not uploaded.
+    pub uncovered: Vec<String>,
+    /// Those that a partial point has missed.
+    pub partial: Vec<String>,
+}
+
+/// How far a restore is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreProgress {
+    /// What the brokers have written.
+    pub done_bytes: u64,
+    /// What they write in all, as far as that is known.
+    pub total_bytes: u64,
+    /// What is being retried.
+    pub obstacle: Option<String>,
+}
+
+/// The remote part of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TieredLog {
+    /// Its size.
+    pub remote_bytes: u64,
+    /// The first offset on the leader's disk.
+    pub local_start: i64,
+    /// The offset after the last one in the bucket.
+    pub tiered_end: i64,
+}
+
+impl<T: Transport> Client<T> {
+    /// The points in the cluster's bucket, by backup and oldest first.
+    pub async fn restore_points(&self) -> Result<Vec<RestorePoint>, ClientError> {
+        let mut connection = self.controller().await?;
+        let response = connection.call(&ListRestorePointsRequest::default()).await?;
+        check(
+            || "listing restore points".to_owned(),
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
+        Ok(response
+            .points
+            .iter()
+            .map(|point| RestorePoint {
+                backup: point.backup as u64,
+                is_own: point.is_own,
+                time_ms: point.time_ms,
+                is_complete: point.is_complete,
+            })
+            .collect())
+    }
+
+    /// Begins a restore, or describes the one in progress.
+    pub async fn restore_cluster(
+        &self,
+        request: &RestoreClusterRequest<'_>,
+    ) -> Result<RestorePlan, ClientError> {
+        let mut connection = self.controller().await?;
+        let response = connection.call(request).await?;
+        check(|| "restoring the cluster".to_owned(), response.error_code, response.error_message.as_deref())?;
+        let [uncovered, partial] = [&response.uncovered_topics, &response.partial_topics]
+            .map(|names| names.iter().map(ToString::to_string).collect());
+        Ok(RestorePlan {
+            backup: response.backup as u64,
+            time_ms: response.time_ms,
+            topics: response.topics as usize,
+            uncovered,
+            partial,
+        })
+    }
+
+    /// `None` if no restore is in progress.
+    pub async fn restore_progress(&self) -> Result<Option<RestoreProgress>, ClientError> {
+        let mut connection = self.controller().await?;
+        let response = connection.call(&RestoreClusterRequest::default()).await?;
+        check(|| "following the restore".to_owned(), response.error_code, response.error_message.as_deref())?;
+        let obstacle = response.obstacle.as_deref().map(str::to_owned);
+        Ok(response.is_restoring.then_some(RestoreProgress {
+            done_bytes: response.done_bytes as u64,
+            total_bytes: response.total_bytes as u64,
+            obstacle,
+        }))
+    }
+
+    /// Returns the clone's id.
+    pub async fn clone_topic(&self, source: &str, name: &str) -> Result<Uuid, ClientError> {
+        let mut connection = self.controller().await?;
+        let response = connection
+            .call(&CloneTopicRequest { source: source.into(), name: name.into(), ..Default::default() })
+            .await?;
+        check(|| format!("cloning topic {source}"), response.error_code, response.error_message.as_deref())
+            .map(|()| response.topic_id)
+    }
+
+    /// The tiered partitions that these brokers lead. Those of a broker that cannot or may not tell are absent.
+    pub async fn tiered_logs(
+        &self,
+        brokers: &std::collections::BTreeSet<i32>,
+    ) -> BTreeMap<TopicPartition, TieredLog> {
+        let ask = async |broker: &i32| {
+            let mut connection = self.broker(*broker).await.ok()?;
+            let response = connection.call(&DescribeTieredLogsRequest::default()).await.ok()?;
+            let logs = response.logs.iter().map(|log| {
+                (
+                    TopicPartition::new(log.topic.as_ref(), log.partition),
+                    TieredLog {
+                        remote_bytes: log.remote_bytes as u64,
+                        local_start: log.local_start_offset,
+                        tiered_end: log.tiered_end_offset,
+                    },
+                )
+            });
+            Some(logs.collect::<Vec<_>>())
+        };
+        futures::future::join_all(brokers.iter().map(ask)).await.into_iter().flatten().flatten().collect()
+    }
+}

@@ -1,0 +1,247 @@
+//! What a log knows of its remote part, and which local segments that lets go.
+//!
+//! None of it is stored. Whatever a manifest says is tiered stays so, which makes an outdated one safe: without a current one, reads
+//! below the local start wait, and no segment is deleted.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::log::{LogInner, PartitionLog};
+use super::retention::{RetentionDecision, RetentionFacts, decide};
+use super::state::LogFields;
+use crate::disk::Disk;
+use crate::planted::PlantedBug;
+use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError, Seed};
+use crate::{LeaderEpoch, LogConfig, Offset, ReadError, ShardStore, StorageError};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Tier {
+    pub manifest: Option<Rc<Manifest>>,
+    /// Something has used the manifest, or has missed it.
+    pub is_wanted: bool,
+    /// Local retention waits for the records below this offset to be uploaded.
+    pub needed_end: Offset,
+    /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that is checked.
+    pub is_unverified: bool,
+    pub cursors: Cursors,
+    /// It is being filled from a restore point, and serves nothing.
+    pub is_restoring: bool,
+    /// See [`Cut`](super::Cut).
+    pub upload_limit: std::rc::Weak<std::cell::Cell<Offset>>,
+    /// See [`PartitionLog::rewritten_below`].
+    pub rewritten_below: Offset,
+}
+
+impl LogFields {
+    pub fn manifest(&self) -> Option<&Rc<Manifest>> {
+        self.config.tiering.as_ref().and(self.tier.as_ref()?.manifest.as_ref())
+    }
+
+    /// The log start offset for consumers. While it is unknown it is 0, so that none of them skips records.
+    pub fn visible_start(&self) -> Offset {
+        match self.config.tiering.is_some() && !self.config.planted.has(PlantedBug::EvictionMovesLogStart) {
+            true => self.manifest().map_or(Offset::ZERO, |manifest| manifest.log_start.min(self.log_start)),
+            false => self.log_start,
+        }
+    }
+
+    pub fn is_unverified(&self) -> bool {
+        self.tier.as_ref().is_some_and(|tier| tier.is_unverified || tier.is_restoring)
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    fn is_low_on_space(&self) -> bool {
+        matches!(self.shared.check_writable(false), Err(StorageError::LowSpace { .. }))
+    }
+
+    /// [`decide`], but a tiered log goes by its local retention, and keeps what the bucket lacks. In that case `needed_end` is set.
+    pub(super) fn decide_retention(
+        &self,
+        state: &LogFields,
+        facts: RetentionFacts<'_>,
+        config: &LogConfig,
+        needed_end: &mut Option<Offset>,
+    ) -> RetentionDecision {
+        let Some(tiering) = &config.tiering else { return decide(facts, config) };
+        let (leads, is_low) = (state.led_in.is_some(), self.is_low_on_space());
+        // Followers take the leader's local start.
+        let manifest = state.manifest().filter(|_| leads || is_low);
+        if tiering.is_copy_disabled && leads && manifest.is_some_and(|manifest| manifest.extents.is_empty()) {
+            return decide(facts, config);
+        }
+        let retention_ms = if facts.first.is_corrupt { -1 } else { tiering.local_retention_ms };
+        let retention_bytes = if is_low { 0 } else { tiering.local_retention_bytes };
+        let decision = decide(
+            facts,
+            &LogConfig { cleanup_delete: true, retention_ms, retention_bytes, ..config.clone() },
+        );
+        let is_tiered = facts.first_end <= state.log_start
+            || manifest.is_some_and(|manifest| facts.first_end <= manifest.end);
+        if is_tiered
+            || config.planted.has(PlantedBug::EvictedBeforeUpload)
+            || matches!(decision, RetentionDecision::Keep | RetentionDecision::NeedTimestamp)
+        {
+            return decision;
+        }
+        *needed_end = (leads || is_low).then_some(facts.first_end);
+        RetentionDecision::Keep
+    }
+}
+
+impl<D: Disk> PartitionLog<D> {
+    /// The first offset that is read from this broker's disk. Without tiering, that is the log start offset.
+    pub fn local_start_offset(&self) -> Offset {
+        self.inner.state.borrow().log_start
+    }
+
+    /// The log start offset, for those who must not be told too low a one.
+    pub fn exact_log_start_offset(&self) -> Result<Offset, ReadError> {
+        let state = self.inner.state.borrow();
+        match state.visible_start() < state.log_start && state.manifest().is_none() {
+            true => Err(RemoteError::NoManifest.into()),
+            false => Ok(state.visible_start()),
+        }
+    }
+
+    /// The remote part of a tiered log, if it is known.
+    pub fn manifest(&self) -> Option<Rc<Manifest>> {
+        self.inner.state.borrow().manifest().cloned()
+    }
+
+    /// Takes a manifest that the catalog has committed, or forgets one.
+    pub fn set_manifest(&self, manifest: Option<Rc<Manifest>>) {
+        self.inner.state.borrow_mut().tier().manifest = manifest;
+        self.wake_readers();
+    }
+
+    /// Whether the manifest was needed since the last call.
+    pub fn take_manifest_demand(&self) -> bool {
+        std::mem::take(&mut self.inner.state.borrow_mut().tier().is_wanted)
+    }
+
+    /// The epoch in which the metadata has this broker lead the partition.
+    pub fn led_in(&self) -> Option<LeaderEpoch> {
+        self.inner.state.borrow().led_in
+    }
+
+    /// Notes what the metadata says.
+    pub fn set_leadership(&self, led_in: Option<LeaderEpoch>, last_unclean_epoch: LeaderEpoch) {
+        let mut state = self.inner.state.borrow_mut();
+        if state.leadership_changed(led_in) && state.config.tiering.is_some() {
+            let has_no_later_record =
+                last_unclean_epoch > state.leader_epochs.latest().unwrap_or(LeaderEpoch::UNKNOWN);
+            state.tier().is_unverified = led_in.is_some()
+                && has_no_later_record
+                && !state.config.planted.has(PlantedBug::UncleanLeaderSkipsOpen);
+        }
+        self.inner.shared.note_tiering(&state.config);
+    }
+
+    /// Notes whether the metadata has it wait for a restore.
+    pub fn set_restoring(&self, is_restoring: bool) {
+        let mut state = self.inner.state.borrow_mut();
+        if is_restoring || state.tier.is_some() {
+            state.tier().is_restoring = is_restoring;
+        }
+    }
+
+    /// Has the records below `end` uploaded without delay.
+    pub fn require_tiered(&self, end: Offset) {
+        self.inner.state.borrow_mut().tier().needed_end = self.needed_tiered_end().max(end);
+        self.inner.shared.tiering_changed.wake();
+    }
+
+    /// Whether it must be restored, or compared with the catalog, before it serves.
+    pub fn is_unverified(&self) -> bool {
+        self.inner.state.borrow().is_unverified()
+    }
+
+    /// It continues what the bucket has.
+    pub fn set_verified(&self) {
+        self.inner.state.borrow_mut().tier().is_unverified = false;
+    }
+
+    /// Whether the log has the same history as the bucket, up to the tiered end.
+    pub fn continues(&self, manifest: &Manifest) -> bool {
+        let state = self.inner.state.borrow();
+        let epoch = state.leader_epochs.epoch_for_offset(Offset(manifest.end.0 - 1));
+        manifest.end <= state.log_start
+            || manifest.end <= state.log_end
+                && (manifest.last_epoch.is_none() || manifest.last_epoch == epoch)
+    }
+
+    /// The seed for a replica of a tiered log that starts at `start`.
+    pub fn seed(&self, start: Offset, max_bytes: usize) -> Option<Seed> {
+        let state = self.inner.state.borrow();
+        let is_needed = state.config.tiering.is_some()
+            && start > Offset::ZERO
+            && !state.config.planted.has(PlantedBug::ReplicaNotSeeded);
+        is_needed.then(|| Seed::at(start, state.leader_epochs.entries(), state.producers.clone(), max_bytes))
+    }
+
+    /// Local retention waits for the records below this offset to be uploaded.
+    pub fn needed_tiered_end(&self) -> Offset {
+        self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.needed_end)
+    }
+
+    /// The offset below which records may be uploaded: they are stable, and `remote.copy.lag.*` does not hold them back.
+    pub fn uploadable_end(&self, now_ms: i64) -> Offset {
+        let state = self.inner.state.borrow();
+        let Some(tiering) = state.config.tiering.as_ref().filter(|tiering| !tiering.is_copy_disabled) else {
+            return Offset::ZERO;
+        };
+        let stable_end = if state.config.planted.has(PlantedBug::UnstableRecordsUploaded) {
+            state.high_watermark
+        } else {
+            state.last_stable_offset()
+        };
+        let stable_end = state.upload_limit().map_or(stable_end, |limit| limit.min(stable_end));
+        if tiering.copy_lag_ms == 0 || tiering.copy_lag_bytes == 0 {
+            return stable_end;
+        }
+        let mut newer_bytes = state.size_bytes() as i64;
+        let lagging = state.segment_ranges().take_while(|(segment, _)| {
+            newer_bytes -= segment.size as i64;
+            let age_ms = now_ms.saturating_sub(segment.newest_ms().unwrap_or(segment.modified_ms));
+            (0..=age_ms).contains(&tiering.copy_lag_ms) || (0..=newer_bytes).contains(&tiering.copy_lag_bytes)
+        });
+        lagging
+            .last()
+            .map_or(Offset::ZERO, |(_, offsets)| offsets.end)
+            .max(self.needed_tiered_end())
+            .min(stable_end)
+    }
+
+    /// Completes a chunk of this log with its aborted transactions. Its records are synced when this returns, whatever `durability` says.
+    pub async fn finish_chunk(&self, chunk: ChunkBuilder) -> Result<(Extent, Bytes), ReadError> {
+        let Extent { start, end, .. } = *chunk.extent();
+        let aborted = self.inner.undisturbed(async || self.inner.aborted_between(start, end).await).await?;
+        self.inner.shared.journal.sync_now().await.map_err(StorageError::from)?;
+        Ok(chunk.finish(aborted))
+    }
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// Lets tiered logs read from a bucket.
+    pub fn set_downloads(&self, downloads: Rc<Downloads>) {
+        self.shared.downloads.replace(Some(downloads));
+    }
+
+    /// The logs that are tiered, or whose remote part is to be deleted.
+    pub fn tiered_logs(&self) -> Vec<PartitionLog<D>> {
+        let logs = self.shared.logs.borrow();
+        logs.iter()
+            .flatten()
+            .filter(|log| log.state.borrow().config.concerns_tiering())
+            .map(|log| PartitionLog { inner: Rc::clone(log) })
+            .collect()
+    }
+
+    /// Returns when one of the [tiered logs](Self::tiered_logs) is new, or has another config or leader.
+    pub async fn tiered_logs_changed(&self) {
+        self.shared.tiering_changed.wait().await;
+    }
+}

@@ -1,0 +1,136 @@
+//! What tiered storage needs from an object store. Objects are immutable, and their names are never reused:
+//!
+//! ```text
+//! chunks/<family>/<partition>/<generation>/<writer>-<nonce>
+//! owners/<backup>-<owner>
+//! points/<backup>/<owner>-<sequence>-<number>-<oldest kept>-<time>-<complete or partial>
+//! packs/<backup>/<owner>-<sequence>-<nonce>
+//! ```
+
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+
+use super::codec::FormatError;
+use crate::{TopicIdPartition, wire_struct};
+
+/// A request in progress. A write that fails may still take effect.
+pub type Pending<T> = LocalBoxFuture<'static, Result<T, RemoteError>>;
+
+/// Why tiered records cannot be read or written at present.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteError {
+    /// The store refuses or does not respond.
+    #[error("cannot {action} {name} in the bucket: {cause}")]
+    Request {
+        /// A verb.
+        action: &'static str,
+        /// The object.
+        name: String,
+        /// What the store or its client says.
+        cause: String,
+    },
+    /// The object of this name is not what was written.
+    #[error("{0} in the bucket is corrupt: {1}")]
+    Corrupt(String, FormatError),
+    /// The object of this name needs another key.
+    #[error("{0} in the bucket is encrypted with a key that restore_point_key_file does not have")]
+    NoKey(String),
+    /// The object of this name fences the cluster.
+    #[error(
+        "another cluster was restored from this one and has taken over its objects (see {0} in the bucket)"
+    )]
+    Superseded(String),
+    /// The cluster's claim of this name is absent.
+    #[error("remote_url is not the bucket that this cluster has used: it lacks {0}")]
+    WrongBucket(String),
+    /// The object of this name is needed.
+    #[error("{0} is missing from the bucket")]
+    Missing(String),
+    /// This broker has no bucket.
+    #[error("remote_url is not set")]
+    NoBucket,
+    /// The manifest has yet to arrive.
+    #[error("waiting for the catalog of tiered storage")]
+    NoManifest,
+}
+
+/// Bytes that were read, with their CRC-32C, so that the shard need not compute it.
+#[derive(Debug)]
+pub struct Checksummed {
+    pub(super) bytes: Bytes,
+    pub(super) crc: u32,
+}
+
+impl Checksummed {
+    /// Computes the checksum.
+    pub fn new(bytes: Bytes) -> Self {
+        Checksummed { crc: crc32c::crc32c(&bytes), bytes }
+    }
+}
+
+/// An object store whose listings show all completed writes.
+pub trait Bucket {
+    /// Writes a whole object, durably.
+    fn put(&self, name: &str, bytes: Bytes) -> Pending<()>;
+    /// Starts to write an object in parts.
+    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>>;
+    /// Reads consecutive pieces with one request. Each has an allocation of its own.
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>>;
+    /// The last components of the names under `directory`.
+    fn list(&self, directory: &str) -> Pending<Vec<String>>;
+    /// Deletes those of the objects that exist.
+    fn delete(&self, names: &[String]) -> Pending<()>;
+    /// Reads a whole object.
+    fn get(&self, name: &str) -> Pending<Bytes>;
+    /// Encrypts what holds secrets: metadata and internal topics. `None` without a key.
+    fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes>;
+    /// `None` without the right key.
+    fn decrypt(&self, ciphertext: &[u8]) -> Option<Bytes>;
+}
+
+/// A multipart upload. Dropping it aborts it.
+pub trait Upload {
+    /// Adds the next part. Several may be in flight, and all but the last have the same size.
+    fn put_part(&mut self, bytes: Bytes) -> Pending<()>;
+    /// Creates the object, after all parts have succeeded.
+    fn complete(self: Box<Self>) -> Pending<()>;
+}
+
+/// Identifies a chunk or a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectId {
+    /// See [`Manifest::generation`](super::Manifest::generation).
+    pub generation: u64,
+    /// See [`Manifest::writer`](super::Manifest::writer).
+    pub writer: u64,
+    /// Random.
+    pub nonce: u64,
+}
+wire_struct!(ObjectId: generation, writer, nonce);
+
+/// The half of its id that a topic shares with its clones.
+pub fn family_of(topic_id: uuid::Uuid) -> u64 {
+    topic_id.as_u64_pair().0
+}
+
+/// The directory with all objects of one generation of a partition.
+pub fn directory_of(id: TopicIdPartition, generation: u64) -> String {
+    format!("chunks/{:016x}/{}/{generation:016x}", family_of(id.topic_id), id.partition)
+}
+
+impl ObjectId {
+    /// Its name in the bucket.
+    pub fn name(&self, id: TopicIdPartition) -> String {
+        format!("{}/{}-{:016x}", directory_of(id, self.generation), self.writer, self.nonce)
+    }
+
+    /// From an entry of a generation's directory.
+    pub fn parse(generation: u64, file: &str) -> Option<Self> {
+        let (writer, nonce) = file.split_once('-')?;
+        Some(ObjectId {
+            generation,
+            writer: writer.parse().ok()?,
+            nonce: u64::from_str_radix(nonce, 16).ok()?,
+        })
+    }
+}

@@ -1,0 +1,205 @@
+//! Compaction of chunks, by the rules of the [local cleaner](crate::partition::cleaner).
+//!
+//! A pass maps the keys of the dirty chunks, then rewrites all chunks up to there, oldest first. Replicas take producers and leader
+//! epochs from seeds, so no empty batches are left for them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use protocol::records::iter_batches;
+
+use super::chunk::Footer;
+use super::codec::FormatError;
+use super::{ChunkBuilder, Downloads, Extent, Manifest, RemoteError};
+use crate::partition::aborted::Aborted;
+use crate::partition::cleaner::filter::{BadBatch, FilterRules, filter, note_keys};
+use crate::partition::cleaner::outcomes::{Outcomes, Progress};
+use crate::partition::cleaner::{CleanerConfig, CleanerHost, OffsetMap};
+use crate::{LogConfig, Offset, TopicIdPartition};
+
+const REQUEST_BLOCKS: usize = 4;
+const REQUESTS_AT_ONCE: usize = 4;
+
+/// The first of all `chunks` that a pass would rewrite, if one is due.
+pub fn due_for_compaction<'a>(
+    chunks: &'a [Extent],
+    manifest: &Manifest,
+    config: &LogConfig,
+    now_ms: i64,
+) -> Option<&'a [Extent]> {
+    let (clean, dirty) = chunks.split_at(chunks.partition_point(|chunk| chunk.end <= manifest.clean_end));
+    let is_old_enough = |chunk: &&Extent| {
+        config.min_compaction_lag_ms == 0 || chunk.age_ms(now_ms) >= config.min_compaction_lag_ms
+    };
+    let dirty = &dirty[..dirty.iter().take_while(is_old_enough).count()];
+    let [clean_bytes, dirty_bytes] =
+        [clean, dirty].map(|chunks| chunks.iter().map(|chunk| chunk.bytes as f64).sum::<f64>());
+    // Its oldest record has waited for the upload for up to the other half.
+    let is_due = dirty.first()?.age_ms(now_ms) >= config.max_compaction_lag_ms / 2
+        || dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes);
+    is_due.then(|| &chunks[..clean.len() + dirty.len()])
+}
+
+/// What a pass over one partition works with.
+pub struct Compactor<'a, H> {
+    /// Where it computes, and how fast it reads.
+    pub host: &'a H,
+    /// Where it reads.
+    pub downloads: &'a Downloads,
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// Its config.
+    pub config: &'a LogConfig,
+}
+
+/// The state of a pass between two chunks.
+pub struct Rewrite {
+    rules: FilterRules,
+    progress: Progress,
+    /// Those that the current output still needs.
+    aborted: Vec<Aborted>,
+}
+
+impl<H: CleanerHost> Compactor<'_, H> {
+    fn blocks(&self, footer: &Footer) -> impl Stream<Item = Result<Bytes, RemoteError>> + Unpin {
+        let load = async |blocks: &[super::chunk::Block]| {
+            self.host.pace(blocks.iter().map(|block| block.bytes as usize).sum()).await;
+            stream::iter(self.downloads.load_blocks(self.id, footer.object, blocks).await)
+        };
+        Box::pin(
+            stream::iter(footer.blocks.chunks(REQUEST_BLOCKS)).map(load).buffered(REQUESTS_AT_ONCE).flatten(),
+        )
+    }
+
+    fn corrupt(&self, chunk: &Extent) -> RemoteError {
+        RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)
+    }
+
+    /// Maps the keys at the `dirty` offsets, as far as they fit.
+    pub async fn map_keys(
+        &self,
+        chunks: &[Extent],
+        dirty: Range<Offset>,
+        cleaner: &CleanerConfig,
+        now_ms: i64,
+    ) -> Result<Rewrite, RemoteError> {
+        let Range { start, end: mut map_end } = dirty;
+        let mut map =
+            OffsetMap::new((map_end.0 - start.0) as u64, cleaner.dedupe_buffer_bytes, &self.host.secret());
+        'chunks: for chunk in chunks.iter().filter(|chunk| chunk.end > start) {
+            let footer = self.downloads.footer(self.id, chunk).await?;
+            let (outcomes, mut blocks) =
+                (Arc::new(Outcomes::new(&footer.aborted, self.config.planted)), self.blocks(&footer));
+            while let Some(block) = blocks.try_next().await? {
+                let outcomes = Arc::clone(&outcomes);
+                let full_at;
+                (full_at, map) =
+                    self.host.compute(move || (note_keys(&mut map, &outcomes, &block, start), map)).await;
+                if let Some(offset) = full_at.map_err(|_| self.corrupt(chunk))? {
+                    map_end = offset;
+                    break 'chunks;
+                }
+            }
+        }
+        let rules = FilterRules {
+            map,
+            map_end,
+            now_ms,
+            delete_retention_ms: self.config.delete_retention_ms,
+            is_fully_replicated: self.host.is_fully_replicated(self.id),
+            last_of_producer: Default::default(),
+            outcomes: Arc::default(),
+        };
+        Ok(Rewrite { rules, progress: Progress::default(), aborted: Vec::new() })
+    }
+
+    /// Passes the batches that stay of the next chunk to `write`.
+    pub async fn rewrite<E: From<RemoteError>>(
+        &self,
+        mut state: Rewrite,
+        chunk: &Extent,
+        mut write: impl AsyncFnMut(Bytes) -> Result<(), E>,
+    ) -> Result<Rewrite, E> {
+        let footer = self.downloads.footer(self.id, chunk).await?;
+        state.enter(chunk.end, &footer.aborted, self.config);
+        let mut blocks = self.blocks(&footer);
+        while let Some(block) = blocks.try_next().await? {
+            let kept;
+            (kept, state) = self.host.compute(move || (state.filter(&block), state)).await;
+            write(kept.map_err(|_| self.corrupt(chunk))?).await?;
+        }
+        Ok(state)
+    }
+}
+
+impl Rewrite {
+    /// Below this offset the log is clean after the pass.
+    pub fn end(&self) -> Offset {
+        self.rules.map_end
+    }
+
+    /// Begins the next chunk. Aborted batches can stay only in the last one. In a clone, the markers that an earlier footer names may
+    /// be those of its source.
+    fn enter(&mut self, chunk_end: Offset, aborted: &[Aborted], config: &LogConfig) {
+        let end = self.end();
+        self.rules.outcomes = Arc::new(Outcomes::new(aborted, config.planted));
+        self.aborted =
+            aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker >= end).collect();
+    }
+
+    /// The last batch of the pass stays, so that consumers reach the end of the log. Some clients fail on an empty one.
+    fn filter(&mut self, block: &Bytes) -> Result<Bytes, BadBatch> {
+        let (filtered, mut kept) = (filter(&self.rules, &mut self.progress, block)?, Vec::new());
+        self.progress.take_aborted_with_batches();
+        for batch in iter_batches(&filtered.bytes).flatten() {
+            if batch.record_count() > 0 {
+                kept.extend_from_slice(batch.bytes());
+            } else if batch.next_offset() >= self.end().0 {
+                let original = iter_batches(block)
+                    .flatten()
+                    .find(|original| original.base_offset() == batch.base_offset());
+                kept.extend_from_slice(original.expect("batches keep their offsets").bytes());
+            }
+        }
+        Ok(kept.into())
+    }
+
+    /// Completes a chunk of what was rewritten since the last call.
+    pub fn finish(&mut self, chunk: ChunkBuilder) -> (Extent, Bytes) {
+        chunk.finish(std::mem::take(&mut self.aborted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote::codec::Document;
+    use crate::{LeaderEpoch, ProducerId};
+
+    #[test]
+    fn an_abort_that_a_clone_has_inherited_does_not_cover_its_own_records() {
+        let rules = FilterRules {
+            map: OffsetMap::new(1, 100, &[0; 16]),
+            map_end: Offset(10),
+            now_ms: 0,
+            delete_retention_ms: 0,
+            is_fully_replicated: true,
+            last_of_producer: Default::default(),
+            outcomes: Arc::default(),
+        };
+        let mut state = Rewrite { rules, progress: Progress::default(), aborted: Vec::new() };
+        let abort = |producer, first, marker| Aborted {
+            producer_id: ProducerId(producer),
+            first_offset: Offset(first),
+            marker: Offset(marker),
+            last_stable_offset: Offset(first),
+        };
+        state.enter(Offset(1), &[abort(1, 0, 100)], &LogConfig::default());
+        state.enter(Offset(10), &[abort(2, 4, 5), abort(2, 9, 12)], &LogConfig::default());
+        let object = Manifest::new(1, LeaderEpoch(0), Offset::ZERO).object(1);
+        let (_, footer) = state.finish(ChunkBuilder::new(object, Offset::ZERO, 100, 0));
+        assert_eq!(Footer::from_bytes(&footer).unwrap().aborted, [abort(2, 9, 12)]);
+    }
+}

@@ -1,0 +1,384 @@
+//! One shard's reads from the bucket.
+//!
+//! A fetch reads its partitions in turn, so it must not wait for one. A miss starts a download and is `Pending`. The download outlives
+//! the fetch, and wakes the partition's readers. A sequential reader's read-ahead window doubles whenever it has to wait, so slow
+//! readers take little memory.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::task::{Poll, ready};
+
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use protocol::records::iter_batches;
+
+use super::cache::{Cache, Loaded};
+use super::chunk::{Block, Footer};
+use super::codec::{Document, FormatError};
+use super::manifest::from;
+use super::{Bucket, Extent, Manifest, ObjectId, Page, RemoteError};
+use crate::partition::aborted::Aborted;
+use crate::{Offset, ReadOutcome, TopicIdPartition};
+
+const REQUEST_BYTES_MIN: usize = 1 << 20;
+const WINDOW_BYTES_MAX: usize = 64 << 20;
+/// Requests that fill a window.
+const WINDOW_REQUESTS: usize = 8;
+/// Sequential readers that are recognized in one partition.
+const CURSORS_MAX: usize = 128;
+/// Holds the largest page together with the largest footer.
+const INDEX_BYTES_MIN: usize = 2 << 20;
+/// What a cached value takes besides its content.
+const SLOT_BYTES: usize = 256;
+
+/// What downloads need from their shard.
+pub trait DownloadHost {
+    /// Runs a task, but not before this has returned.
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>);
+    /// Counts `bytes`, and waits until the quota allows them.
+    fn admit(&self, bytes: usize) -> LocalBoxFuture<'static, ()>;
+    /// Wakes the fetches that wait for a partition.
+    fn wake(&self, id: TopicIdPartition);
+    /// A download has failed.
+    fn failed(&self, id: TopicIdPartition, error: &RemoteError);
+}
+
+/// A footer or a page.
+#[derive(Clone)]
+enum Index {
+    Footer(Rc<Footer>),
+    Page(Rc<Page>),
+}
+
+/// See the module.
+pub struct Downloads {
+    bucket: Rc<dyn Bucket>,
+    host: Box<dyn DownloadHost>,
+    /// By chunk and position.
+    blocks: RefCell<Cache<(ObjectId, u64), Bytes>>,
+    indexes: RefCell<Cache<ObjectId, Index>>,
+    /// Partitions whose readers wait for memory.
+    starved: RefCell<BTreeSet<TopicIdPartition>>,
+    /// Limits the memory of lookups by timestamp, which bypass the cache.
+    pub(crate) lookups: tokio::sync::Semaphore,
+}
+
+impl Downloads {
+    /// With an empty cache of this size.
+    pub fn new(bucket: Rc<dyn Bucket>, host: Box<dyn DownloadHost>, memory_bytes: usize) -> Self {
+        let (blocks, indexes) =
+            (Cache::new(memory_bytes / 8 * 7), Cache::new(INDEX_BYTES_MIN.max(memory_bytes / 8)));
+        Downloads {
+            bucket,
+            host,
+            blocks: blocks.into(),
+            indexes: indexes.into(),
+            starved: RefCell::default(),
+            lookups: tokio::sync::Semaphore::new(WINDOW_REQUESTS),
+        }
+    }
+
+    /// The memory in use.
+    pub fn used_bytes(&self) -> usize {
+        self.blocks.borrow().used + self.indexes.borrow().used
+    }
+
+    /// To be called about once a second.
+    pub fn tick(&self) {
+        let is_short = !self.starved.borrow().is_empty();
+        self.blocks.borrow_mut().tick(is_short);
+        self.indexes.borrow_mut().tick(is_short);
+        self.wake_starved();
+    }
+
+    fn wake_starved(&self) {
+        self.starved.take().into_iter().for_each(|id| self.host.wake(id));
+    }
+
+    /// The chunks that an extent stands for.
+    pub async fn chunks(&self, id: TopicIdPartition, extent: &Extent) -> Result<Vec<Extent>, RemoteError> {
+        if extent.is_page
+            && let Index::Page(page) = self.load_index(id, extent).await?
+        {
+            return Ok(from(&page.chunks, extent.start).to_vec());
+        }
+        Ok(vec![*extent])
+    }
+
+    pub(crate) async fn footer(
+        &self,
+        id: TopicIdPartition,
+        chunk: &Extent,
+    ) -> Result<Rc<Footer>, RemoteError> {
+        match self.load_index(id, chunk).await? {
+            Index::Footer(footer) => Ok(footer),
+            Index::Page(_) => Err(RemoteError::Corrupt(chunk.object.name(id), FormatError::Content)),
+        }
+    }
+
+    async fn load_index(&self, id: TopicIdPartition, extent: &Extent) -> Result<Index, RemoteError> {
+        if let Some(Poll::Ready(Ok(index))) = self.indexes.borrow().get(&extent.object) {
+            return Ok(index);
+        }
+        let (name, length) = (extent.object.name(id), extent.index_bytes as usize);
+        self.host.admit(length).await;
+        let read = self.bucket.read(&name, if extent.is_page { 0 } else { extent.bytes }, vec![length]).await;
+        let index = read.and_then(|pieces| {
+            decode_index(extent, &pieces[0].bytes).map_err(|error| RemoteError::Corrupt(name, error))
+        });
+        index.inspect_err(|error| self.host.failed(id, error))
+    }
+
+    /// Reads consecutive blocks. A corrupt one does not fail the others.
+    pub(crate) async fn load_blocks(
+        &self,
+        id: TopicIdPartition,
+        object: ObjectId,
+        blocks: &[Block],
+    ) -> Vec<Result<Bytes, RemoteError>> {
+        let (name, lengths) =
+            (object.name(id), blocks.iter().map(|block| block.bytes as usize).collect::<Vec<_>>());
+        self.host.admit(lengths.iter().sum()).await;
+        let results: Vec<_> = match self.bucket.read(&name, blocks[0].position, lengths).await {
+            Err(error) => vec![Err(error); blocks.len()],
+            Ok(pieces) => pieces
+                .into_iter()
+                .zip(blocks)
+                .map(|(piece, block)| match piece.crc == block.crc {
+                    true => Ok(piece.bytes),
+                    false => Err(RemoteError::Corrupt(name.clone(), FormatError::Checksum)),
+                })
+                .collect(),
+        };
+        if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
+            self.host.failed(id, error);
+        }
+        results
+    }
+}
+
+fn decode_index(extent: &Extent, bytes: &[u8]) -> Result<Index, FormatError> {
+    let (object, end, index) =
+        if extent.is_page {
+            let page = Rc::new(Page::from_bytes(bytes)?);
+            let has_only_chunks = page.chunks.iter().all(|chunk| !chunk.is_page);
+            (
+                page.object,
+                page.chunks
+                    .last()
+                    .map(|last| last.end)
+                    .filter(|_| has_only_chunks && page.chunks.is_sorted_by_key(|chunk| chunk.end)),
+                Index::Page(page),
+            )
+        } else {
+            let footer = Rc::new(Footer::from_bytes(bytes)?);
+            let size = footer
+                .blocks
+                .iter()
+                .try_fold(0, |at, block| (block.position == at).then(|| at + u64::from(block.bytes)));
+            (
+                footer.object,
+                footer.blocks.last().map(|last| last.end).filter(|_| {
+                    size == Some(extent.bytes) && footer.blocks.is_sorted_by_key(|block| block.end)
+                }),
+                Index::Footer(footer),
+            )
+        };
+    (object == extent.object && end == Some(extent.end)).then_some(index).ok_or(FormatError::Content)
+}
+
+#[derive(Debug)]
+struct Cursor {
+    last_read: Range<Offset>,
+    window: usize,
+    has_waited: bool,
+}
+
+/// The sequential readers of a partition, least recent first.
+#[derive(Debug, Default)]
+pub(crate) struct Cursors(Vec<Cursor>);
+
+impl Cursors {
+    fn find(&self, offset: Offset) -> Option<usize> {
+        self.0.iter().rposition(|cursor| cursor.last_read.start < offset && offset <= cursor.last_read.end)
+    }
+
+    /// The read-ahead window of the reader at `offset`; 0 after a seek.
+    pub fn window(&mut self, offset: Offset, has_to_wait: bool) -> usize {
+        let Some(cursor) = self.find(offset).map(|at| &mut self.0[at]) else { return 0 };
+        if has_to_wait && !std::mem::replace(&mut cursor.has_waited, true) {
+            cursor.window = WINDOW_BYTES_MAX.min(2 * cursor.window);
+        }
+        cursor.window
+    }
+
+    pub fn advance(&mut self, last_read: Range<Offset>) {
+        let window = self.find(last_read.start).map_or(2 * REQUEST_BYTES_MIN, |at| self.0.remove(at).window);
+        if self.0.len() == CURSORS_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(Cursor { last_read, window, has_waited: false });
+    }
+}
+
+/// Reads one partition without waiting. All offsets are below the manifest's end.
+pub(crate) struct Reader {
+    pub downloads: Rc<Downloads>,
+    pub id: TopicIdPartition,
+    pub manifest: Rc<Manifest>,
+}
+
+impl Reader {
+    fn index(&self, extent: Extent) -> Loaded<Index> {
+        let mut indexes = self.downloads.indexes.borrow_mut();
+        if let Some(known) = indexes.get(&extent.object) {
+            return known.map_ok(|index| {
+                indexes.unpin(&extent.object);
+                index
+            });
+        }
+        let (downloads, id) = (Rc::clone(&self.downloads), self.id);
+        if !indexes.reserve(extent.object, extent.index_bytes as usize + SLOT_BYTES) {
+            downloads.starved.borrow_mut().insert(id);
+            return Poll::Pending;
+        }
+        self.downloads.host.spawn(Box::pin(async move {
+            let index = downloads.load_index(id, &extent).await;
+            downloads.indexes.borrow_mut().arrived(&extent.object, index);
+            downloads.host.wake(id);
+        }));
+        Poll::Pending
+    }
+
+    fn chunk(&self, offset: Offset) -> Loaded<Extent> {
+        let extent = *from(&self.manifest.extents, offset).first().ok_or(RemoteError::NoManifest)?;
+        if extent.is_page
+            && let Index::Page(page) = ready!(self.index(extent))?
+        {
+            return Poll::Ready(Ok(from(&page.chunks, offset)[0]));
+        }
+        Poll::Ready(Ok(extent))
+    }
+
+    fn footer(&self, offset: Offset) -> Loaded<Rc<Footer>> {
+        let chunk = ready!(self.chunk(offset))?;
+        Poll::Ready(match ready!(self.index(chunk))? {
+            Index::Footer(footer) => Ok(footer),
+            Index::Page(_) => Err(RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)),
+        })
+    }
+
+    /// Requests about `bytes` of the first `blocks`, as far as they are absent and fit into memory. False if none does.
+    fn request(&self, object: ObjectId, blocks: &[Block], bytes: usize) -> bool {
+        let mut cache = self.downloads.blocks.borrow_mut();
+        let end = blocks[0].position + bytes as u64;
+        let is_reserved = |block: &Block| {
+            let key = (object, block.position);
+            block.position < end
+                && !cache.contains(&key)
+                && cache.reserve(key, block.bytes as usize + SLOT_BYTES)
+        };
+        let blocks: Vec<Block> = blocks.iter().copied().take_while(is_reserved).collect();
+        if blocks.is_empty() {
+            return false;
+        }
+        let (downloads, id) = (Rc::clone(&self.downloads), self.id);
+        self.downloads.host.spawn(Box::pin(async move {
+            for (block, result) in blocks.iter().zip(downloads.load_blocks(id, object, &blocks).await) {
+                downloads.blocks.borrow_mut().arrived(&(object, block.position), result);
+            }
+            downloads.host.wake(id);
+        }));
+        true
+    }
+
+    /// Whether the batch with `offset` has arrived. If not, it is requested.
+    pub fn demand(&self, offset: Offset) -> Loaded<()> {
+        let footer = ready!(self.footer(offset))?;
+        let blocks = footer.blocks_from(offset);
+        let known = self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
+        if known.is_none() && !self.request(footer.object, blocks, REQUEST_BYTES_MIN) {
+            self.downloads.starved.borrow_mut().insert(self.id);
+        }
+        known.unwrap_or(Poll::Pending).map_ok(drop)
+    }
+
+    /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are waiting.
+    pub fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
+        let limit = self.downloads.blocks.borrow().limit / 4 * 3;
+        let mut left = window.min(limit);
+        let request_bytes = REQUEST_BYTES_MIN.max(left / WINDOW_REQUESTS).min(limit / 2);
+        for _ in 0..WINDOW_REQUESTS {
+            if left == 0 || offsets.is_empty() {
+                return;
+            }
+            let Poll::Ready(Ok(chunk)) = self.chunk(offsets.start) else { return };
+            let start = std::mem::replace(&mut offsets.start, chunk.end);
+            let Poll::Ready(Ok(footer)) = self.footer(start) else {
+                left = left.saturating_sub(chunk.bytes as usize);
+                continue;
+            };
+            let blocks = footer.blocks_from(start);
+            let blocks =
+                &blocks[..blocks.len().min(blocks.partition_point(|block| block.end < offsets.end) + 1)];
+            for (at, block) in blocks.iter().enumerate() {
+                if left == 0 || self.downloads.blocks.borrow().pinned + request_bytes > limit {
+                    return;
+                }
+                self.request(footer.object, &blocks[at..], request_bytes);
+                left = left.saturating_sub(block.bytes as usize);
+            }
+        }
+    }
+
+    /// The batches within `offsets` that have arrived, from one chunk. Limits as in [`PartitionLog::read`](crate::PartitionLog::read).
+    pub fn peek(&self, offsets: Range<Offset>, max_bytes: usize, at_least_one: bool) -> ReadOutcome {
+        let mut outcome = ReadOutcome { next_offset: offsets.start, ..ReadOutcome::default() };
+        let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return outcome };
+        for block in footer.blocks_from(offsets.start) {
+            let Some(Poll::Ready(Ok(bytes))) =
+                self.downloads.blocks.borrow().get(&(footer.object, block.position))
+            else {
+                break;
+            };
+            let mut taken = 0..0;
+            for batch in iter_batches(&bytes).map_while(Result::ok) {
+                let (end, size) = (Offset(batch.next_offset()), batch.size());
+                if end <= offsets.start {
+                    taken.start += size;
+                } else if end <= offsets.end
+                    && (outcome.bytes + size <= max_bytes || outcome.bytes == 0 && at_least_one)
+                {
+                    (outcome.bytes, outcome.next_offset) = (outcome.bytes + size, end);
+                } else {
+                    break;
+                }
+                taken.end += size;
+            }
+            outcome.slices.extend((!taken.is_empty()).then(|| bytes.slice(taken)));
+            if outcome.next_offset < block.end {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// What [`peek`](Self::peek) has returned is delivered, so its blocks may make room.
+    pub fn consume(&self, offsets: Range<Offset>) {
+        let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return };
+        for block in footer.blocks_from(offsets.start).iter().take_while(|block| block.end <= offsets.end) {
+            self.downloads.blocks.borrow_mut().unpin(&(footer.object, block.position));
+        }
+        self.downloads.wake_starved();
+    }
+
+    /// The aborted transactions of what was just read. `None` if no footer at hand covers that.
+    pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<Aborted>> {
+        let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return None };
+        let mut found = Vec::new();
+        crate::partition::aborted::gather(&footer.aborted, offsets.start, offsets.end, &mut found);
+        (offsets.end <= footer.blocks.last()?.end).then_some(found)
+    }
+}

@@ -1,0 +1,198 @@
+//! Which objects hold which offsets of a partition. Pure.
+//!
+//! A manifest lists its newest chunks itself, and older ones through pages in the bucket, so that it stays small.
+
+use super::ObjectId;
+use super::codec::Document;
+use crate::{LeaderEpoch, LogConfig, Offset, wire_struct};
+
+/// An offset range in the bucket: one chunk, or a page of chunks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Extent {
+    /// The chunk or page.
+    pub object: ObjectId,
+    /// Which of the two it is.
+    pub is_page: bool,
+    /// The first offset. A chunk's first batch may begin earlier, and a page may list earlier chunks that are deleted.
+    pub start: Offset,
+    /// The offset after the last.
+    pub end: Offset,
+    /// The size of the batches. A chunk's footer follows them.
+    pub bytes: u64,
+    /// The size of the footer, or of the page.
+    pub index_bytes: u32,
+    /// The largest timestamp of a record, or -1.
+    pub max_timestamp: i64,
+    /// When it was written: the age of records without timestamps.
+    pub created_ms: i64,
+}
+wire_struct!(Extent: object, is_page, start, end, bytes, index_bytes, max_timestamp, created_ms);
+
+impl Extent {
+    /// The age of its newest record.
+    pub fn age_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(if self.max_timestamp >= 0 { self.max_timestamp } else { self.created_ms })
+    }
+}
+
+/// An object that lists consecutive chunks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    /// Its own id.
+    pub object: ObjectId,
+    /// At least one.
+    pub chunks: Vec<Extent>,
+}
+wire_struct!(Page: object, chunks);
+
+impl Document for Page {
+    const MAGIC: [u8; 4] = *b"PAGE";
+}
+
+impl Page {
+    /// Its entry in a manifest, if its encoding has this size.
+    pub fn extent(&self, index_bytes: u32) -> Extent {
+        let merged = self.chunks.iter().copied().reduce(|all, next| Extent {
+            start: all.start,
+            bytes: all.bytes + next.bytes,
+            max_timestamp: all.max_timestamp.max(next.max_timestamp),
+            ..next
+        });
+        Extent { object: self.object, is_page: true, index_bytes, ..merged.expect("a page has chunks") }
+    }
+}
+
+/// The remote part of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Manifest {
+    /// Random, and new each time that tiering is enabled, and after a clone or restore.
+    pub generation: u64,
+    /// The generations that it has inherited objects from. It deletes no objects of others.
+    pub ancestors: Vec<u64>,
+    /// The epoch of the leader that opened it last; unknown if none has.
+    pub leader_epoch: LeaderEpoch,
+    /// Grows each time that it is opened. Only the current writer can change it, and add only its own objects.
+    pub writer: u64,
+    /// Grows with each change.
+    pub revision: u64,
+    /// The partition's log start offset.
+    pub log_start: Offset,
+    /// The tiered end: every record below it is in the bucket, or deleted.
+    pub end: Offset,
+    /// The leader epoch of the record before `end`, unless that was deleted instead of uploaded.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// Below it the log is compacted.
+    pub clean_end: Offset,
+    /// Pages, then chunks. From `log_start` on, only compaction leaves gaps between them.
+    pub extents: Vec<Extent>,
+}
+wire_struct!(Manifest: generation, ancestors, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);
+
+impl Document for Manifest {
+    const MAGIC: [u8; 4] = *b"MANI";
+}
+
+/// The extents from the one with `offset` on.
+pub(super) fn from(extents: &[Extent], offset: Offset) -> &[Extent] {
+    &extents[extents.partition_point(|extent| extent.end <= offset)..]
+}
+
+impl Manifest {
+    /// Of a log that starts at `log_start` and has nothing in the bucket.
+    pub fn new(generation: u64, leader_epoch: LeaderEpoch, log_start: Offset) -> Self {
+        Manifest {
+            generation,
+            leader_epoch,
+            writer: 0,
+            ancestors: Vec::new(),
+            clean_end: Offset::ZERO,
+            revision: 0,
+            log_start,
+            end: log_start,
+            last_epoch: None,
+            extents: Vec::new(),
+        }
+    }
+
+    /// A new manifest with the same records.
+    pub fn descendant(&self, generation: u64) -> Self {
+        Manifest {
+            generation,
+            ancestors: self.generations(),
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            writer: 0,
+            revision: 0,
+            ..self.clone()
+        }
+    }
+
+    /// Its ancestors, and its own.
+    pub fn generations(&self) -> Vec<u64> {
+        [&self.ancestors[..], &[self.generation]].concat()
+    }
+
+    /// The size of all chunks' batches.
+    pub fn bytes(&self) -> u64 {
+        self.extents.iter().map(|extent| extent.bytes).sum()
+    }
+
+    /// The id for a new object.
+    pub fn object(&self, nonce: u64) -> ObjectId {
+        ObjectId { generation: self.generation, writer: self.writer, nonce }
+    }
+
+    /// Adds a chunk, if it begins at the tiered end.
+    pub fn add(&mut self, chunk: Extent, last_epoch: LeaderEpoch) -> Option<()> {
+        (chunk.start == self.end).then(|| {
+            (self.end, self.last_epoch) = (chunk.end, Some(last_epoch));
+            self.extents.push(chunk);
+        })
+    }
+
+    /// Replaces a run of extents, if it is unchanged.
+    pub fn replace(&mut self, old: &[Extent], new: Vec<Extent>) -> Option<()> {
+        let at = self.extents.windows(old.len()).position(|run| run == old)?;
+        self.extents.splice(at..at + old.len(), new);
+        Some(())
+    }
+
+    /// Deletes the records below `offset`. Their chunks stay listed until they [expire](Self::expire).
+    pub fn raise_log_start(&mut self, offset: Offset) {
+        self.log_start = self.log_start.max(offset);
+        if offset > self.end {
+            (self.end, self.last_epoch) = (offset, None);
+        }
+    }
+
+    /// Removes the deleted and expired ones of the `oldest` chunks, and returns their objects. `untiered_bytes` count for `retention.bytes`.
+    pub fn expire(
+        &mut self,
+        oldest: &[Extent],
+        config: &LogConfig,
+        untiered_bytes: u64,
+        now_ms: i64,
+    ) -> Vec<ObjectId> {
+        let (mut garbage, mut left) = (Vec::new(), self.bytes() + untiered_bytes);
+        for chunk in oldest {
+            let Some(first) =
+                self.extents.first_mut().filter(|first| (first.start..first.end).contains(&chunk.start))
+            else {
+                break;
+            };
+            left -= chunk.bytes;
+            let is_expired = (0..chunk.age_ms(now_ms)).contains(&config.retention_ms)
+                || u64::try_from(config.retention_bytes).is_ok_and(|limit| left >= limit);
+            if chunk.end > self.log_start && !(config.cleanup_delete && is_expired) {
+                break;
+            }
+            garbage.push(chunk.object);
+            (first.start, first.bytes) = (chunk.end, first.bytes - chunk.bytes);
+            if first.start == first.end {
+                garbage.extend(first.is_page.then_some(first.object));
+                self.extents.remove(0);
+            }
+            self.raise_log_start(chunk.end);
+        }
+        garbage
+    }
+}

@@ -1,0 +1,39 @@
+//! Tiered storage: the formats of a bucket's objects, and reading them.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `bucket` | the [`Bucket`] trait, errors, and the names of objects |
+//! | [`codec`] | the encoding that all formats share |
+//! | `manifest` | which objects hold which offsets of a partition |
+//! | `chunk` | an object with batches, and its footer |
+//! | `seed` | what a new replica needs to know about the records that it does not copy |
+//! | `downloads`, `cache` | reads that never wait, read-ahead, and their memory |
+//! | `compaction` | rewriting the chunks of a compacted log |
+//! | `point`, `pack`, `archive` | restore points, their records that are in no chunk, and reading both |
+//!
+//! A log stores nothing about its remote part. Its own start is the *local start*, and the catalog (`coord::remote`) has the rest.
+
+mod archive;
+mod bucket;
+mod cache;
+mod chunk;
+pub mod codec;
+mod compaction;
+mod downloads;
+mod manifest;
+mod pack;
+mod point;
+mod seed;
+#[cfg(test)]
+mod tests;
+
+pub use archive::{Archive, backups};
+pub use bucket::{Bucket, Checksummed, ObjectId, Pending, RemoteError, Upload, directory_of, family_of};
+pub use chunk::ChunkBuilder;
+pub use compaction::{Compactor, Rewrite, due_for_compaction};
+pub(crate) use downloads::{Cursors, Reader};
+pub use downloads::{DownloadHost, Downloads};
+pub use manifest::{Extent, Manifest, Page};
+pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
+pub use point::{Point, PointId, Points};
+pub use seed::Seed;

@@ -1,0 +1,132 @@
+//! Restore points, and which of them are kept. Pure.
+//!
+//! A point's name says which earlier ones have expired. One listing therefore tells what may be deleted, and a point that a former
+//! controller publishes late does not count.
+
+use bytes::Bytes;
+
+use super::PackId;
+use super::codec::Document;
+use crate::{ProducerId, TopicIdPartition, wire_struct};
+
+/// What the name of a restore point says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PointId {
+    /// The cluster that wrote it: the number of restores before, then 32 random bits.
+    pub owner: u64,
+    /// Grows with its offset in that cluster's metadata log.
+    pub sequence: u64,
+    /// One more than the owner's highest number when its round began.
+    pub number: u64,
+    /// The sequence of the oldest point that is kept, which is complete. 0 keeps those of earlier owners too.
+    pub oldest_kept: u64,
+    /// When the logs were cut.
+    pub time_ms: i64,
+    /// Whether all logs were cut and saved.
+    pub is_complete: bool,
+}
+wire_struct!(PointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
+
+impl PointId {
+    /// How many restores lie between it and `owner`, including that one's. Each takes its own range of ids and epochs.
+    pub fn restores_until(&self, owner: u64) -> i32 {
+        (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
+    }
+
+    /// The last component of its name.
+    pub fn file(&self) -> String {
+        let PointId { owner, sequence, number, oldest_kept, time_ms, is_complete } = self;
+        let kind = if *is_complete { "complete" } else { "partial" };
+        format!("{owner:016x}-{sequence}-{number}-{oldest_kept}-{time_ms}-{kind}")
+    }
+
+    /// The inverse of [`file`](Self::file).
+    pub fn parse(file: &str) -> Option<Self> {
+        let mut fields = file.split('-');
+        let id = PointId {
+            owner: u64::from_str_radix(fields.next()?, 16).ok()?,
+            sequence: fields.next()?.parse().ok()?,
+            number: fields.next()?.parse().ok()?,
+            oldest_kept: fields.next()?.parse().ok()?,
+            time_ms: fields.next()?.parse().ok()?,
+            is_complete: fields.next()? == "complete",
+        };
+        (id.file() == file).then_some(id)
+    }
+}
+
+/// The state of a cluster at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Point {
+    /// Its own id.
+    pub id: PointId,
+    /// Together they have all logs.
+    pub packs: Vec<PackId>,
+    /// The producers whose open transactions were decided to commit. All others abort.
+    pub committing: Vec<ProducerId>,
+    /// The partitions that make it partial. They keep their cuts of earlier points.
+    pub missed: Vec<TopicIdPartition>,
+    /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks those from their files.
+    pub topic_defaults: Vec<String>,
+    /// The time until the next point.
+    pub interval_ms: i64,
+    /// Whether `metadata` is [encrypted](super::Bucket::encrypt).
+    pub is_encrypted: bool,
+    /// A snapshot of the cluster's metadata.
+    pub metadata: Bytes,
+}
+wire_struct!(Point: id, packs, committing, missed, topic_defaults, interval_ms, is_encrypted, metadata);
+
+impl Document for Point {
+    const MAGIC: [u8; 4] = *b"RPNT";
+}
+
+/// The points of a backup, oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct Points {
+    /// Their objects may be gone.
+    pub expired: Vec<PointId>,
+    /// These can be restored.
+    pub kept: Vec<PointId>,
+}
+
+impl Points {
+    /// From a listing.
+    pub fn new(ids: impl IntoIterator<Item = PointId>) -> Self {
+        let mut ids: Vec<_> = ids.into_iter().collect();
+        ids.sort();
+        let horizon = ids.iter().filter(|id| id.oldest_kept > 0).map(|id| (id.owner, id.oldest_kept)).max();
+        let (expired, kept) = ids.into_iter().partition(|id| Some((id.owner, id.sequence)) < horizon);
+        Points { expired, kept }
+    }
+
+    /// The number for a round that begins now. No round in progress has a higher one.
+    pub fn next_number(&self, owner: u64) -> u64 {
+        self.kept
+            .iter()
+            .filter(|id| id.owner == owner)
+            .map(|id| id.number)
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1)
+    }
+
+    /// The owner's point before which all points have expired, including those that have yet to appear.
+    pub fn horizon(&self, owner: u64) -> Option<PointId> {
+        let first = *self.kept.first().filter(|first| first.owner == owner)?;
+        self.kept.iter().any(|id| (id.owner, id.oldest_kept) == (owner, first.sequence)).then_some(first)
+    }
+
+    /// The [`PointId::oldest_kept`] that leaves every moment from `time_ms` on restorable.
+    pub fn oldest_needed(&self, owner: u64, time_ms: i64) -> u64 {
+        let own = self.kept.iter().filter(|id| id.owner == owner);
+        own.map(|id| if id.is_complete && id.time_ms <= time_ms { id.sequence } else { id.oldest_kept })
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The newest point that is not later than `time_ms`.
+    pub fn at(&self, time_ms: i64, allows_partial: bool) -> Option<PointId> {
+        self.kept.iter().rfind(|id| id.time_ms <= time_ms && (id.is_complete || allows_partial)).copied()
+    }
+}

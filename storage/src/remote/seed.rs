@@ -1,0 +1,61 @@
+//! The leader epochs and producers of the records that a new replica leaves in the bucket (KIP-1023).
+//!
+//! The leader derives a seed from its live state, so replication never needs the bucket. It omits what the replica will learn from the
+//! batches that it copies. No transaction is open in it: those that began below the tiered end have committed markers.
+
+use super::codec::{Document, Wire};
+use crate::partition::leader_epoch::EpochEntry;
+use crate::partition::producer_state::{ProducerEntry, ProducerStates, RememberedBatch};
+use crate::{Offset, wire_struct};
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Seed {
+    /// Oldest first.
+    pub epochs: Vec<EpochEntry>,
+    /// In any order.
+    pub producers: Vec<ProducerEntry>,
+}
+wire_struct!(Seed: epochs, producers);
+wire_struct!(EpochEntry: epoch, start_offset);
+wire_struct!(ProducerEntry: producer_id, producer_epoch, batches, last_offset, last_timestamp_ms, coordinator_epoch, transaction_start);
+wire_struct!(RememberedBatch: last_sequence, offset_delta, last_offset, timestamp_ms);
+
+impl Document for Seed {
+    const MAGIC: [u8; 4] = *b"SEED";
+}
+
+impl Seed {
+    /// For a log that has nothing but this manifest. It knows no producers.
+    pub fn at_end_of(manifest: &super::Manifest) -> Self {
+        let epoch =
+            manifest.last_epoch.map(|epoch| EpochEntry { epoch, start_offset: Offset(manifest.end.0 - 1) });
+        Seed { epochs: epoch.into_iter().collect(), producers: Vec::new() }
+    }
+
+    /// For a replica that starts at `start`. The most recent epochs, and the most recent producers, each take up to half of `max_bytes`.
+    pub(crate) fn at(
+        start: Offset,
+        epochs: &[EpochEntry],
+        mut producers: ProducerStates,
+        max_bytes: usize,
+    ) -> Self {
+        producers.truncate(start);
+        let mut producers: Vec<_> = producers
+            .entries()
+            .map(|entry| ProducerEntry { transaction_start: None, ..entry.clone() })
+            .collect();
+        producers.sort_by_key(|entry| entry.last_offset);
+        let epochs = epochs.iter().copied().filter(|epoch| epoch.start_offset < start).collect();
+        Seed { epochs: last_within(epochs, max_bytes / 2), producers: last_within(producers, max_bytes / 2) }
+    }
+}
+
+fn last_within<T: Wire>(mut list: Vec<T>, max_bytes: usize) -> Vec<T> {
+    let mut encoded = Vec::new();
+    let excess = list.iter().rposition(|element| {
+        element.put(&mut encoded);
+        encoded.len() > max_bytes
+    });
+    list.split_off(excess.map_or(0, |last| last + 1))
+}

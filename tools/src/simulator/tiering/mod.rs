@@ -1,0 +1,37 @@
+//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks manifests and seeds, and
+//! `restore` ends a run with a new cluster.
+
+mod bucket;
+mod catalog;
+mod points;
+mod restore;
+
+pub use bucket::{BucketClient, SimBucket};
+pub use catalog::Manifests;
+pub use restore::Predecessor;
+
+use super::random::Random;
+
+/// The names of clones begin with this. Clients do not see them.
+pub const CLONES: &str = "clone-";
+
+/// What a run with tiered topics does.
+#[derive(Debug, Clone, Copy)]
+pub struct Variant {
+    /// Whether `t0` is compacted.
+    pub compacts: bool,
+    /// Whether a share group consumes.
+    pub has_queue: bool,
+    /// Whether `t0` is cloned.
+    pub clones: bool,
+    /// Set in the second cluster, which is restored to this time.
+    pub restores_to_ms: Option<i64>,
+}
+
+impl Variant {
+    /// For the first cluster.
+    pub fn draw(random: &mut Random) -> Self {
+        let kind = random.below(5);
+        Variant { compacts: kind < 2, has_queue: kind == 2, clones: random.one_in(2), restores_to_ms: None }
+    }
+}
