@@ -28,6 +28,9 @@ LATENCY = "kafka_network_requestmetrics_totaltimems"
 # For each alert the series that make it fire, without the labels job and instance: name{labels} and values.
 FIRING: dict[str, dict[str, str]] = {
     "BrokerDown": {"up": ZERO},
+    "TieringFails": {"broker_remote_failing": ONE},
+    "UploadsBehind": {"broker_remote_upload_lag_bytes": f"0+120000000x{MINUTES}"},
+    "RestorePointOld": {"broker_restore_point_timestamp_seconds": ONE},
     "NodeExcluded": {"broker_node_excluded": ONE},
     "PartitionsDamaged": {'broker_log_offline_partitions{shard="0"}': ONE},
     "DiskFull": {'broker_disk_low_space{shard="0"}': ONE},

@@ -1,0 +1,24 @@
+//! Any bytes as the content of a bucket's objects: they are rejected, or encode to the same bytes.
+
+#![no_main]
+
+use storage::remote::codec::Wire;
+use storage::remote::{Manifest, PackIndex, Page, Point, PointId, Seed};
+
+fn reencode<T: Wire>(bytes: &[u8]) {
+    let (mut rest, mut encoded) = (bytes, Vec::new());
+    if let Some(value) = T::take(&mut rest) {
+        value.put(&mut encoded);
+        assert_eq!([&encoded, rest].concat(), bytes);
+    }
+}
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    reencode::<Manifest>(bytes);
+    reencode::<Page>(bytes);
+    reencode::<PackIndex>(bytes);
+    reencode::<Point>(bytes);
+    reencode::<Seed>(bytes);
+    let name = String::from_utf8_lossy(bytes);
+    assert!(PointId::parse(&name).is_none_or(|id| id.file() == name));
+});
