@@ -30,7 +30,7 @@ def voters(ports: list[int]) -> str:
 class Kafka(Served):
     """A broker and controller with an empty data directory, which goes with it. With `voter_ports` it is node `node` of a cluster that replicates to all nodes."""
 
-    def __init__(self, machine, jars, certificates=None, node=1, voter_ports=None):
+    def __init__(self, machine, jars, certificates=None, node=1, voter_ports=None, more=""):
         if not jars or not glob.glob(os.path.join(jars, "kafka_*.jar")):
             raise RuntimeError("Apache Kafka jars not found: use tools/figures/run, which requires java and mvn")
         self.folder = tempfile.mkdtemp(prefix="kafka.", dir=machine.folder)
@@ -52,6 +52,7 @@ class Kafka(Served):
                 # The default of 64 KiB is no larger than one loopback segment, so each fetch of a follower waits for a TCP timer.
                 "replica.socket.receive.buffer.bytes=-1\n"
             )
+            file.write(more)
             if certificates:
                 file.write(
                     f"inter.broker.listener.name=SSL\nlistener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT\n"
