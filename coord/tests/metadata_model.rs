@@ -134,7 +134,7 @@ impl System {
                     })
                     .collect();
                 let options = CreateTopicsOptions {
-                    allows_tiering: true,
+                    tiering: coord::metadata::decide::TieringRules::ALLOWED,
                     validate_only: *validate_only,
                     default_partitions: 3,
                     default_replication_factor: 1,
@@ -210,7 +210,7 @@ impl System {
                     edit: ConfigEdit::Incremental(vec![change]),
                 };
                 let rules = ConfigRules {
-                    allows_tiering: true,
+                    tiering: coord::metadata::decide::TieringRules::ALLOWED,
                     tiers_all_topics: false,
                     read_only: BTreeSet::new(),
                     group: GroupConfig::default(),
@@ -238,7 +238,7 @@ impl System {
                     edit: ConfigEdit::Incremental(vec![change]),
                 };
                 let rules = ConfigRules {
-                    allows_tiering: true,
+                    tiering: coord::metadata::decide::TieringRules::ALLOWED,
                     tiers_all_topics: false,
                     read_only: BTreeSet::new(),
                     group: GroupConfig::default(),

@@ -34,7 +34,7 @@ fn refusals(image: &mut MetadataImage, context: &mut DecideContext<'_>, topics: 
     };
     let topics: Vec<NewTopic> = topics.iter().map(topic).collect();
     let options = CreateTopicsOptions {
-        allows_tiering: true,
+        tiering: coord::metadata::decide::TieringRules::ALLOWED,
         validate_only: false,
         default_partitions: 1,
         default_replication_factor: 1,

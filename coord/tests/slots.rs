@@ -56,7 +56,7 @@ impl Cluster {
         };
         let topics: Vec<_> = names.iter().map(topic).collect();
         let options = CreateTopicsOptions {
-            allows_tiering: true,
+            tiering: coord::metadata::decide::TieringRules::ALLOWED,
             validate_only: false,
             default_partitions: 1,
             default_replication_factor: 1,

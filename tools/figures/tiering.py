@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import secrets
+import statistics
 import subprocess
 import tempfile
 import threading
@@ -164,7 +165,7 @@ def operations(machine: Machine, megabytes: int) -> dict[str, float]:
         cluster = [f"controller_quorum_voters=1@127.0.0.1:{voter}", f"cluster_secret_file={secret}", "restore_point_interval_ms=1000"]
         with start(machine, folder, *cluster, "node_id=1") as first:
             fill(first, "history", megabytes)
-            taken = {"clone": seconds(first, "copy", "topic", "clone", "history", "copy")}
+            taken = {"clone": statistics.median(seconds(first, name, "topic", "clone", "history", name) for name in "abcde")}
             with start(machine, folder, *cluster, "node_id=2", "process_roles=broker", f"cluster_listen=127.0.0.1:{other}"):
                 taken["new replica"] = seconds(first, "history", "partition", "move", "history", "--to", "1,2")
         with start(machine, folder) as restored:

@@ -113,7 +113,7 @@ impl Location<'_> {
         }
         match endpoint.split_once("://") {
             Some((scheme @ ("http" | "https"), host))
-                if !host.is_empty() && host.chars().all(|c| c.is_ascii_graphic()) =>
+                if url::Url::parse(endpoint).is_ok() && host.chars().all(|c| c.is_ascii_graphic()) =>
             {
                 Ok(scheme == "http")
             }

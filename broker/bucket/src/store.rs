@@ -18,6 +18,8 @@ use crate::keys::Keys;
 /// The directory in which each node announces itself before it writes anything else.
 const NODES: &str = "nodes";
 const NICE: i32 = 10;
+/// In a directory, `object_store` writes a new object under this suffix, and hides it from listings.
+const STAGING_SUFFIX: &str = "#1";
 /// Threads for the files of a directory, and for DNS.
 const BLOCKING_THREADS: usize = 16;
 
@@ -29,16 +31,16 @@ pub struct ObjectBucket {
     store: Arc<dyn ObjectStore>,
     prefix: Path,
     keys: Arc<Keys>,
-    /// In a directory: something that exists while its file system is mounted.
-    sentinel: Option<PathBuf>,
+    /// The directory, if that is what it is.
+    root: Option<PathBuf>,
 }
 
 impl ObjectBucket {
     /// Checks the settings and reads the credentials. The error names the setting.
     pub fn open(location: Location<'_>, key_file: Option<&std::path::Path>) -> Result<Self, String> {
         let keys = Arc::new(key_file.map(Keys::read).transpose()?.unwrap_or_default());
-        let sentinel = location.url.strip_prefix("file://").map(|root| PathBuf::from(root).join(NODES));
-        location.connect().map(|(store, prefix)| ObjectBucket { store, prefix, keys, sentinel })
+        let root = location.url.strip_prefix("file://").map(PathBuf::from);
+        location.connect().map(|(store, prefix)| ObjectBucket { store, prefix, keys, root })
     }
 
     /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must precede any request.
@@ -57,7 +59,7 @@ impl ObjectBucket {
 
     /// A write creates its directories, and would succeed on the disk beneath a lost mount.
     fn check_mounted(&self, name: &str) -> impl Future<Output = Result<(), Failure>> + use<> {
-        let sentinel = self.sentinel.clone().filter(|_| !name.starts_with(NODES));
+        let sentinel = self.root.as_ref().map(|root| root.join(NODES)).filter(|_| !name.starts_with(NODES));
         async move {
             let Some(sentinel) = sentinel else { return Ok(()) };
             let is_mounted = tokio::task::spawn_blocking(move || sentinel.exists()).await?;
@@ -159,10 +161,39 @@ impl Bucket for ObjectBucket {
         })
     }
 
+    fn list_unfinished(&self, directory: &str) -> Pending<Vec<String>> {
+        let path = self.root.as_ref().map(|root| root.join(directory));
+        let list = move || {
+            let entries = path.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+            entries
+                .filter_map(|entry| {
+                    Some(entry.file_name().to_str()?.strip_suffix(STAGING_SUFFIX)?.to_owned())
+                })
+                .collect()
+        };
+        run("list", directory, async move { Ok(tokio::task::spawn_blocking(list).await?) })
+    }
+
+    fn list_directories(&self, directory: &str) -> Pending<Vec<String>> {
+        let (store, path) = (Arc::clone(&self.store), self.path(directory));
+        run("list", directory, async move {
+            let listed = store.list_with_delimiter(Some(&path)).await?;
+            Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        })
+    }
+
     fn delete(&self, names: &[String]) -> Pending<()> {
+        let staged: Vec<_> = names
+            .iter()
+            .filter_map(|name| Some(self.root.as_ref()?.join(format!("{name}{STAGING_SUFFIX}"))))
+            .collect();
         let (store, paths) =
             (Arc::clone(&self.store), names.iter().map(|name| Ok(self.path(name))).collect::<Vec<_>>());
         run("delete", names.first().map_or("", String::as_str), async move {
+            tokio::task::spawn_blocking(move || {
+                staged.iter().for_each(|path| drop(std::fs::remove_file(path)))
+            })
+            .await?;
             let mut results = store.delete_stream(stream::iter(paths).boxed());
             while let Some(result) = results.next().await {
                 if !matches!(result, Err(object_store::Error::NotFound { .. })) {

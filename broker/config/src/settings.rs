@@ -282,9 +282,9 @@ settings! {
     /// (Kafka: `remote.log.storage.system.enable`)
     remote_log_storage_system_enable as "remote.log.storage.system.enable": bool = false;
     /// Maximum upload rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.copy.max.bytes.per.second`)
-    remote_log_manager_copy_max_bytes_per_second as "remote.log.manager.copy.max.bytes.per.second": u64 = 0;
+    remote_log_manager_copy_max_bytes_per_second as "remote.log.manager.copy.max.bytes.per.second": u64 = i64::MAX as u64;
     /// Maximum download rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.fetch.max.bytes.per.second`)
-    remote_log_manager_fetch_max_bytes_per_second as "remote.log.manager.fetch.max.bytes.per.second": u64 = 0;
+    remote_log_manager_fetch_max_bytes_per_second as "remote.log.manager.fetch.max.bytes.per.second": u64 = i64::MAX as u64;
     /// Time that an otherwise empty fetch waits for the bucket, even if it asks for less.
     /// (Kafka: `remote.fetch.max.wait.ms`)
     remote_fetch_max_wait_ms as "remote.fetch.max.wait.ms": u32 = 500;

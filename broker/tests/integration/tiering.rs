@@ -446,3 +446,86 @@ fn a_controller_only_node_writes_points_and_restores_them() {
     bucket.restore(&new, "--force").unwrap();
     assert_eq!(run(&new, "consume c"), numbers(1..=5));
 }
+
+#[test]
+fn records_stay_deleted_if_tiering_is_enabled_again_while_their_leader_is_down() {
+    let bucket = Bucket::new();
+    let cluster = RunningCluster::start(1, &bucket.settings(&[]));
+    let (broker, leader) = (cluster.node(1), cluster.join(2, &bucket.settings(&[])));
+    run(broker, &format!("topic create t {TIERED} --replication-factor 1"));
+    run(broker, "partition move t --to 2");
+    tier(broker, "t", "", "old\n");
+    let (_, dir) = leader.terminate_keeping_data();
+    run(broker, "config set topic t remote.storage.enable=false remote.log.delete.on.disable=true");
+    run(broker, "config set topic t remote.storage.enable=true remote.log.delete.on.disable=false");
+    assert!(refusal(broker, "config set topic t remote.storage.epoch=0").contains("Unknown topic config"));
+    let _leader = cluster.join_in(dir, 2, &bucket.settings(&[]));
+    wait_until(|| bucket.objects("chunks").is_empty());
+    tier(broker, "t", "", "new\n");
+    assert_eq!(run(broker, "consume t"), "new\n");
+}
+
+#[test]
+fn a_restored_cluster_deletes_its_predecessors_garbage_and_reports_unknown_topics() {
+    let bucket = Bucket::new();
+    let old = RunningBroker::start(&bucket.flags(&["restore_point_retention_ms=3600000"]));
+    let create = |topic: &str| {
+        run(&old, &format!("topic create {topic} {TIERED}"));
+        tier(&old, topic, "", "1\n");
+    };
+    create("deleted");
+    let garbage = bucket.objects("chunks").remove(0);
+    fs::write(garbage.with_file_name("0-0000000000000001#1"), "interrupted").unwrap();
+    run(&old, "topic delete deleted");
+    let time_ms = await_point(&old, true);
+    create("later");
+    drop(old);
+    let new = RunningCluster::start(1, &bucket.settings(&[]));
+    bucket.restore(new.node(1), &format!("--force --at {time_ms}")).unwrap();
+    wait_until(|| bucket.objects("chunks").len() == 1 && !garbage.exists());
+    let unknown = bucket.objects("chunks").remove(0);
+    let directory = unknown.ancestors().nth(3).unwrap().strip_prefix(bucket.dir.path()).unwrap();
+    wait_until(|| new.log(1).contains(directory.to_str().unwrap()));
+}
+
+#[test]
+fn a_dry_run_finds_a_missing_chunk_and_only_stored_znodes_block_a_restore() {
+    use crate::znodes::{connect, create};
+    let bucket = Bucket::new();
+    let start = |more: &str| RunningBroker::start(&bucket.flags(&["zookeeper_listen=127.0.0.1:0", more]));
+    let old = start("remote_tier_all_topics=false");
+    create(&mut connect(&old), "/saved", "", 0).unwrap();
+    await_point(&old, true);
+    run(&old, &format!("topic create t {TIERED}"));
+    tier(&old, "t", "", "1\n");
+    await_point(&old, true);
+    drop(old);
+    let used = start("restore_point_interval_ms=0");
+    create(&mut connect(&used), "/mine", "", 0).unwrap();
+    assert!(bucket.restore(&used, "--force").unwrap_err().contains("has znodes"));
+
+    let new = start("remote_tier_all_topics=false");
+    let _waiting = connect(&new);
+    bucket.restore(&new, "--dry-run").unwrap();
+    fs::remove_file(&bucket.objects("chunks")[0]).unwrap();
+    assert!(bucket.restore(&new, "--dry-run").unwrap_err().contains("is missing from the bucket"));
+    bucket.restore(&new, "--force").unwrap();
+    assert_eq!(create(&mut connect(&new), "/saved", "", 0), Err(protocol::zookeeper::ErrorCode::NODE_EXISTS));
+}
+
+#[test]
+fn local_retention_is_checked_against_the_default_and_a_quota_can_be_lifted() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&["remote.log.manager.copy.max.bytes.per.second=1"]));
+    let unlimited = "topic create u --config remote.storage.enable=true --config local.retention.ms=-1";
+    assert!(refusal(&broker, unlimited).contains("which is 604800000"));
+    run(&broker, &format!("topic create t {TIERED}"));
+    brokerctl(&broker, "produce t", &numbers(1..=1000));
+    wait_until(|| {
+        broker.metric("broker_remote_uploaded_bytes_total")
+            + broker.metric("broker_remote_packed_bytes_total")
+            > 1000.0
+    });
+    run(&broker, "config set broker 1 remote.log.manager.copy.max.bytes.per.second=1000000");
+    tier(&broker, "t", "", "more\n");
+}

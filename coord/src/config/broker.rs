@@ -132,6 +132,26 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         support: Support::Works,
         documentation: "The time after which the state of an idle producer id expires.",
     },
+    timeout(
+        "remote.fetch.max.wait.ms",
+        "500",
+        "The time that an otherwise empty fetch waits for the bucket.",
+    ),
+    timeout(
+        "remote.list.offsets.request.timeout.ms",
+        "30000",
+        "The timeout of a lookup by timestamp in a tiered topic, unless the request has one.",
+    ),
+    throttle(
+        "remote.log.manager.copy.max.bytes.per.second",
+        "The maximum upload rate of a broker.",
+        Support::Works,
+    ),
+    throttle(
+        "remote.log.manager.fetch.max.bytes.per.second",
+        "The maximum download rate of a broker.",
+        Support::Works,
+    ),
     throttle(
         LOG_DIR_MOVE_RATE,
         "The maximum rate, in bytes per second, for moving replicas between log directories.",
@@ -162,6 +182,15 @@ const fn throttle(name: &'static str, documentation: &'static str, support: Supp
         synonyms: &[],
         support,
         documentation,
+    }
+}
+
+const fn timeout(name: &'static str, default: &'static str, documentation: &'static str) -> ConfigDefinition {
+    ConfigDefinition {
+        kind: ConfigType::Int,
+        default,
+        valid: Valid::AtLeast(1),
+        ..throttle(name, documentation, Support::Works)
     }
 }
 

@@ -5,13 +5,16 @@
 use super::ConfigResourceType;
 
 /// Prefixes of the topic and broker configs that release 0.2.0 lacks.
-const NEW_PREFIXES: [&str; 6] = [
+const NEW_PREFIXES: [&str; 9] = [
     "cordoned.",
     "errors.deadletterqueue.",
     "group.",
     "log.remote.copy.",
     "max.decompressed.",
     "remote.copy.",
+    "remote.fetch.",
+    "remote.list.",
+    "remote.log.manager.",
 ];
 
 /// The group configs of release 0.2.0, with the only value that it accepts, if it is restricted.

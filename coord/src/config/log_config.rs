@@ -25,7 +25,7 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
     let tiering = (values.text("remote.storage.enable") == "true").then(|| values.tiering());
     LogConfig {
         tiering,
-        deletes_remote_on_disable: values.text("remote.log.delete.on.disable") == "true",
+        tiering_epoch: super::topic::tiering_epoch(topic_configs),
         segment_bytes: values.number("segment.bytes", fallback.segment_bytes),
         segment_ms: values.number("segment.ms", fallback.segment_ms),
         segment_jitter_ms: values.number("segment.jitter.ms", fallback.segment_jitter_ms),

@@ -59,8 +59,25 @@ impl Catalog {
                 return Output::reply(token, Ok(current.cloned()));
             }
             (Command::Open(new) | Command::Import(new), None) => (Some(new), None),
-            (Command::Open(Manifest { leader_epoch, .. }), Some(old)) if leader_epoch >= old.leader_epoch => {
-                (Some(Manifest { leader_epoch, writer: old.writer + 1, ..old.clone() }), None)
+            (Command::Open(new), Some(old)) if may_open(&new, old) => match new.tiering_epoch
+                > old.tiering_epoch
+            {
+                true => (Some(new), Some(garbage(old, Vec::new(), old.generations()))),
+                false => {
+                    let Manifest { leader_epoch, tiering_epoch, .. } = new;
+                    (
+                        Some(Manifest { leader_epoch, tiering_epoch, writer: old.writer + 1, ..old.clone() }),
+                        None,
+                    )
+                }
+            },
+            (Command::Discard(generation), _) => {
+                let key = GarbageKey { id, generation, revision: u64::MAX };
+                let garbage = Garbage { objects: Vec::new(), generations: vec![generation] };
+                return Output {
+                    records: vec![CatalogRecord::Garbage(key, Some(garbage))],
+                    ..Output::reply(token, Ok(None))
+                };
             }
             (Command::Update(new, objects), Some(old))
                 if succeeds(&new, old) || self.planted.has(PlantedBug::WriterNotChecked) =>
@@ -119,6 +136,12 @@ impl Catalog {
     pub fn collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
         Output { records: vec![CatalogRecord::Garbage(key, None)], ..Output::reply(token, Ok(None)) }
     }
+}
+
+/// The manifest of a clone or restore may be of a later tiering epoch than the configs that were copied with it.
+fn may_open(new: &Manifest, old: &Manifest) -> bool {
+    old.leader_epoch == storage::LeaderEpoch::UNKNOWN
+        || new.leader_epoch >= old.leader_epoch && new.tiering_epoch >= old.tiering_epoch
 }
 
 fn succeeds(new: &Manifest, old: &Manifest) -> bool {

@@ -28,8 +28,10 @@ pub enum Command {
     Clone(uuid::Uuid, u64),
     /// Stores this manifest from a restore point, unless the partition has one.
     Import(Manifest),
+    /// Deletes the unreferenced objects of this generation, which the cluster of a restore point had yet to delete.
+    Discard(u64),
 }
-storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new));
+storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
 
 impl Document for Command {
     const MAGIC: [u8; 4] = *b"CMND";

@@ -283,6 +283,12 @@ impl ZnodeCoordinator {
         self.outbox.is_waiting()
     }
 
+    /// Whether the tree has only its built-in nodes, without data.
+    pub fn is_empty(&self) -> bool {
+        self.tree.count() == ["/", path::ZOOKEEPER, path::QUOTA, path::CONFIG].len()
+            && self.tree.data_bytes() == 0
+    }
+
     /// What clients have asked of the cluster: [`ZnodeCoordinator::answered`] takes the answers.
     pub fn take_asked(&mut self) -> Vec<(ConnectionId, Asked)> {
         std::mem::take(&mut self.asked)

@@ -92,15 +92,15 @@ pub struct LogConfig {
     pub uses_reserve: bool,
     /// Set if the topic is tiered.
     pub tiering: Option<Tiering>,
-    /// `remote.log.delete.on.disable`.
-    pub deletes_remote_on_disable: bool,
+    /// How often tiering was disabled.
+    pub tiering_epoch: u64,
     /// The rule that is left out, for tests of tests. No config.
     pub planted: Planted,
 }
 
 impl LogConfig {
     pub(crate) fn concerns_tiering(&self) -> bool {
-        self.tiering.is_some() || self.deletes_remote_on_disable
+        self.tiering.is_some() || self.tiering_epoch > 0
     }
 }
 
@@ -132,7 +132,7 @@ impl Default for LogConfig {
             is_mirror: false,
             uses_reserve: false,
             tiering: None,
-            deletes_remote_on_disable: false,
+            tiering_epoch: 0,
             planted: Planted::default(),
         }
     }

@@ -36,7 +36,8 @@ pub(crate) struct Tier {
 
 impl LogFields {
     pub fn manifest(&self) -> Option<&Rc<Manifest>> {
-        self.config.tiering.as_ref().and(self.tier.as_ref()?.manifest.as_ref())
+        let manifest = self.config.tiering.as_ref().and(self.tier.as_ref()?.manifest.as_ref());
+        manifest.filter(|manifest| manifest.tiering_epoch == self.config.tiering_epoch)
     }
 
     /// The log start offset for consumers. While it is unknown it is 0, so that none of them skips records.

@@ -122,6 +122,41 @@ impl Archive<'_> {
         missing.map_or(Ok(()), |pack| Err(RemoteError::Missing(self.pack_name(pack))))
     }
 
+    /// Whether all chunks of a point exist. It does not read them.
+    pub async fn check_chunks(&self, point: &Point, downloads: &super::Downloads) -> Result<(), RemoteError> {
+        let check = async |(id, log): (TopicIdPartition, SavedLog)| {
+            let mut missing = BTreeSet::new();
+            for extent in log
+                .manifest
+                .iter()
+                .flat_map(|manifest| super::manifest::from(&manifest.extents, manifest.log_start))
+            {
+                missing.extend(downloads.chunks(id, extent).await?.iter().map(|chunk| chunk.object));
+            }
+            for generation in missing.iter().map(|object| object.generation).collect::<BTreeSet<_>>() {
+                let files = self.bucket.list(&super::directory_of(id, generation)).await?;
+                missing = &missing
+                    - &files.iter().filter_map(|file| super::ObjectId::parse(generation, file)).collect();
+            }
+            missing.first().map_or(Ok(()), |object| Err(RemoteError::Missing(object.name(id))))
+        };
+        stream::iter(self.logs(point, |_| true).await?)
+            .map(Ok)
+            .try_for_each_concurrent(4 * REQUESTS_AT_ONCE, check)
+            .await
+    }
+
+    /// The names of the points before `horizon` whose writes were interrupted.
+    pub async fn unfinished_points(&self, horizon: PointId) -> Result<Vec<String>, RemoteError> {
+        let files = self.bucket.list_unfinished(&self.directory("points")).await?;
+        Ok(files
+            .iter()
+            .filter_map(|file| PointId::parse(file))
+            .filter(|id| *id < horizon)
+            .map(|id| self.point_name(&id))
+            .collect())
+    }
+
     async fn index(&self, pack: PackId) -> Result<(PackId, PackIndex), RemoteError> {
         let name = self.pack_name(&pack);
         let read = self.bucket.read(&name, pack.index_position, vec![pack.index_bytes as usize]).await?;
@@ -176,6 +211,7 @@ impl Archive<'_> {
     /// The names of the packs that neither the [horizon](Points::horizon) nor a later point needs; of all without one.
     pub async fn packs_before(&self, horizon: Option<PointId>) -> Result<Vec<String>, RemoteError> {
         let mut files = self.bucket.list(&self.directory("packs")).await?;
+        files.extend(self.bucket.list_unfinished(&self.directory("packs")).await?);
         if let Some(horizon) = horizon {
             let needed: BTreeSet<_> = self.point(horizon).await?.packs.iter().map(PackId::file).collect();
             let first = PackId {

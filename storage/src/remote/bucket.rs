@@ -78,7 +78,15 @@ pub trait Bucket {
     fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>>;
     /// The last components of the names under `directory`.
     fn list(&self, directory: &str) -> Pending<Vec<String>>;
-    /// Deletes those of the objects that exist.
+    /// The same for incomplete writes that no lifecycle rule removes.
+    fn list_unfinished(&self, _directory: &str) -> Pending<Vec<String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// The names of the directories in `directory`. They may be empty.
+    fn list_directories(&self, directory: &str) -> Pending<Vec<String>>;
+
+    /// Deletes those of the objects that exist, complete or not.
     fn delete(&self, names: &[String]) -> Pending<()>;
     /// Reads a whole object.
     fn get(&self, name: &str) -> Pending<Bytes>;

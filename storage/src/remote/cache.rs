@@ -26,6 +26,9 @@ struct Slot<V> {
 pub(super) struct Cache<K, V> {
     slots: BTreeMap<K, Slot<V>>,
     unpinned: BTreeMap<u64, K>,
+    /// Failures that may be retried, with their age in ticks. Readers get them until a retry succeeds, so that a lasting one does not
+    /// look like a slow bucket.
+    retried: BTreeMap<K, (RemoteError, u32)>,
     uses: u64,
     pub limit: usize,
     pub used: usize,
@@ -34,11 +37,24 @@ pub(super) struct Cache<K, V> {
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub fn new(limit: usize) -> Self {
-        Cache { slots: BTreeMap::new(), unpinned: BTreeMap::new(), uses: 0, limit, used: 0, pinned: 0 }
+        Cache {
+            slots: BTreeMap::new(),
+            unpinned: BTreeMap::new(),
+            retried: BTreeMap::new(),
+            uses: 0,
+            limit,
+            used: 0,
+            pinned: 0,
+        }
     }
 
     pub fn get(&self, key: &K) -> Option<Loaded<V>> {
-        self.slots.get(key).map(|slot| slot.value.clone())
+        let slot = self.slots.get(key)?;
+        Some(
+            self.retried
+                .get(key)
+                .map_or_else(|| slot.value.clone(), |(error, _)| Poll::Ready(Err(error.clone()))),
+        )
     }
 
     pub fn contains(&self, key: &K) -> bool {
@@ -61,6 +77,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     pub fn arrived(&mut self, key: &K, value: Result<V, RemoteError>) {
+        self.retried.remove(key);
         self.slots.get_mut(key).expect("it is pinned").value = Poll::Ready(value);
     }
 
@@ -83,10 +100,15 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// While readers wait for memory, nothing that has arrived stays pinned.
     pub fn tick(&mut self, is_short: bool) {
+        self.retried.values_mut().for_each(|(_, ticks)| *ticks += 1);
+        self.retried.retain(|key, (_, ticks)| *ticks < PINNED_TICKS || self.slots.contains_key(key));
         let (mut failed, mut abandoned) = (Vec::new(), Vec::new());
         for (key, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.value.is_ready()) {
             slot.ticks = slot.ticks.saturating_add(1);
-            if matches!(slot.value, Poll::Ready(Err(_))) && slot.ticks >= FAILURE_TICKS {
+            if let Poll::Ready(Err(error)) = &slot.value
+                && slot.ticks >= FAILURE_TICKS
+            {
+                self.retried.insert(*key, (error.clone(), 0));
                 failed.push(*key);
             } else if slot.last_use.is_none() && (is_short || slot.ticks >= PINNED_TICKS) {
                 abandoned.push(*key);
@@ -94,5 +116,24 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
         failed.iter().for_each(|key| self.remove(key));
         abandoned.iter().for_each(|key| self.unpin(key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_reported_until_its_retry_succeeds() {
+        let mut cache = Cache::new(10);
+        cache.reserve(1, 1);
+        cache.arrived(&1, Err(RemoteError::NoBucket));
+        (0..FAILURE_TICKS).for_each(|_| cache.tick(false));
+        assert_eq!(cache.get(&1), None);
+        cache.reserve(1, 1);
+        (0..2 * PINNED_TICKS).for_each(|_| cache.tick(false));
+        assert_eq!(cache.get(&1), Some(Poll::Ready(Err(RemoteError::NoBucket))));
+        cache.arrived(&1, Ok('a'));
+        assert_eq!(cache.get(&1), Some(Poll::Ready(Ok('a'))));
     }
 }

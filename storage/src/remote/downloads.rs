@@ -1,7 +1,7 @@
 //! One shard's reads from the bucket.
 //!
 //! A fetch reads its partitions in turn, so it must not wait for one. A miss starts a download and is `Pending`. The download outlives
-//! the fetch, and wakes the partition's readers. A sequential reader's read-ahead window doubles whenever it has to wait, so slow
+//! the fetch, and wakes the partition's readers. A sequential reader's read-ahead window quadruples whenever it has to wait, so slow
 //! readers take little memory.
 
 use std::cell::RefCell;
@@ -23,9 +23,11 @@ use crate::partition::aborted::Aborted;
 use crate::{Offset, ReadOutcome, TopicIdPartition};
 
 const REQUEST_BYTES_MIN: usize = 1 << 20;
-const WINDOW_BYTES_MAX: usize = 64 << 20;
+const WINDOW_BYTES_MAX: usize = 128 << 20;
 /// Requests that fill a window.
-const WINDOW_REQUESTS: usize = 8;
+const WINDOW_REQUESTS: usize = 16;
+/// Lookups by timestamp in flight.
+const LOOKUPS_MAX: usize = 8;
 /// Sequential readers that are recognized in one partition.
 const CURSORS_MAX: usize = 128;
 /// Holds the largest page together with the largest footer.
@@ -76,7 +78,7 @@ impl Downloads {
             blocks: blocks.into(),
             indexes: indexes.into(),
             starved: RefCell::default(),
-            lookups: tokio::sync::Semaphore::new(WINDOW_REQUESTS),
+            lookups: tokio::sync::Semaphore::new(LOOKUPS_MAX),
         }
     }
 
@@ -209,7 +211,7 @@ impl Cursors {
     pub fn window(&mut self, offset: Offset, has_to_wait: bool) -> usize {
         let Some(cursor) = self.find(offset).map(|at| &mut self.0[at]) else { return 0 };
         if has_to_wait && !std::mem::replace(&mut cursor.has_waited, true) {
-            cursor.window = WINDOW_BYTES_MAX.min(2 * cursor.window);
+            cursor.window = WINDOW_BYTES_MAX.min(4 * cursor.window);
         }
         cursor.window
     }
@@ -249,7 +251,7 @@ impl Reader {
             downloads.indexes.borrow_mut().arrived(&extent.object, index);
             downloads.host.wake(id);
         }));
-        Poll::Pending
+        indexes.get(&extent.object).unwrap_or(Poll::Pending)
     }
 
     fn chunk(&self, offset: Offset) -> Loaded<Extent> {
@@ -298,11 +300,11 @@ impl Reader {
     pub fn demand(&self, offset: Offset) -> Loaded<()> {
         let footer = ready!(self.footer(offset))?;
         let blocks = footer.blocks_from(offset);
-        let known = self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
-        if known.is_none() && !self.request(footer.object, blocks, REQUEST_BYTES_MIN) {
+        let known = || self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
+        if known().is_none() && !self.request(footer.object, blocks, REQUEST_BYTES_MIN) {
             self.downloads.starved.borrow_mut().insert(self.id);
         }
-        known.unwrap_or(Poll::Pending).map_ok(drop)
+        known().unwrap_or(Poll::Pending).map_ok(drop)
     }
 
     /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are waiting.
@@ -316,6 +318,10 @@ impl Reader {
             }
             let Poll::Ready(Ok(chunk)) = self.chunk(offsets.start) else { return };
             let start = std::mem::replace(&mut offsets.start, chunk.end);
+            if !offsets.is_empty() {
+                // Otherwise the window would drain for one round trip at the end of each chunk.
+                let _ = self.footer(offsets.start);
+            }
             let Poll::Ready(Ok(footer)) = self.footer(start) else {
                 left = left.saturating_sub(chunk.bytes as usize);
                 continue;

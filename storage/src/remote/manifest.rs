@@ -69,6 +69,8 @@ pub struct Manifest {
     pub generation: u64,
     /// The generations that it has inherited objects from. It deletes no objects of others.
     pub ancestors: Vec<u64>,
+    /// See [`LogConfig::tiering_epoch`]. The records of an earlier one count as deleted.
+    pub tiering_epoch: u64,
     /// The epoch of the leader that opened it last; unknown if none has.
     pub leader_epoch: LeaderEpoch,
     /// Grows each time that it is opened. Only the current writer can change it, and add only its own objects.
@@ -86,7 +88,7 @@ pub struct Manifest {
     /// Pages, then chunks. From `log_start` on, only compaction leaves gaps between them.
     pub extents: Vec<Extent>,
 }
-wire_struct!(Manifest: generation, ancestors, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);
+wire_struct!(Manifest: generation, ancestors, tiering_epoch, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);
 
 impl Document for Manifest {
     const MAGIC: [u8; 4] = *b"MANI";
@@ -105,6 +107,7 @@ impl Manifest {
             leader_epoch,
             writer: 0,
             ancestors: Vec::new(),
+            tiering_epoch: 0,
             clean_end: Offset::ZERO,
             revision: 0,
             log_start,

@@ -35,5 +35,5 @@ pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
 pub use manifest::{Extent, Manifest, Page};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
-pub use point::{Point, PointId, Points};
+pub use point::{Discarded, Point, PointId, Points};
 pub use seed::Seed;

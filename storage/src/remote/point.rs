@@ -55,6 +55,17 @@ impl PointId {
     }
 }
 
+/// A generation of a partition whose topic was deleted or is no longer tiered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Discarded {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// See [`Manifest::generation`](super::Manifest::generation).
+    pub generation: u64,
+}
+
+wire_struct!(Discarded: id, generation);
+
 /// The state of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
@@ -66,6 +77,8 @@ pub struct Point {
     pub committing: Vec<ProducerId>,
     /// The partitions that make it partial. They keep their cuts of earlier points.
     pub missed: Vec<TopicIdPartition>,
+    /// What the cluster had yet to delete.
+    pub discarded: Vec<Discarded>,
     /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks those from their files.
     pub topic_defaults: Vec<String>,
     /// The time until the next point.
@@ -75,7 +88,7 @@ pub struct Point {
     /// A snapshot of the cluster's metadata.
     pub metadata: Bytes,
 }
-wire_struct!(Point: id, packs, committing, missed, topic_defaults, interval_ms, is_encrypted, metadata);
+wire_struct!(Point: id, packs, committing, missed, discarded, topic_defaults, interval_ms, is_encrypted, metadata);
 
 impl Document for Point {
     const MAGIC: [u8; 4] = *b"RPNT";

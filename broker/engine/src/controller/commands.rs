@@ -84,6 +84,15 @@ async fn reach<H: ControllerHost>(shard: &Rc<H>, index: u64) {
     shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| shard.metadata().applied.reach(index)).await;
 }
 
+fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules {
+    let defaults = coord::config::log_config(&Default::default(), &shard.live().topic_defaults);
+    coord::metadata::decide::TieringRules {
+        is_allowed: shard.config().allows_tiering(),
+        retention_ms: defaults.retention_ms,
+        retention_bytes: defaults.retention_bytes,
+    }
+}
+
 /// Creates topics, or only checks that they could be; an outcome for each name.
 pub async fn create_topics<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
@@ -92,7 +101,7 @@ pub async fn create_topics<H: ControllerHost + DataHost>(
 ) -> Result<CreateTopicsReply, ControllerError> {
     let config = shard.config();
     let options = CreateTopicsOptions {
-        allows_tiering: shard.config().allows_tiering(),
+        tiering: tiering_rules(&**shard),
         validate_only,
         default_partitions: config.num_partitions,
         default_replication_factor: i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
@@ -210,7 +219,7 @@ pub async fn alter_configs<H: ControllerHost + DataHost>(
     validate_only: bool,
 ) -> Result<Vec<Result<(), CoordError>>, ControllerError> {
     let rules = ConfigRules {
-        allows_tiering: shard.config().allows_tiering(),
+        tiering: tiering_rules(&**shard),
         tiers_all_topics: shard.config().remote_tier_all_topics,
         read_only: kafka_names::read_only_names(),
         group: group_config(shard.config()),

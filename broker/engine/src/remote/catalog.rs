@@ -61,7 +61,9 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
         let host = Rc::clone(host);
         async move {
             // A later leader of the catalog knows at least this metadata. If it lacks the topic of a manifest, that was deleted.
-            host.partition_state(&id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+            if host.partition_state(&id).is_none() && !matches!(command, Command::Discard(_)) {
+                return Err(ErrorCode::UNKNOWN_TOPIC_ID);
+            }
             ask::submit(&host, home.partition.0, None, move |catalog: &mut Catalog, _, token| {
                 catalog.command(id, command, token)
             })

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use coord::planted::PlantedBug;
 use coord::remote::{Catalog, Command, Garbage, GarbageKey};
 use futures::{StreamExt, stream};
-use storage::remote::{Archive, Extent, ObjectId, RemoteError, directory_of};
+use storage::remote::{Archive, Discarded, Extent, ObjectId, RemoteError, directory_of};
 use storage::{LeaderEpoch, MonotonicMs, TopicIdPartition};
 
 use super::state::Failure;
@@ -104,6 +104,25 @@ fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     jobs
 }
 
+/// The generations that this shard's catalogs have yet to delete. A restored cluster finds other garbage by its sweeps.
+pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
+    let (image, mut all) = (host.image(), Vec::new());
+    let is_tiered =
+        |id: &TopicIdPartition| image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
+    for home in host.remote().catalogs.partitions() {
+        home.look(|catalog| {
+            let removed =
+                catalog.garbage().iter().map(|(key, garbage)| (key.id, garbage.generations.clone()));
+            let unused = catalog.manifests().iter().filter(|(id, _)| !is_tiered(id));
+            for (id, generations) in removed.chain(unused.map(|(id, manifest)| (*id, manifest.generations())))
+            {
+                all.extend(generations.into_iter().map(|generation| Discarded { id, generation }));
+            }
+        });
+    }
+    all
+}
+
 /// The lowest number of a point that is kept, and the highest of one that has begun. `None` if nothing may be deleted.
 async fn point_numbers(host: &impl RemoteHost) -> Option<(u64, u64)> {
     const NO_POINTS: (u64, u64) = (u64::MAX, 0);
@@ -178,8 +197,10 @@ async fn mark<H: RemoteHost>(
     };
     let (mut objects, mut stored) = (BTreeSet::from_iter(garbage.objects), BTreeSet::new());
     for generation in &garbage.generations {
-        let files = host.remote().bucket()?.list(&directory_of(id, *generation)).await?;
-        stored.extend(files.iter().filter_map(|file| ObjectId::parse(*generation, file)));
+        let (bucket, directory) = (host.remote().bucket()?, directory_of(id, *generation));
+        let parse = |file: &String| ObjectId::parse(*generation, file);
+        stored.extend(bucket.list(&directory).await?.iter().filter_map(parse));
+        objects.extend(bucket.list_unfinished(&directory).await?.iter().filter_map(parse).filter(is_fenced));
     }
     objects.extend(stored.iter().copied().filter(is_fenced));
     let others =

@@ -191,6 +191,12 @@ impl<H: Host> Remote<H> {
         }
     }
 
+    /// Applies dynamic configs.
+    pub fn set_quotas(&self, config: &broker_config::Config) {
+        self.settings.copy_pace.set_rate(config.remote_log_manager_copy_max_bytes_per_second);
+        self.settings.fetch_pace.set_rate(config.remote_log_manager_fetch_max_bytes_per_second);
+    }
+
     pub(super) fn bucket(&self) -> Result<&dyn Bucket, RemoteError> {
         Ok(&*self.connection.get().ok_or(RemoteError::NoBucket)?.0)
     }
@@ -294,7 +300,8 @@ impl<H: Host> Remote<H> {
 /// Waits until a quota allows `bytes`, and takes them.
 pub(super) async fn take_quota(host: &impl Host, pace: &Pace, bytes: usize) {
     while let ms @ 1.. = pace.wait_ms(host.now_ms()) {
-        host.sleep(Duration::from_millis(ms)).await;
+        // The quota may be raised meanwhile.
+        host.sleep(Duration::from_millis(ms.min(1_000))).await;
     }
     pace.took(bytes);
 }

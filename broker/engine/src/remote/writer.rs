@@ -103,7 +103,10 @@ impl<D: Disk> Writer<D> {
             host.create_catalog().await.map_err(Failure::Catalog)?;
         }
         self.is_removed.set(false);
-        let initial = Manifest::new(host.random_bits(), self.epoch, self.log.local_start_offset());
+        let initial = Manifest {
+            tiering_epoch: self.log.config().tiering_epoch,
+            ..Manifest::new(host.random_bits(), self.epoch, self.log.local_start_offset())
+        };
         self.send(host, Command::Open(initial)).await?.ok_or(Failure::Outdated)
     }
 

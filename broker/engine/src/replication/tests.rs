@@ -232,7 +232,7 @@ impl Cluster {
             configs: vec![("min.insync.replicas".to_owned(), Some(min_insync_replicas.to_owned()))],
         };
         let options = CreateTopicsOptions {
-            allows_tiering: true,
+            tiering: coord::metadata::decide::TieringRules::ALLOWED,
             validate_only: false,
             default_partitions: 1,
             default_replication_factor: 3,

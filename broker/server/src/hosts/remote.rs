@@ -39,6 +39,18 @@ impl RemoteHost for Shard {
         &self.remote
     }
 
+    async fn yield_to_io(&self) {
+        broker_runtime::sleep(std::time::Duration::from_micros(100)).await;
+    }
+
+    fn has_empty_tree(&self) -> bool {
+        self.znodes
+            .coordinators
+            .partitions()
+            .iter()
+            .any(|tree| tree.look(|tree| tree.is_empty()) == Some(true))
+    }
+
     async fn create_catalog(self: &Rc<Self>) -> Result<(), ErrorCode> {
         coordinator_topic::ensure_catalog_topic(self).await
     }

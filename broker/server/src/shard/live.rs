@@ -13,6 +13,7 @@ pub fn refresh(shard: &Rc<Shard>) {
     let live = Rc::new(LiveConfig::resolve(shard.config(), &shard.image()));
     shard.live.replace(Rc::clone(&live));
     shard.replication.replicas.rates_changed();
+    shard.remote.set_quotas(&live.config);
     shard.background.set_threads(live.config.log_cleaner_threads as usize);
     if let Some(store) = shard.store.get() {
         store.set_producer_expiration(logs::producer_expiration_ms(&live.config));

@@ -80,8 +80,8 @@ pub struct AlterConfigs {
 /// What a decision has to know of the broker's own settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigRules {
-    /// Whether topics may get `remote.storage.enable`.
-    pub allows_tiering: bool,
+    /// What tiered topics are checked against.
+    pub tiering: super::TieringRules,
     /// Whether a topic stays tiered if its `remote.storage.enable` is deleted.
     pub tiers_all_topics: bool,
     /// Configs of brokers that only their files can set.
@@ -130,16 +130,18 @@ fn alter_one(
     match kind {
         ConfigResourceType::Topic => {
             let topic = existing_topic(image, name)?;
-            let configs = edited(kind, &topic.configs, &resource.edit)?;
+            let mut current = topic.configs.clone();
+            current.remove(crate::config::topic::TIERING_EPOCH);
+            let mut configs = edited(kind, &current, &resource.edit)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
             super::znodes_topic::check_configs(name, &topic.configs, &configs)?;
             super::restore::check_not_restoring(image)?;
-            let mut configs = configs;
             if rules.tiers_all_topics && topic.is_tiered() {
                 configs.entry("remote.storage.enable".to_owned()).or_insert_with(|| "true".to_owned());
             }
-            super::tiering::check_configs(name, &topic.configs, &configs, rules.allows_tiering)?;
+            super::tiering::check_configs(name, &topic.configs, &configs, rules.tiering)?;
+            super::tiering::carry_epoch(&topic.configs, &mut configs);
             let id = topic.id;
             Ok(changes(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
                 topic_id: id,

@@ -53,7 +53,7 @@ pub use security::{
     delete_acls,
 };
 pub(super) use tiering::is_true;
-pub use tiering::{clone_topic, tier_all_topics};
+pub use tiering::{TieringRules, clone_topic, tier_all_topics};
 pub use tokens::{TokenChange, alter_token, create_token, remove_expired_tokens};
 pub use topics::{
     CreateTopicsOptions, CreateTopicsReply, CreatedTopic, DeleteTopicsReply, DeletedTopic, NewTopic,

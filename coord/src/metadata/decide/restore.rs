@@ -16,8 +16,9 @@ use crate::metadata::{
 use crate::recovery::{EPOCH_JUMP, ID_JUMP};
 use crate::types::BrokerId;
 
-/// Clients that wait for the restore create these.
-const REPLACED_TOPICS: [&str; 2] = [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC];
+/// Clients that wait for the restore create these. The caller checks that the znode tree is empty.
+const REPLACED_TOPICS: [&str; 3] =
+    [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, crate::metadata::names::ZNODES_TOPIC];
 
 pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordError> {
     image.restoring().map_or(Ok(()), |_| Err(CoordError::Restoring))

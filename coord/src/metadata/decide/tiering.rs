@@ -19,12 +19,35 @@ pub(crate) fn is_true(configs: &Configs, name: &str) -> bool {
     configs.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
+/// The broker settings that tiered topics are checked against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TieringRules {
+    /// Whether topics may get `remote.storage.enable`.
+    pub is_allowed: bool,
+    /// The default of `retention.ms`.
+    pub retention_ms: i64,
+    /// The default of `retention.bytes`.
+    pub retention_bytes: i64,
+}
+
+impl TieringRules {
+    /// With a bucket and unlimited retention.
+    pub const ALLOWED: Self = TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1 };
+}
+
+/// Disabling begins a new epoch, so the remote records are deleted even if their leader sees only a later config.
+pub(super) fn carry_epoch(current: &Configs, wanted: &mut Configs) {
+    let disables = is_true(current, "remote.storage.enable") && !is_true(wanted, "remote.storage.enable");
+    let epoch = crate::config::topic::tiering_epoch(current) + u64::from(disables);
+    wanted.extend((epoch > 0).then(|| (crate::config::topic::TIERING_EPOCH.to_owned(), epoch.to_string())));
+}
+
 /// Checks a change of a topic's configs. A new topic has no `current` ones.
 pub(super) fn check_configs(
     topic: &str,
     current: &Configs,
     wanted: &Configs,
-    allows_tiering: bool,
+    rules: TieringRules,
 ) -> Result<(), CoordError> {
     let policy = wanted.get("cleanup.policy").map_or("", String::as_str);
     let (was_tiered, is_tiered) =
@@ -41,36 +64,34 @@ pub(super) fn check_configs(
         "Disabling tiered storage deletes the remote data, and requires remote.log.delete.on.disable=true. To keep the data and only stop uploads, set remote.log.copy.disable=true instead."
     } else if !is_tiered {
         return Ok(());
-    } else if !was_tiered && !allows_tiering {
+    } else if !was_tiered && !rules.is_allowed {
         "remote.storage.enable requires tiered storage: set remote_url on all nodes."
     } else if is_internal(topic) {
         "Internal topics cannot be tiered."
     } else {
-        return ["ms", "bytes"]
+        return [("ms", rules.retention_ms), ("bytes", rules.retention_bytes)]
             .into_iter()
             // A topic that `remote_tier_all_topics` has tiered may have such limits already.
-            .filter(|unit| !was_tiered || check_limits(current, unit).is_ok())
+            .filter(|unit| !was_tiered || check_limits(current, *unit).is_ok())
             .try_for_each(|unit| check_limits(wanted, unit))
             .map_err(CoordError::InvalidConfig);
     };
     Err(CoordError::InvalidConfig(problem.to_owned()))
 }
 
-/// Compares the limits that the topic sets itself. With the brokers' defaults, the smaller limit applies.
-fn check_limits(configs: &Configs, unit: &str) -> Result<(), String> {
+/// A default of `local.retention.*` may exceed the topic's retention: the smaller limit applies.
+fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result<(), String> {
     let number = |name: &str| configs.get(&format!("{name}.{unit}"))?.trim().parse::<i64>().ok();
     let limit = |value: i64| if value < 0 { i64::MAX } else { value };
-    let (total, local) =
-        (number("retention").map(limit), number("local.retention").filter(|local| *local != -2).map(limit));
-    if local.zip(total).is_some_and(|(local, total)| local > total) {
-        Err(format!("local.retention.{unit} must not exceed retention.{unit}."))
-    } else if is_true(configs, "remote.log.copy.disable")
-        && local.zip(total).is_some_and(|(local, total)| local != total)
-    {
+    let total = limit(number("retention").unwrap_or(default_total));
+    let local = number("local.retention").filter(|local| *local != -2).map_or(total, limit);
+    if local > total {
+        Err(format!("local.retention.{unit} must not exceed retention.{unit}, which is {total}."))
+    } else if is_true(configs, "remote.log.copy.disable") && local != total {
         Err(format!(
             "With remote.log.copy.disable=true, local.retention.{unit} must be -2 or equal to retention.{unit}."
         ))
-    } else if number("remote.copy.lag").zip(local.or(total)).is_some_and(|(lag, local)| lag > local) {
+    } else if number("remote.copy.lag").is_some_and(|lag| lag > local) {
         Err(format!("remote.copy.lag.{unit} must not exceed local.retention.{unit}."))
     } else {
         Ok(())
@@ -111,7 +132,7 @@ pub fn clone_topic(
         name,
         &Configs::new(),
         &Configs::from([("remote.storage.enable".into(), "true".into())]),
-        true,
+        TieringRules::ALLOWED,
     )?;
     super::partitions::count_added(image, &mut 0, source.partitions.len())?;
     let mut copy = TopicImage { id, name: Arc::from(name), ..source.clone() };

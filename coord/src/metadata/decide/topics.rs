@@ -36,8 +36,8 @@ pub struct NewTopic {
 /// What holds for all topics of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreateTopicsOptions {
-    /// Whether topics may have `remote.storage.enable`.
-    pub allows_tiering: bool,
+    /// What tiered topics are checked against.
+    pub tiering: super::TieringRules,
     /// Checks everything, creates nothing.
     pub validate_only: bool,
     /// `num.partitions`
@@ -167,7 +167,7 @@ fn plan_topic(
     check_name(image, &topic.name, new_collisions)?;
     let configs = check_configs(&topic.configs)?;
     super::configs::check_format(image, config::ConfigResourceType::Topic, &configs)?;
-    super::tiering::check_configs(&topic.name, &BTreeMap::new(), &configs, options.allows_tiering)?;
+    super::tiering::check_configs(&topic.name, &BTreeMap::new(), &configs, options.tiering)?;
     let partitions = if topic.assignments.is_empty() {
         place_partitions(image, topic, options, context)?
     } else {

@@ -75,6 +75,8 @@ pub fn partition(image: &PartitionImage) -> String {
 
 /// `/config/KIND/NAME`.
 pub fn configs(configs: &BTreeMap<String, String>) -> String {
+    let configs: BTreeMap<_, _> =
+        configs.iter().filter(|(name, _)| *name != crate::config::topic::TIERING_EPOCH).collect();
     json!({ "version": 1, "config": configs }).to_string()
 }
 

@@ -92,7 +92,9 @@ pub fn staged_bytes(staged: &Staged) -> usize {
 
 /// The configs without those that `kafka-reassign-partitions --throttle` sets.
 fn without_throttles(configs: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
-    configs.iter().filter(|(name, _)| !name.ends_with(".replication.throttled.replicas"))
+    configs.iter().filter(|(name, _)| {
+        !name.ends_with(".replication.throttled.replicas") && *name != crate::config::topic::TIERING_EPOCH
+    })
 }
 
 /// Replicas of partitions that are numbered without gaps.

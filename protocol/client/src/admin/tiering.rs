@@ -35,6 +35,8 @@ pub struct RestorePlan {
     pub uncovered: Vec<String>,
     /// Those that a partial point has missed.
     pub partial: Vec<String>,
+    /// Whether a dry run has found all chunks within its time.
+    pub has_all_chunks: bool,
 }
 
 /// How far a restore is.
@@ -95,6 +97,7 @@ impl<T: Transport> Client<T> {
             backup: response.backup as u64,
             time_ms: response.time_ms,
             topics: response.topics as usize,
+            has_all_chunks: response.has_all_chunks,
             uncovered,
             partial,
         })

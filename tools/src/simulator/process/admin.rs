@@ -33,7 +33,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
     match command {
         AdminCommand::CreateTopics(topics) => {
             let options = CreateTopicsOptions {
-                allows_tiering: true,
+                tiering: coord::metadata::decide::TieringRules::ALLOWED,
                 validate_only: false,
                 default_partitions: 1,
                 default_replication_factor: 3,
@@ -118,7 +118,7 @@ async fn set_configs(
     let resource =
         AlterConfigs { resource_type, resource_name, edit: ConfigEdit::Incremental(changes.collect()) };
     let rules = ConfigRules {
-        allows_tiering: true,
+        tiering: coord::metadata::decide::TieringRules::ALLOWED,
         tiers_all_topics: false,
         read_only: Default::default(),
         group: GroupConfig::default(),

@@ -173,6 +173,15 @@ impl Bucket for BucketClient {
         })
     }
 
+    fn list_directories(&self, directory: &str) -> Pending<Vec<String>> {
+        self.request("list", directory, |client, directory| {
+            let child = |name: &String| Some(name[directory.len() + 1..].split_once('/')?.0.to_owned());
+            Ok(Vec::from_iter(
+                client.bucket.borrow().list(directory).filter_map(child).collect::<BTreeSet<_>>(),
+            ))
+        })
+    }
+
     fn delete(&self, names: &[String]) -> Pending<()> {
         let names = names.to_vec();
         self.request("delete", "objects", move |client, _| {

@@ -61,6 +61,9 @@ fn has_something_to_save(image: &MetadataImage) -> bool {
 async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), Failure> {
     let _starting = host.remote().backup.starting.lock().await;
     if host.image().backup().is_none() {
+        if host.image().topic(REMOTE_LOGS_TOPIC).is_none() && !restore::has_znodes(host).await? {
+            return Ok(());
+        }
         create_backup(host).await?;
     }
     let backup = host

@@ -5,6 +5,7 @@
 //! | `duty`: what is due; `steps`: sending steps | `steps`: receiving them |
 //! | `round`: one restore point, and the expiry of old ones | `cuts`: the pause and the cuts; `packer`: packs |
 //! | `restore`: the claim, metadata and progress | `fill`: logs |
+//! | `unknown`: chunks of unknown topics | |
 //! | `clone` | `clone`: uploading the source's tail |
 
 mod clone;
@@ -15,6 +16,7 @@ mod packer;
 mod restore;
 mod round;
 pub(super) mod steps;
+mod unknown;
 
 use std::cell::{Cell, RefCell};
 
@@ -51,7 +53,16 @@ impl From<storage::remote::RemoteError> for Refusal {
 
 impl From<Failure> for Refusal {
     fn from(error: Failure) -> Self {
-        Refusal(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string())
+        use storage::remote::RemoteError::{NoBucket, NoKey, Superseded, WrongBucket};
+        let code = match &error {
+            Failure::Bucket(NoBucket | NoKey(_) | Superseded(_) | WrongBucket(_)) | Failure::NotShared(_) => {
+                ErrorCode::INVALID_CONFIG
+            }
+            Failure::Catalog(code) => *code,
+            Failure::Controller(error) => error.code(),
+            _ => ErrorCode::KAFKA_STORAGE_ERROR,
+        };
+        Refusal(code, error.to_string())
     }
 }
 
@@ -67,6 +78,8 @@ pub(super) struct State<D: Disk> {
     progress: RefCell<Report>,
     /// On the controller: held while a restore begins.
     starting: tokio::sync::Mutex<()>,
+    /// On the controller: when it last searched for unknown topics.
+    searched_ms: Cell<Option<storage::MonotonicMs>>,
 }
 
 impl<D: Disk> Default for State<D> {
@@ -78,6 +91,7 @@ impl<D: Disk> Default for State<D> {
             filled_bytes: Cell::default(),
             progress: RefCell::default(),
             starting: Default::default(),
+            searched_ms: Cell::default(),
         }
     }
 }

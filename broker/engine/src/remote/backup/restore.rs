@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use coord::metadata::decide::{Decision, begin_restore, check_restorable, restore_metadata};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, decode_entry};
-use coord::remote::{Report, Step};
+use coord::remote::{Command, Report, Step};
+use futures::{StreamExt, TryStreamExt, stream};
 use storage::remote::codec::FormatError;
 use storage::remote::{Archive, Point, PointId, RemoteError, backups};
 
@@ -13,13 +14,14 @@ use super::Refusal;
 use super::steps::ask_all;
 use crate::controller::ControllerError;
 use crate::controller::commands::submit;
-use crate::remote::RemoteHost;
 use crate::remote::state::Failure;
+use crate::remote::{RemoteHost, catalog};
 
 const LOGGER: &str = "broker::remote";
 
 /// Partitions and other records in one entry of the metadata log.
 const ENTRY_ITEMS: usize = 1_000;
+const COMMANDS_AT_ONCE: usize = 64;
 
 /// For so long the indexes of the packs are verified before a restore begins.
 const INDEX_CHECK_TIME: std::time::Duration = std::time::Duration::from_secs(10);
@@ -54,6 +56,8 @@ pub struct RestorePlan {
     pub uncovered: Vec<String>,
     /// Those with partitions that a partial point has missed.
     pub partial: Vec<String>,
+    /// Whether a dry run has found all chunks within its time.
+    pub has_all_chunks: bool,
 }
 
 /// The points that can be restored, by backup.
@@ -87,6 +91,7 @@ fn plan(backup: u64, point: &Point, image: &MetadataImage) -> RestorePlan {
         topics: topics().count(),
         uncovered,
         partial: partial.into_iter().collect(),
+        has_all_chunks: false,
     }
 }
 
@@ -101,6 +106,21 @@ async fn choose_backup(host: &impl RemoteHost, wanted: Option<u64>) -> Result<u6
             "The bucket has backups of several clusters. List them with 'brokerctl cluster restore-points', and choose one with --backup.",
         )),
     }
+}
+
+/// Whether clients may have stored znodes. A mere session creates the tree too. No round may be in progress.
+pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, Failure> {
+    if host.image().topic(coord::metadata::names::ZNODES_TOPIC).is_none() {
+        return Ok(false);
+    }
+    Ok(!survey(host).await?.has_empty_tree)
+}
+
+/// What the brokers report before a round.
+async fn survey<H: RemoteHost>(host: &Rc<H>) -> Result<Report, Failure> {
+    let report =
+        ask_all(host, &super::steps::active_brokers(&**host), host.random_bits(), Step::Prepare).await;
+    report.error.clone().map_or(Ok(report), |error| Err(Failure::Step(error)))
 }
 
 /// Begins a restore, or describes the one in progress. Runs on the controller's shard.
@@ -125,9 +145,16 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     let id = points.at(options.time_ms, options.allows_partial).ok_or_else(|| Refusal::invalid("The backup has no complete restore point at or before that time. See 'brokerctl cluster restore-points'."))?;
     let (point, image) = load(archive, id).await?;
     archive.check_packs(&point).await?;
-    host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
     if options.validate_only {
-        return Ok(plan(archive.id, &point, &image));
+        let checked = host
+            .timeout(2 * INDEX_CHECK_TIME, archive.check_chunks(&point, remote.downloads()?))
+            .await
+            .transpose()?;
+        return Ok(RestorePlan { has_all_chunks: checked.is_some(), ..plan(archive.id, &point, &image) });
+    }
+    host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
+    if has_znodes(&host).await? {
+        return Err(Refusal::invalid("A restore needs an empty cluster, but this one has znodes."));
     }
     if !options.enforces_acls && !image.security().acls.is_empty() {
         return Err(Refusal::invalid(
@@ -218,6 +245,13 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
             broker_log::warn!(error, "the restore is delayed; retrying");
             host.sleep(host.remote().settings.ticks(1)).await;
         } else if !report.is_busy {
+            let discarded = stream::iter(&point.discarded)
+                .map(|old| catalog::send(host, old.id, Command::Discard(old.generation)));
+            discarded
+                .buffered(COMMANDS_AT_ONCE)
+                .try_for_each(async |_| Ok(()))
+                .await
+                .map_err(Failure::Catalog)?;
             let records = vec![MetadataRecord::Backup(Backup { id, owner, sequence_base, restoring: None })];
             submit(host, move |_, _| Ok(Decision { records, reply: () })).await?;
             broker_log::info!("the cluster is restored");
@@ -236,8 +270,7 @@ async fn differing_defaults<H: RemoteHost>(
     if saved.topics().all(|topic| host.image().topic(&topic.name).is_some()) {
         return Ok(Vec::new());
     }
-    let own = ask_all(host, &super::steps::active_brokers(&**host), host.random_bits(), Step::Prepare).await;
-    own.error.map_or(Ok(()), |error| Err(Failure::Step(error)))?;
+    let own = survey(host).await?;
     let dynamic = saved.resource_configs(coord::config::ConfigResourceType::Broker, "");
     let differs = |(name, value): &(&str, &str)| {
         let mut own = own.topic_defaults.iter().filter_map(|entry| entry.split_once('='));

@@ -115,6 +115,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
         packs: saved.packs,
         committing: saved.committing,
         missed,
+        discarded: saved.discarded,
         topic_defaults: cuts.topic_defaults,
         interval_ms: remote.settings.point_interval_ms,
         is_encrypted: encrypted.is_some(),
@@ -132,6 +133,9 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
         && let Err(error) = delete_expired(&**host, backup, &points).await
     {
         remote.note_failure(host.now_ms(), "deleting restore points", &error);
+    }
+    if let Err(error) = super::unknown::report_if_due(&**host, &point).await {
+        remote.note_failure(host.now_ms(), "listing topics", &error);
     }
     Ok(())
 }
@@ -205,6 +209,7 @@ async fn delete_expired(host: &impl RemoteHost, backup: &Backup, points: &Points
     let archive = Archive { bucket: host.remote().bucket()?, id: backup.id };
     let Some(horizon) = points.horizon(backup.owner) else { return Ok(()) };
     collector::delete(host, archive.packs_before(Some(horizon)).await?).await?;
+    collector::delete(host, archive.unfinished_points(horizon).await?).await?;
     collector::delete(host, points.expired.iter().map(|id| archive.point_name(id)).collect()).await
 }
 

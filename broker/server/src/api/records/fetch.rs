@@ -204,7 +204,7 @@ pub async fn read_or_wait(
         let memory = read_shards(shard, &groups, limits, &mut results).await;
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
         if bytes == 0 && bytes_before.is_none() && results.iter().any(|result| result.is_downloading) {
-            let remote_wait = Duration::from_millis(shard.config().remote_fetch_max_wait_ms.into());
+            let remote_wait = Duration::from_millis(shard.live().config.remote_fetch_max_wait_ms.into());
             wait = FetchWait { min_bytes: 1, deadline: wait.deadline.max(Instant::now() + remote_wait) };
         }
         let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::is_urgent);

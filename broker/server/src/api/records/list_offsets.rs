@@ -85,6 +85,10 @@ pub async fn handle(call: Call) -> Answer {
         _ => Asked::Leader(Isolation::from_wire(request.isolation_level)),
     };
     let repeated = repeated_partitions(&request);
+    let timeout = std::time::Duration::from_millis(match request.timeout_ms {
+        ms @ 1.. => ms as u64,
+        _ => call.shard.live().config.remote_list_offsets_request_timeout_ms.into(),
+    });
     let mut answers = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -97,7 +101,10 @@ pub async fn handle(call: Call) -> Answer {
             let shard = &call.shard;
             answers.push(async move {
                 let question = question?;
-                shard.mesh.call(question.held.owner, move |shard| answer(shard.clone(), question)).await
+                shard
+                    .mesh
+                    .call(question.held.owner, move |shard| answer(shard.clone(), question, timeout))
+                    .await
             });
         }
     }
@@ -155,7 +162,11 @@ fn question(
     Ok(Question { held, timestamp: partition.timestamp, asked, or_end: call.version == 0 })
 }
 
-async fn answer(shard: Rc<Shard>, question: Question) -> Result<Place, ErrorCode> {
+async fn answer(
+    shard: Rc<Shard>,
+    question: Question,
+    timeout: std::time::Duration,
+) -> Result<Place, ErrorCode> {
     let log = shard.log(&question.held.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     if question.asked != Asked::Replica {
         log.check_readable().map_err(|error| error.code())?;
@@ -192,20 +203,17 @@ async fn answer(shard: Rc<Shard>, question: Question) -> Result<Place, ErrorCode
             return log.exact_log_start_offset().map(at).map_err(|_| ErrorCode::OFFSET_NOT_AVAILABLE);
         }
         EARLIEST | EARLIEST_LOCAL => return Ok(at(log.local_start_offset())),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            let Some(manifest) = log.manifest().filter(|manifest| manifest.last_epoch.is_some()) else {
-                let is_pending = is_tiered
-                    && question.timestamp == EARLIEST_PENDING_UPLOAD
-                    && log.local_start_offset() < end;
-                return Ok(if is_pending { at(log.local_start_offset()) } else { Place::NOWHERE });
-            };
-            return Ok(at(Offset(manifest.end.0 - i64::from(question.timestamp == LATEST_TIERED))));
+        LATEST_TIERED => {
+            let manifest = log.manifest().filter(|manifest| manifest.last_epoch.is_some());
+            return Ok(manifest.map_or(Place::NOWHERE, |manifest| at(Offset(manifest.end.0 - 1))));
+        }
+        EARLIEST_PENDING_UPLOAD => {
+            let first = log.manifest().map_or(log.local_start_offset(), |manifest| manifest.end);
+            return Ok(if is_tiered && first < end { at(first) } else { Place::NOWHERE });
         }
         MAX_TIMESTAMP => futures::future::Either::Left(log.max_timestamp()),
         timestamp => futures::future::Either::Right(log.offset_for_timestamp(timestamp)),
     };
-    let timeout =
-        std::time::Duration::from_millis(shard.config().remote_list_offsets_request_timeout_ms.into());
     let found = if is_tiered {
         broker_runtime::timeout(timeout, lookup).await.ok_or(ErrorCode::REQUEST_TIMED_OUT)?
     } else {

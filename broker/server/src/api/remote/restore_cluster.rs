@@ -63,6 +63,7 @@ async fn respond(
         uncovered_topics: plan.uncovered.into_iter().map(Into::into).collect(),
         partial_topics: plan.partial.into_iter().map(Into::into).collect(),
         is_restoring: !request.validate_only,
+        has_all_chunks: plan.has_all_chunks,
         ..Default::default()
     })
 }

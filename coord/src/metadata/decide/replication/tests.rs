@@ -43,7 +43,7 @@ impl Cluster {
             configs: vec![("min.insync.replicas".to_owned(), Some(min_insync_replicas.to_owned()))],
         };
         let options = CreateTopicsOptions {
-            allows_tiering: true,
+            tiering: crate::metadata::decide::TieringRules::ALLOWED,
             validate_only: false,
             default_partitions: 1,
             default_replication_factor: 3,
@@ -329,7 +329,7 @@ fn a_change_of_min_insync_replicas_reaches_the_leader_with_the_state_in_which_it
             edit: ConfigEdit::Incremental(vec![change]),
         };
         let rules = ConfigRules {
-            allows_tiering: true,
+            tiering: crate::metadata::decide::TieringRules::ALLOWED,
             tiers_all_topics: false,
             read_only: Default::default(),
             group: GroupConfig::default(),

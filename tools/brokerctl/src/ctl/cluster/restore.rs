@@ -39,7 +39,7 @@ pub struct RestoreArgs {
     /// Restore although the original cluster wrote a point within the last two intervals
     #[arg(long)]
     force: bool,
-    /// Only show the point and the topics that it does not cover; works on the running cluster too
+    /// Only check that the point's objects exist, and show the topics that it does not cover; works on the running cluster too
     #[arg(long)]
     dry_run: bool,
 }
@@ -72,6 +72,8 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     }
     if !args.dry_run {
         follow(global)?;
+    } else if !plan.has_all_chunks {
+        eprintln!("brokerctl: warning: timed out checking that all chunks exist");
     }
     let result = json!({
         "backup": format!("{:016x}", plan.backup), "time_ms": plan.time_ms, "topics": plan.topics,
