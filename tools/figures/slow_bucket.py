@@ -1,19 +1,21 @@
 """Serves a directory as a read-only S3 bucket with a fixed latency. All other requests get a 503."""
 
 import http.client
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
-LATENCY_SECONDS = 0.05
-# As the broker's largest read-ahead window.
+# As much as the broker reads ahead with memory=1G.
 RANGE_BYTES, RANGES_AT_ONCE = 8 << 20, 8
 
 
 class SlowBucket(ThreadingHTTPServer):
     request_queue_size = 128
+    latency_ms = 50
 
     def __init__(self, folder: Path) -> None:
         super().__init__(("127.0.0.1", 0), Ranges)
@@ -21,6 +23,11 @@ class SlowBucket(ThreadingHTTPServer):
         (folder / "credentials").write_text("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n")
         self.settings = ["remote_url=s3://bucket", f"remote_endpoint=http://127.0.0.1:{self.server_port}", f"remote_credentials={folder / 'credentials'}"]
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """A stopping broker resets its connections."""
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
 
     def bare_bytes_per_second(self) -> float:
         """Reads all chunks with parallel GETs, and discards them."""
@@ -42,7 +49,7 @@ class Ranges(BaseHTTPRequestHandler):
     server: SlowBucket
 
     def do_GET(self) -> None:
-        time.sleep(LATENCY_SECONDS)
+        time.sleep(self.server.latency_ms / 1e3)
         if "Range" not in self.headers:
             self.wfile.write(b"HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n")
             return

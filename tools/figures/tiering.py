@@ -135,7 +135,10 @@ def readers(machine: Machine, figures: Any, kafka_jars: str | None) -> None:
         broker.arguments[broker.arguments.index(f"remote_url=file://{folder}")] = slow.settings[0]
         broker.arguments += flags(*slow.settings[1:])
         broker.restart()
-        compare(figures, "scan at 50 ms per GET", "MB/s", {"bare GETs": slow.bare_bytes_per_second() / 1e6, "one consumer": scan(broker, "remote", "--no-verify")[0]})
+        for latency_ms in (50, 100):
+            slow.latency_ms = latency_ms
+            rate = statistics.median(scan(broker, "remote", "--no-verify")[0] for _ in range(3))
+            compare(figures, f"scan at {latency_ms} ms per GET", "MB/s", {"bare GETs": slow.bare_bytes_per_second() / 1e6, "one consumer": rate})
     compare(figures, "scan of a directory", "MB/s", {server: rate for server, (rate, _) in scans.items()})
     compare(figures, "CPU time of that scan", "s/GB", {server: cpu for server, (_, cpu) in scans.items()})
 

@@ -19,11 +19,6 @@ pub trait RemoteHost: ShareHost + CoordinatorHost<Catalog> + crate::controller::
         async {}
     }
 
-    /// Lets the shard poll its sockets and disks. A plain yield runs only the tasks that are ready.
-    fn yield_to_io(&self) -> impl Future<Output = ()> {
-        CoordinatorHost::<Catalog>::yield_now(self)
-    }
-
     /// See [`Report::has_empty_tree`](coord::remote::Report::has_empty_tree).
     fn has_empty_tree(&self) -> bool {
         false

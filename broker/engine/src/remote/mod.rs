@@ -15,6 +15,7 @@ mod collector;
 mod compaction;
 mod host;
 mod output;
+mod pacer;
 mod pages;
 mod probe;
 mod retention;

@@ -52,9 +52,11 @@ impl<'a, H: RemoteHost> Output<'a, H> {
                     none.insert((Vec::with_capacity(part_bytes), permit))
                 }
             };
-            let (fitting, rest) = bytes.split_at(bytes.len().min(part_bytes - part.len()));
+            let (fitting, rest) =
+                bytes.split_at(bytes.len().min(part_bytes - part.len()).min(super::pacer::STEP_BYTES));
             part.extend_from_slice(fitting);
             bytes = rest;
+            remote.pacer.copied(self.host, fitting.len()).await;
         }
         Ok(())
     }

@@ -151,6 +151,7 @@ pub struct Remote<H: Host> {
     pub(super) probed: RefCell<Option<Result<BTreeSet<BrokerId>, RemoteError>>>,
     pub(super) probe_wanted: Rc<WakeSignal>,
     pub(super) upload_memory: Budget,
+    pub(super) pacer: super::pacer::Pacer,
     pub(super) transfers: Semaphore,
     pub(super) commands: Semaphore,
     /// Held while the catalog's topic is being created.
@@ -178,6 +179,7 @@ impl<H: Host> Remote<H> {
             probed: RefCell::default(),
             probe_wanted: WakeSignal::new(),
             upload_memory: Budget::new((settings.memory_bytes / 4).max(settings.part_bytes) as u64),
+            pacer: Default::default(),
             transfers: Semaphore::new(TRANSFERS_MAX),
             commands: Semaphore::new(COMMANDS_MAX),
             creation: Mutex::new(()),

@@ -46,27 +46,6 @@ fn span_max_ms(config: &storage::LogConfig) -> i64 {
     retention.into_iter().chain(compaction).fold(config.segment_ms, i64::min)
 }
 
-/// Between two blocks. Clients go first, unless the log's uploads are falling behind.
-pub(super) async fn pause<H: RemoteHost>(host: &H, log: &storage::PartitionLog<H::Disk>) {
-    match is_behind(host, log, 2) {
-        true => CoordinatorHost::<Catalog>::yield_now(host).await,
-        false => host.yield_to_io().await,
-    }
-}
-
-/// Whether the records that are ready for an upload fill so many chunks.
-pub(super) fn is_behind<H: RemoteHost>(
-    host: &H,
-    log: &storage::PartitionLog<H::Disk>,
-    chunks: usize,
-) -> bool {
-    let (end, limit) =
-        (log.uploadable_end(host.wall_clock_ms().0), chunks * host.remote().settings.chunk_bytes);
-    log.manifest().is_some_and(|manifest| {
-        manifest.end < end && log.available_bytes(manifest.end, end, limit).is_ok_and(|bytes| bytes >= limit)
-    })
-}
-
 /// Uploads one chunk of the records below `end`, and adds it to the manifest.
 pub(super) async fn upload<H: RemoteHost>(
     host: &Rc<H>,
@@ -117,7 +96,7 @@ async fn add_chunk<H: RemoteHost>(
                 output.write(batch.bytes()).await?;
             }
         }
-        pause(&**host, log).await;
+        CoordinatorHost::<Catalog>::yield_now(&**host).await;
     }
     if chunk.extent().bytes == 0 {
         return Err(Failure::Outdated);

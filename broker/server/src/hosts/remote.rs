@@ -39,10 +39,6 @@ impl RemoteHost for Shard {
         &self.remote
     }
 
-    async fn yield_to_io(&self) {
-        broker_runtime::sleep(std::time::Duration::from_micros(100)).await;
-    }
-
     fn has_empty_tree(&self) -> bool {
         self.znodes
             .coordinators

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use coord::remote::{Leadership, PackOrder, Report};
+use coord::remote::{Catalog, Leadership, PackOrder, Report};
 use storage::disk::Disk;
 use storage::remote::codec::Document;
 use storage::remote::{Archive, Manifest, PackEntry, PackId, PackIndex, Piece};
@@ -12,6 +12,7 @@ use storage::{Offset, PartitionLog, TopicIdPartition};
 
 use super::cuts::{self, CutLog, is_saved_whole, leadership_of};
 use super::steps::reach;
+use crate::coordinators::CoordinatorHost;
 use crate::remote::output::Output;
 use crate::remote::state::{Failure, name_of, take_quota};
 use crate::remote::writer::Writer;
@@ -76,7 +77,7 @@ pub(super) async fn pack<H: RemoteHost>(
     for cut in logs {
         let last = chain.borrow().logs.get(&cut.log.id()).map(|(_, saved)| *saved);
         let last = last.filter(|last| round - last.rounds.0 < host.remote().settings.base_rounds);
-        let is_behind = upload::is_behind(&*host, &cut.log, BACKLOG_CHUNKS);
+        let is_behind = is_backlogged(&*host, &cut.log);
         let saved = save(&*host, &mut output, &cut, last, round, is_behind).await.and_then(|new| {
             if let Some((entry, saved)) = new {
                 entries.push(entry);
@@ -110,6 +111,14 @@ pub(super) async fn pack<H: RemoteHost>(
     })
 }
 
+fn is_backlogged<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> bool {
+    let (end, limit) =
+        (log.uploadable_end(host.wall_clock_ms().0), BACKLOG_CHUNKS * host.remote().settings.chunk_bytes);
+    log.manifest().is_some_and(|manifest| {
+        manifest.end < end && log.available_bytes(manifest.end, end, limit).is_ok_and(|bytes| bytes >= limit)
+    })
+}
+
 /// Records that fill a part become a chunk first, so that they are uploaded only once.
 async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
     let settings = &host.remote().settings;
@@ -119,8 +128,7 @@ async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
     {
         let is_due = || {
             !writer.is_open.get()
-                || upload::due_end(host, &writer).is_some()
-                    && !upload::is_behind(host, &writer.log, BACKLOG_CHUNKS)
+                || upload::due_end(host, &writer).is_some() && !is_backlogged(host, &writer.log)
         };
         while host.now_ms() < deadline_ms
             && writer.failures.get() == 0
@@ -207,7 +215,7 @@ async fn copy<H: RemoteHost>(
         pieces.push(Piece::of(&bytes, output.position(), is_encrypted, next));
         take_quota(host, &settings.copy_pace, bytes.len()).await;
         output.write(&bytes).await?;
-        upload::pause(host, log).await;
+        CoordinatorHost::<Catalog>::yield_now(host).await;
     }
     Ok(pieces)
 }

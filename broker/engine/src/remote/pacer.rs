@@ -1,0 +1,65 @@
+//! Spreads a shard's uploads over time. A shard that copies without sleeping does not poll its sockets, and keeps its core from the
+//! kernel workers that complete its fsyncs.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use storage::MonotonicMs;
+
+use super::RemoteHost;
+
+/// All uploads together pause after this much, which allows about 100 MB/s.
+pub(super) const STEP_BYTES: usize = 64 << 10;
+const PAUSE: Duration = Duration::from_micros(500);
+/// A longer burst may not be keeping up with the producers, so its steps grow.
+const BURST_MS: i64 = 8_000;
+const LARGE_STEP_BYTES: usize = 2 << 20;
+/// This long without a step ends a burst.
+const IDLE_MS: i64 = 500;
+
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// Since the last pause.
+    bytes: Cell<usize>,
+    /// The first and the latest step of the current burst.
+    burst_ms: Cell<(MonotonicMs, MonotonicMs)>,
+    /// Held during a pause.
+    gate: tokio::sync::Mutex<()>,
+}
+
+impl Pacer {
+    /// Pauses if a step is complete.
+    pub async fn copied(&self, host: &impl RemoteHost, bytes: usize) {
+        if self.completes_step(bytes, host.now_ms()) {
+            let _gate = self.gate.lock().await;
+            host.sleep(PAUSE).await;
+        }
+    }
+
+    fn completes_step(&self, bytes: usize, now_ms: MonotonicMs) -> bool {
+        let (first_ms, latest_ms) = self.burst_ms.get();
+        let first_ms = if now_ms - latest_ms < IDLE_MS { first_ms } else { now_ms };
+        let step_bytes = if now_ms - first_ms < BURST_MS { STEP_BYTES } else { LARGE_STEP_BYTES };
+        self.bytes.update(|sum| sum + bytes);
+        let is_complete = self.bytes.get() >= step_bytes;
+        if is_complete {
+            self.bytes.set(0);
+            self.burst_ms.set((first_ms, now_ms));
+        }
+        is_complete
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_burst_takes_large_steps() {
+        let pacer = Pacer::default();
+        let pauses = |ms: std::ops::Range<i64>| {
+            ms.filter(|ms| pacer.completes_step(STEP_BYTES, MonotonicMs::default() + *ms)).count()
+        };
+        assert_eq!([0..8_000, 8_000..8_320, 20_000..20_320].map(pauses), [8_000, 10, 320]);
+    }
+}
