@@ -529,3 +529,45 @@ fn local_retention_is_checked_against_the_default_and_a_quota_can_be_lifted() {
     run(&broker, "config set broker 1 remote.log.manager.copy.max.bytes.per.second=1000000");
     tier(&broker, "t", "", "more\n");
 }
+
+#[test]
+fn an_offline_untiered_partition_is_restored_empty_and_reuses_no_offset() {
+    let bucket = Bucket::new();
+    let mut cluster = RunningCluster::start(1, &bucket.settings(&[]));
+    let broker = cluster.node(1);
+    for topic in ["t", "deleted", "idle"] {
+        run(broker, &format!("topic create {topic} {TIERED}"));
+        tier(broker, topic, "", "old\n");
+    }
+    // After a restart, one pack has all three.
+    cluster.kill(1);
+    cluster.restart(1);
+    let (broker, other) = (cluster.node(1), cluster.join(2, &bucket.settings(&[])));
+    await_point(broker, true);
+    run(broker, "topic delete deleted");
+    run(broker, "partition move t --to 2");
+    run(broker, "config set topic t remote.storage.enable=false remote.log.delete.on.disable=true");
+    wait_until(|| bucket.objects("chunks").len() == 1);
+    other.terminate();
+    await_point(broker, true);
+    drop(cluster);
+    let new = RunningBroker::start(&bucket.flags(&[]));
+    bucket.restore(&new, "--dry-run").unwrap();
+    bucket.restore(&new, "--force").unwrap();
+    brokerctl(&new, "produce t", "new\n");
+    assert_eq!(run(&new, "consume t --format %o:%s"), format!("{}:new", 1_i64 << 44));
+}
+
+#[test]
+fn a_default_of_compaction_prevents_disabling_and_a_cluster_does_not_restore_itself() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(
+        &bucket.flags(&["log.cleanup.policy=compact", "restore_point_retention_ms=3600000"]),
+    );
+    run(&broker, &format!("topic create t {TIERED}"));
+    let disable = "config set topic t remote.storage.enable=false remote.log.delete.on.disable=true cleanup.policy=delete";
+    assert!(refusal(&broker, disable).contains("only in the bucket"));
+    await_point(&broker, true);
+    run(&broker, "topic delete t");
+    assert!(bucket.restore(&broker, "--force").unwrap_err().contains("its own backup"));
+}

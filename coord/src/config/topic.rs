@@ -12,7 +12,8 @@ pub const MIGRATION_SOURCE: &str = "migration.source";
 /// How often tiering was disabled. The controller stores it among a topic's configs, but clients can neither see nor set it.
 pub const TIERING_EPOCH: &str = "remote.storage.epoch";
 
-pub(crate) fn tiering_epoch(configs: &std::collections::BTreeMap<String, String>) -> u64 {
+/// The value of [`TIERING_EPOCH`].
+pub fn tiering_epoch(configs: &std::collections::BTreeMap<String, String>) -> u64 {
     configs.get(TIERING_EPOCH).and_then(|epoch| epoch.parse().ok()).unwrap_or(0)
 }
 

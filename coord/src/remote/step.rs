@@ -76,8 +76,8 @@ pub struct Report {
     pub packs: Vec<PackId>,
     /// See [`Point::discarded`](storage::remote::Point::discarded).
     pub discarded: Vec<storage::remote::Discarded>,
-    /// The shard has the znode tree, and no client has a node in it.
-    pub has_empty_tree: bool,
+    /// Whether clients have stored znodes. Only the shard with the tree knows.
+    pub has_znodes: Option<bool>,
     /// See [`Point::topic_defaults`](storage::remote::Point::topic_defaults).
     pub topic_defaults: Vec<String>,
     /// Something that was encrypted with the broker's key, if it has one.
@@ -87,7 +87,7 @@ pub struct Report {
     /// Bytes that it writes in all.
     pub total_bytes: u64,
 }
-wire_struct!(Report: is_busy, error, logs, committing, packs, discarded, has_empty_tree, topic_defaults, key_sample, done_bytes, total_bytes);
+wire_struct!(Report: is_busy, error, logs, committing, packs, discarded, has_znodes, topic_defaults, key_sample, done_bytes, total_bytes);
 
 impl Document for Report {
     const MAGIC: [u8; 4] = *b"REPO";
@@ -112,7 +112,7 @@ impl Report {
         self.committing.extend(other.committing);
         self.packs.extend(other.packs);
         self.discarded.extend(other.discarded);
-        self.has_empty_tree |= other.has_empty_tree;
+        self.has_znodes = self.has_znodes.max(other.has_znodes);
         self.topic_defaults.extend(other.topic_defaults);
         self.topic_defaults.sort();
         self.topic_defaults.dedup();

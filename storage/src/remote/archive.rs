@@ -122,12 +122,20 @@ impl Archive<'_> {
         missing.map_or(Ok(()), |pack| Err(RemoteError::Missing(self.pack_name(pack))))
     }
 
-    /// Whether all chunks of a point exist. It does not read them.
-    pub async fn check_chunks(&self, point: &Point, downloads: &super::Downloads) -> Result<(), RemoteError> {
+    /// Whether all chunks of a point exist. It does not read them. Packs also have obsolete manifests, so `epoch_of` gives the tiering
+    /// epoch of each partition that is tiered.
+    pub async fn check_chunks(
+        &self,
+        point: &Point,
+        downloads: &super::Downloads,
+        epoch_of: impl Fn(TopicIdPartition) -> Option<u64>,
+    ) -> Result<(), RemoteError> {
         let check = async |(id, log): (TopicIdPartition, SavedLog)| {
             let mut missing = BTreeSet::new();
-            for extent in log
+            let manifest = log
                 .manifest
+                .filter(|manifest| epoch_of(id).is_some_and(|epoch| epoch <= manifest.tiering_epoch));
+            for extent in manifest
                 .iter()
                 .flat_map(|manifest| super::manifest::from(&manifest.extents, manifest.log_start))
             {
@@ -188,6 +196,14 @@ impl Archive<'_> {
                 .filter(|entry| is_wanted(&entry.id))
                 .for_each(|entry| entry.apply(pack, &mut logs));
         }
+        let start = point.id.unused_offset();
+        logs.extend(
+            point
+                .uncut
+                .iter()
+                .filter(|id| is_wanted(id))
+                .map(|id| (*id, SavedLog { start, end: start, ..SavedLog::default() })),
+        );
         Ok(logs)
     }
 

@@ -33,6 +33,11 @@ impl PointId {
         (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
     }
 
+    /// An offset that no log of this owner or of an earlier one has reached.
+    pub(super) fn unused_offset(&self) -> crate::Offset {
+        crate::Offset(((self.owner >> 32).min(1 << 10) as i64 + 1) << 44)
+    }
+
     /// The last component of its name.
     pub fn file(&self) -> String {
         let PointId { owner, sequence, number, oldest_kept, time_ms, is_complete } = self;
@@ -77,6 +82,8 @@ pub struct Point {
     pub committing: Vec<ProducerId>,
     /// The partitions that make it partial. They keep their cuts of earlier points.
     pub missed: Vec<TopicIdPartition>,
+    /// Untiered partitions whose end is unknown. They are restored empty, beyond any offset that a group may have committed.
+    pub uncut: Vec<TopicIdPartition>,
     /// What the cluster had yet to delete.
     pub discarded: Vec<Discarded>,
     /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks those from their files.
@@ -88,7 +95,7 @@ pub struct Point {
     /// A snapshot of the cluster's metadata.
     pub metadata: Bytes,
 }
-wire_struct!(Point: id, packs, committing, missed, discarded, topic_defaults, interval_ms, is_encrypted, metadata);
+wire_struct!(Point: id, packs, committing, missed, uncut, discarded, topic_defaults, interval_ms, is_encrypted, metadata);
 
 impl Document for Point {
     const MAGIC: [u8; 4] = *b"RPNT";

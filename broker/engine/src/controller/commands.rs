@@ -90,6 +90,7 @@ fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules
         is_allowed: shard.config().allows_tiering(),
         retention_ms: defaults.retention_ms,
         retention_bytes: defaults.retention_bytes,
+        compacts: defaults.cleanup_compact,
     }
 }
 

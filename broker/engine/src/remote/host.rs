@@ -19,9 +19,9 @@ pub trait RemoteHost: ShareHost + CoordinatorHost<Catalog> + crate::controller::
         async {}
     }
 
-    /// See [`Report::has_empty_tree`](coord::remote::Report::has_empty_tree).
-    fn has_empty_tree(&self) -> bool {
-        false
+    /// See [`Report::has_znodes`](coord::remote::Report::has_znodes).
+    fn has_znodes(&self) -> Option<bool> {
+        None
     }
 
     /// Creates `__remote_logs`, unless it exists.

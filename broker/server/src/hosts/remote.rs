@@ -39,12 +39,8 @@ impl RemoteHost for Shard {
         &self.remote
     }
 
-    fn has_empty_tree(&self) -> bool {
-        self.znodes
-            .coordinators
-            .partitions()
-            .iter()
-            .any(|tree| tree.look(|tree| tree.is_empty()) == Some(true))
+    fn has_znodes(&self) -> Option<bool> {
+        self.znodes.coordinators.partitions().first()?.look(|tree| !tree.is_empty())
     }
 
     async fn create_catalog(self: &Rc<Self>) -> Result<(), ErrorCode> {

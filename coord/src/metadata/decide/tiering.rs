@@ -28,11 +28,14 @@ pub struct TieringRules {
     pub retention_ms: i64,
     /// The default of `retention.bytes`.
     pub retention_bytes: i64,
+    /// Whether the default of `cleanup.policy` has `compact`.
+    pub compacts: bool,
 }
 
 impl TieringRules {
     /// With a bucket and unlimited retention.
-    pub const ALLOWED: Self = TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1 };
+    pub const ALLOWED: Self =
+        TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1, compacts: false };
 }
 
 /// Disabling begins a new epoch, so the remote records are deleted even if their leader sees only a later config.
@@ -52,11 +55,15 @@ pub(super) fn check_configs(
     let policy = wanted.get("cleanup.policy").map_or("", String::as_str);
     let (was_tiered, is_tiered) =
         (is_true(current, "remote.storage.enable"), is_true(wanted, "remote.storage.enable"));
-    let is_compacted = crate::config::definition::list_elements(policy).any(|element| element == "compact");
+    let [was_compacted, is_compacted] = [current, wanted].map(|configs| {
+        configs.get("cleanup.policy").map_or(rules.compacts, |policy| {
+            crate::config::definition::list_elements(policy).any(|element| element == "compact")
+        })
+    });
     let allows_unclean = wanted.get("unclean.leader.election.enable").is_none_or(|value| value != "false");
     let problem = if topic == REMOTE_LOGS_TOPIC && (policy != "compact" || allows_unclean) {
         "The catalog of tiered storage requires cleanup.policy=compact and unclean.leader.election.enable=false."
-    } else if is_compacted && was_tiered && !is_tiered {
+    } else if was_compacted && was_tiered && !is_tiered {
         "A compacted topic cannot stop being tiered, because its compacted records are only in the bucket. Copy it to another topic instead."
     } else if is_compacted && is_tiered && is_true(wanted, "remote.log.copy.disable") {
         "remote.log.copy.disable=true would stop the compaction of this topic."

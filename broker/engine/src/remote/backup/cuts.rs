@@ -79,7 +79,7 @@ pub(super) fn prepare<H: RemoteHost>(host: &Rc<H>, token: u64) -> Report {
     ];
     Report {
         topic_defaults,
-        has_empty_tree: host.has_empty_tree(),
+        has_znodes: host.has_znodes(),
         key_sample: host.remote().bucket().ok().and_then(|bucket| bucket.encrypt(b"")),
         ..Report::default()
     }

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use coord::config::topic::tiering_epoch;
 use coord::metadata::decide::{Decision, begin_restore, check_restorable, restore_metadata};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, decode_entry};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
+use storage::TopicIdPartition;
 use storage::remote::codec::FormatError;
 use storage::remote::{Archive, Point, PointId, RemoteError, backups};
 
@@ -108,12 +110,19 @@ async fn choose_backup(host: &impl RemoteHost, wanted: Option<u64>) -> Result<u6
     }
 }
 
-/// Whether clients may have stored znodes. A mere session creates the tree too. No round may be in progress.
+/// Whether clients have stored znodes. A mere session creates the tree too. No round may be in progress.
 pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, Failure> {
     if host.image().topic(coord::metadata::names::ZNODES_TOPIC).is_none() {
         return Ok(false);
     }
-    Ok(!survey(host).await?.has_empty_tree)
+    survey(host).await?.has_znodes.ok_or_else(|| Failure::Step("the znode tree is unavailable".to_owned()))
+}
+
+async fn check_no_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<(), Refusal> {
+    match has_znodes(host).await? {
+        true => Err(Refusal::invalid("A restore needs an empty cluster, but this one has znodes.")),
+        false => Ok(()),
+    }
 }
 
 /// What the brokers report before a round.
@@ -146,16 +155,26 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     let (point, image) = load(archive, id).await?;
     archive.check_packs(&point).await?;
     if options.validate_only {
+        let epoch_of = |id: TopicIdPartition| {
+            image
+                .topic_by_id(id.topic_id)
+                .filter(|topic| topic.is_tiered())
+                .map(|topic| tiering_epoch(&topic.configs))
+        };
         let checked = host
-            .timeout(2 * INDEX_CHECK_TIME, archive.check_chunks(&point, remote.downloads()?))
+            .timeout(2 * INDEX_CHECK_TIME, archive.check_chunks(&point, remote.downloads()?, epoch_of))
             .await
             .transpose()?;
         return Ok(RestorePlan { has_all_chunks: checked.is_some(), ..plan(archive.id, &point, &image) });
     }
     host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
-    if has_znodes(&host).await? {
-        return Err(Refusal::invalid("A restore needs an empty cluster, but this one has znodes."));
+    // Its collectors have marked the point's objects for deletion.
+    if host.image().backup().is_some_and(|own| own.id == archive.id) {
+        return Err(Refusal::invalid(
+            "A cluster cannot restore its own backup. Start the nodes with empty data directories.",
+        ));
     }
+    check_no_znodes(&host).await?;
     if !options.enforces_acls && !image.security().acls.is_empty() {
         return Err(Refusal::invalid(
             "The restore point has ACLs, but this cluster has no authorizer and would ignore them.",
@@ -182,6 +201,7 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     if !archive.points().await?.kept.contains(&id) {
         return Err(Refusal::invalid("The restore point has just expired. Choose a later one."));
     }
+    check_no_znodes(&host).await?;
     let (backup, next_producer_id) = (archive.id, image.next_producer_id());
     submit(&host, move |image, context| begin_restore(image, (backup, owner), id, next_producer_id, context))
         .await?;

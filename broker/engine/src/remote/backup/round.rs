@@ -106,6 +106,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     let saved = Report { error: cuts.error, ..paused }.merge(packed);
     let missed = check_complete(&image, &saved, allows_partial)?;
 
+    let uncut = find_uncut(&image, &saved);
     let oldest_kept = points.oldest_needed(owner, expired_before_ms(&**host));
     let id = PointId { owner, sequence, number, oldest_kept, time_ms, is_complete: missed.is_empty() };
     let snapshot = Bytes::from(host.offload(move || encode_entry(&image.snapshot())).await);
@@ -115,6 +116,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
         packs: saved.packs,
         committing: saved.committing,
         missed,
+        uncut,
         discarded: saved.discarded,
         topic_defaults: cuts.topic_defaults,
         interval_ms: remote.settings.point_interval_ms,
@@ -199,6 +201,21 @@ fn check_complete(
         }
     }
     Ok(missed)
+}
+
+/// See [`Point::uncut`].
+fn find_uncut(image: &MetadataImage, report: &Report) -> Vec<TopicIdPartition> {
+    let (reported, mut uncut) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
+    for topic in image.topics().filter(|topic| !topic.is_internal() && !topic.is_tiered()) {
+        for (partition, state) in topic.indexed_partitions() {
+            let id = TopicIdPartition::new(topic.id, partition);
+            uncut.extend(
+                (!reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered: false }))
+                    .then_some(id),
+            );
+        }
+    }
+    uncut
 }
 
 fn expired_before_ms(host: &impl RemoteHost) -> i64 {
