@@ -150,7 +150,9 @@ impl World {
                 return Some((None, format!("broker {} is down", node.id)));
             }
             if node.shard.shard().metadata().applied.index() != self.oracle.truth_index() {
-                return Some((None, format!("broker {} has not replayed all metadata", node.id)));
+                // Restore points add metadata all the time, so this may hide a lasting cause.
+                let more = self.unsettled_bucket().map(|cause| format!(", and {cause}")).unwrap_or_default();
+                return Some((None, format!("broker {} has not replayed all metadata{more}", node.id)));
             }
             if !truth.is_active(node.id) {
                 return Some((None, format!("broker {} is fenced", node.id)));
