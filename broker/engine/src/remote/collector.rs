@@ -27,6 +27,8 @@ const UNOPENED_MS: i64 = 3_600_000;
 enum Job {
     /// Turns the manifest of a deleted topic into garbage.
     Remove(TopicIdPartition),
+    /// The same for a clone that has no topic yet. A job of its own, so that its delay ends when the clone is opened.
+    RemoveUnopened(TopicIdPartition),
     Collect(GarbageKey),
     /// Deletes the orphans of a partition: objects of fenced writers that were never added. Also notices missing objects.
     Sweep(TopicIdPartition),
@@ -92,10 +94,10 @@ fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
             let of_manifests =
                 catalog.manifests().iter().map(|(id, manifest)| match image.topic_by_id(id.topic_id) {
                     Some(_) => (Job::Sweep(*id), host.remote().settings.delete_delay_ms),
-                    None => (
-                        Job::Remove(*id),
-                        if manifest.leader_epoch == LeaderEpoch::UNKNOWN { UNOPENED_MS } else { 0 },
-                    ),
+                    None if manifest.leader_epoch == LeaderEpoch::UNKNOWN => {
+                        (Job::RemoveUnopened(*id), UNOPENED_MS)
+                    }
+                    None => (Job::Remove(*id), 0),
                 });
             let of_garbage = catalog.garbage().keys().map(|key| (Job::Collect(*key), 0));
             jobs.extend(of_manifests.chain(of_garbage).map(|(job, delay_ms)| ((home.index, job), delay_ms)));
@@ -146,7 +148,7 @@ async fn advance<H: RemoteHost>(
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let (id, key) = match job {
-        Job::Remove(id) => return remove(host, home, id).await,
+        Job::Remove(id) | Job::RemoveUnopened(id) => return remove(host, home, id).await,
         Job::Collect(key) => (key.id, Some(key)),
         Job::Sweep(id) => (id, None),
     };
