@@ -6,8 +6,12 @@ import sys
 from license_expression import ExpressionError, Licensing
 
 ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "Unicode-3.0", "Zlib"}
-# File-level copyleft, acceptable while the crate is used unmodified. glommio depends on it.
-EXCEPTIONS = {("bitmaps", "MPL-2.0+")}
+EXCEPTIONS = {
+    # File-level copyleft, acceptable while the crate is used unmodified. glommio depends on it.
+    ("bitmaps", "MPL-2.0+"),
+    # A permissive data license. The crate is in the lockfile, but is not built for Linux.
+    ("webpki-root-certs", "CDLA-Permissive-2.0"),
+}
 
 
 def is_accepted(spdx: str) -> bool:
