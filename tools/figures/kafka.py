@@ -7,6 +7,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from pathlib import Path
 
 from machine import READY_SECONDS, Served, settle
 
@@ -68,7 +69,7 @@ class Kafka(Served):
             process = subprocess.Popen([*java, "kafka.Kafka", properties], stdout=output, stderr=output)
         super().__init__(machine, process, f"127.0.0.1:{client_port}", certificates)
         begun = time.monotonic()
-        while "Kafka Server started" not in self.said():
+        while "Kafka Server started" not in Path(self.log).read_text():
             if self.process.poll() is not None or time.monotonic() > begun + READY_SECONDS:
                 self.process.kill()
                 raise RuntimeError(f"Kafka did not start: {self.said()}")

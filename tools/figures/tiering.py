@@ -87,18 +87,22 @@ def compare(figures: Any, name: str, unit: str, values: dict[str, float]) -> Non
 
 
 def producers(machine: Machine, figures: Any) -> None:
-    latency, rate = {}, {}
-    # In memory, because a real bucket does not share the broker's disk.
-    with bucket("/dev/shm") as folder:
-        url, often = f"remote_url=file://{folder}", ["remote_tier_all_topics=true", "remote_upload_delay_max_ms=2000"]
-        for case, settings in {"untiered": [], "uploading": [url, *often], "outage": [*SlowBucket(folder).settings, *often]}.items():
-            with machine.broker(*flags(*settings)) as broker:
-                latency[case] = broker.bench("produce", "--size", "1000", "--rate", "10k", "--partitions", "4")["latency"]["p99_ns"] / 1e6
-        for case, interval in {"no points": 0, "a point every 5 s": 5000}.items():
-            with machine.broker(*flags(url, often[0], f"restore_point_interval_ms={interval}")) as broker:
-                rate[case] = broker.bench("produce", "--transactional", "--producers", "4", "--rate", "max", "--partitions", "4")["records_per_second"] / 10
-    compare(figures, "produce p99 at 10 MB/s", "ms", latency)
-    compare(figures, "transactions", "/s", rate)
+    latency: dict[str, list[float]] = {}
+    rate: dict[str, list[float]] = {}
+    # The differences are smaller than the noise of one run.
+    for _ in range(3):
+        # In memory, because a real bucket does not share the broker's disk.
+        with bucket("/dev/shm") as folder:
+            url, often = f"remote_url=file://{folder}", ["remote_tier_all_topics=true", "remote_upload_delay_max_ms=2000"]
+            load = ["produce", "--partitions", "4", "--warmup", "1s", "--duration", "6s"]
+            for case, settings in {"untiered": [], "uploading": [url, *often], "outage": [*SlowBucket(folder).settings, *often]}.items():
+                with machine.broker(*flags(*settings)) as broker:
+                    latency.setdefault(case, []).append(broker.bench(*load, "--size", "1000", "--rate", "10k")["latency"]["p99_ns"] / 1e6)
+            for case, interval in {"no points": 0, "a point every 2 s": 2000}.items():
+                with machine.broker(*flags(url, often[0], f"restore_point_interval_ms={interval}")) as broker:
+                    rate.setdefault(case, []).append(broker.bench(*load, "--transactional", "--producers", "4", "--rate", "max")["records_per_second"] / 10)
+    for name, unit, runs in (("produce p99 at 10 MB/s", "ms", latency), ("transactions", "/s", rate)):
+        compare(figures, name, unit, {case: statistics.median(values) for case, values in runs.items()})
 
 
 def tail_beside_scan(broker: Broker, topic: str) -> float:
