@@ -139,7 +139,7 @@ impl ShareSessions {
             partitions,
             serial,
         };
-        session.holder.assignments.fetch_add(1, Ordering::Relaxed);
+        session.holder.assignments.fetch_add(session.partitions.len(), Ordering::Relaxed);
         let (sender, ended) = oneshot::channel();
         table.entries.insert(key.clone(), Entry { session: session.clone(), next_epoch: 1, _ended: sender });
         (table.bytes, table.last_serial) = (bytes, serial);
