@@ -104,6 +104,7 @@ HEALTHY: dict[str, str] = {
     'broker_certificate_expiry_seconds{listener="SSL"}': f"9000000-60x{MINUTES}",
     CLEANER + '_max_dirty_percent{shard="0"}': f"40+0x{MINUTES}",
     CLEANER + '_time_since_last_run_ms{shard="0"}': f"15000+0x{MINUTES}",
+    "broker_restore_point_timestamp_seconds": f"0+60x{MINUTES}",
     'kafka_consumergroup_lag_sum{consumergroup="billing",topic="orders"}': f"2000+0x{MINUTES}",
     f"{CONTROLLER}_active_controller_count": ONE,
     'kafka_server_raft_metrics_high_watermark{instance="b:9644"}': f"1000+10x{MINUTES}",
