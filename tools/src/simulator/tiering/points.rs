@@ -218,15 +218,24 @@ fn compare(
 /// A restore commits all batches of a transaction, or none.
 fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outcome<()> {
     let mut fates = BTreeMap::new();
-    for (history, saved) in checked.logs.iter().filter_map(|(id, saved)| Some((oracle.history(*id)?, saved)))
-    {
+    let offsets_topic = oracle.truth.topic(OFFSETS_TOPIC).map(|topic| topic.id);
+    for (id, saved) in &checked.logs {
+        let Some(history) = oracle.history(*id) else { continue };
+        // A retried offset commit is appended twice, and the client may end its transaction after the first.
+        let repeats_saved = |batch: &StoredBatch| {
+            let mut earlier =
+                history.committed.iter().take_while(|earlier| earlier.span.end_offset <= saved.end);
+            Some(id.topic_id) == offsets_topic && earlier.any(|earlier| Work::of(earlier) == Work::of(batch))
+        };
         let mut next_markers = BTreeMap::new();
         for batch in history.committed.iter().rev().filter(|batch| batch.view().is_transactional()) {
             let (producer, is_saved) =
                 (ProducerId(batch.view().producer_id()), batch.span.end_offset <= saved.end);
             if let Some(marker) = EndTxnMarker::read(&batch.view()) {
                 next_markers.extend(is_saved.then_some((producer, marker.committed)));
-            } else if let Some((work, _)) = Work::of(batch).filter(|_| batch.span.end_offset > saved.start) {
+            } else if let Some((work, _)) = Work::of(batch).filter(|_| batch.span.end_offset > saved.start)
+                && (is_saved || !repeats_saved(batch))
+            {
                 let commits = is_saved
                     && next_markers.get(&producer).copied().unwrap_or(point.committing.contains(&producer));
                 if *fates.entry(work.transaction).or_insert(commits) != commits {
