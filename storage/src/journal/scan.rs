@@ -122,6 +122,8 @@ struct Place {
     named: Vec<(TopicIdPartition, Offset)>,
     /// The partitions that it deletes.
     deleted: Vec<TopicIdPartition>,
+    /// The partitions whose offset 0 it holds or names.
+    begun: Vec<TopicIdPartition>,
 }
 
 /// Removes what a crash left half-made.
@@ -204,6 +206,11 @@ impl<D: Disk> Scan<D> {
         self.pending
             .iter()
             .flat_map(|place| place.named.iter().map(|(id, end)| (place.header.seq, *id, *end)))
+    }
+
+    /// The undamaged partitions whose offset 0 is among the entries to come.
+    pub fn beginnings(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.pending.iter().flat_map(|place| &place.begun).copied().filter(|id| !self.hit.contains_key(id))
     }
 
     /// The partition deletions among the entries to come, in order.
@@ -483,11 +490,14 @@ fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place 
     let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
     let deletions = headers.clone().filter(|entry| entry.kind == EntryKind::PartitionDeleted);
     let deleted = deletions.map(|entry| entry.partition).collect();
+    let first_batches =
+        headers.clone().filter(|entry| entry.kind.is_batch() && entry.base_offset == Offset::ZERO);
+    let begun = first_batches.map(|entry| entry.partition).collect();
     let named = headers
         .filter(|entry| entry.kind == EntryKind::BatchInSegment)
         .map(|entry| (entry.partition, entry.last_offset.next()))
         .collect();
-    Place { file, pos, header, is_whole, is_listed, hit, named, deleted }
+    Place { file, pos, header, is_whole, is_listed, hit, named, deleted, begun }
 }
 
 /// Reads a file in large pieces.

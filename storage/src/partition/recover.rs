@@ -39,6 +39,17 @@ pub(crate) struct Findings {
 /// The checksums of smaller batches are not compared with those that the journal names, which bounds the memory of a recovery. Bytes.
 const LARGE_FROM_BYTES: usize = 4096;
 
+/// What is known of a log besides its checkpoint and its files.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Evidence {
+    /// Behind it the journal holds all of the log, and a [recycled](super::recycle) segment may hold anything.
+    pub proven_end: Option<Offset>,
+    /// The journal has the log from offset 0, so a gap between segments is a lost file even without a checkpoint.
+    pub is_journaled: bool,
+    /// The store was closed cleanly.
+    pub is_clean: bool,
+}
+
 /// Why a partition cannot be opened.
 pub(crate) enum LogFault {
     /// Its data is damaged: it goes offline, the others work.
@@ -55,14 +66,11 @@ impl<E: Into<StorageError>> From<E> for LogFault {
 
 impl<D: Disk> LogInner<D> {
     /// Brings the log to what its segments hold, of which `directory` tells the files, if there is one. Answers how many bytes had to be checked.
-    ///
-    /// Behind `proven_end` the journal holds all of the log, and a [recycled](super::recycle) segment may hold anything.
     pub(crate) async fn recover(
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
         directory: Option<Surveyed>,
-        proven_end: Option<Offset>,
-        is_clean: bool,
+        Evidence { proven_end, is_journaled, is_clean }: Evidence,
     ) -> Result<u64, LogFault> {
         let names = || directory.iter().flat_map(|found| &found.files).map(|file| file.name.as_str());
         // The log was offline during an earlier start, whose journal is gone: neither that nor a clean shutdown says where the log ends.
@@ -80,7 +88,7 @@ impl<D: Disk> LogInner<D> {
             Some(found) => self.list_segments(found, checkpoint).await?,
             None => Vec::new(),
         };
-        let is_trusted = checkpoint.is_some();
+        let is_trusted = checkpoint.is_some() || is_journaled;
         if let Some(checkpoint) = checkpoint.filter(|c| c.is_truncated) {
             self.truncate_files(&mut segments, checkpoint.active.as_ref()).await?;
         }

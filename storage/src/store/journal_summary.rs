@@ -6,7 +6,7 @@ use crate::{
     store::checkpoint::PartitionCheckpoint,
     types::{Offset, TopicIdPartition},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The last large batch and the last deletion of each partition, among the commits that will be replayed.
 #[derive(Debug, Default)]
@@ -14,6 +14,7 @@ pub(crate) struct JournalSummary {
     /// The commit that names the batch, and the batch's end offset.
     large_batches: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
     deletions: BTreeMap<TopicIdPartition, CommitSeq>,
+    beginnings: BTreeSet<TopicIdPartition>,
     is_damaged: bool,
 }
 
@@ -33,6 +34,7 @@ impl JournalSummary {
         for scan in scans {
             summary.large_batches.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
             summary.deletions.extend(scan.deletions().map(|(commit, id)| (id, commit)));
+            summary.beginnings.extend(scan.beginnings());
             summary.is_damaged |= scan.damage().iter().any(|damage| !damage.is_complete);
         }
         summary
@@ -42,6 +44,11 @@ impl JournalSummary {
     pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
         let named = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
         (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
+    }
+
+    /// Whether the journal holds or names every batch of a log, from offset 0 on.
+    pub fn has_whole_log(&self, id: &TopicIdPartition) -> bool {
+        !self.is_damaged && self.beginnings.contains(id)
     }
 
     pub fn has_deletions(&self) -> bool {

@@ -9,7 +9,7 @@ use crate::{
     partition::{
         directory::{or_gone, remove_directory},
         log::{LogInner, PartitionLog},
-        recover::LogFault,
+        recover::{Evidence, LogFault},
     },
     record_log::decode_file,
     store::{
@@ -128,7 +128,8 @@ impl<D: Disk> ShardStore<D> {
         shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
         or_gone(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
 
-        match log.recover(checkpoint.as_ref(), Some(log.survey().await?), None, true).await {
+        let evidence = Evidence { is_clean: true, ..Evidence::default() };
+        match log.recover(checkpoint.as_ref(), Some(log.survey().await?), evidence).await {
             Ok(_) => {
                 log.sync_findings().await?;
                 log.trim_findings().await?;

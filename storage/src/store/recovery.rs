@@ -20,7 +20,7 @@ use crate::{
         directory::{METADATA_FILE, parse_metadata, remove_directory, write_file},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
-        recover::LogFault,
+        recover::{Evidence, LogFault},
         segment::parse_file_name,
         state::{Availability, PlacedBatch},
         tail::{TailBatch, whole_seconds},
@@ -197,7 +197,10 @@ async fn recover_some<D: Disk>(
                 }
                 let directory = if is_discarded { discard(&log, directory).await? } else { directory };
                 let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
-                let scanned_bytes = log.recover(checkpoint, directory, proven_end, is_clean).await?;
+                let is_journaled = checkpoints.were_found && journal.has_whole_log(&log.id);
+                let scanned_bytes = log
+                    .recover(checkpoint, directory, Evidence { proven_end, is_journaled, is_clean })
+                    .await?;
                 if is_orphan {
                     log.mark_incomplete(why);
                 }

@@ -11,7 +11,7 @@ use crate::{
         directory::{METADATA_FILE, read_metadata, remove_directory, write_file},
         log::{LogInner, PartitionLog, directory_name},
         read_cold,
-        recover::LogFault,
+        recover::{Evidence, LogFault},
         state::Availability,
     },
     store::{
@@ -543,7 +543,7 @@ impl<D: Disk> ShardStore<D> {
 /// Takes over what the directory of a partition holds that this store did not know.
 async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
     let found = log.survey().await?;
-    match log.recover(None, Some(found), None, false).await {
+    match log.recover(None, Some(found), Evidence::default()).await {
         Ok(_) => {
             log.sync_findings().await?;
             log.trim_findings().await?;

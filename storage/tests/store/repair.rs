@@ -647,3 +647,32 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
     scrub(&mut run, &log);
     assert_eq!((log.is_damaged(), log.offsets().log_end_offset), (false, Offset(6)));
 }
+
+#[test]
+fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap() {
+    let mut restored = 0;
+    for operations in 1.. {
+        let disk = SimDisk::new(1);
+        let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
+        let log = run.pool.run_until(run.store.create_partition(wanted().remove(0))).unwrap();
+        for value in 0..18 {
+            run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, NOW));
+        }
+        let content = run.read_all(&log, Offset::ZERO, 1 << 20);
+        disk.crash_at(disk.operations() + operations);
+        if run.pool.run_until(run.store.flush()).is_ok() {
+            break;
+        }
+        for lost in segments(&disk).iter().rev().skip(1) {
+            let disk = disk.crash(Survival::Everything, 1);
+            remove(&disk, lost);
+            let (mut run, log) = open(&disk);
+            if !log.is_damaged() {
+                assert_eq!(log.offsets().log_start_offset, Offset::ZERO, "{operations}");
+                assert!(run.read_all(&log, Offset::ZERO, 1 << 20) == content, "{operations} {lost:?}");
+                restored += 1;
+            }
+        }
+    }
+    assert!(restored > 0, "the journal restored some of the lost segments");
+}
