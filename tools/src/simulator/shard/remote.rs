@@ -11,7 +11,7 @@ use coord::remote::{Catalog, CatalogRecord};
 use protocol::ErrorCode;
 use storage::partition::Tiering;
 use storage::partition::cleaner::CleanerConfig;
-use storage::{LogConfig, PartitionLog};
+use storage::{LogConfig, PartitionLog, ReadError};
 
 use super::life::read_up_to;
 use super::{Event, Shard};
@@ -87,6 +87,8 @@ impl RemoteHost for Shard {
     async fn witness_loaded(&self, log: &PartitionLog<Self::Disk>) {
         match read_up_to(log, log.offsets().log_end_offset).await {
             Ok(content) => self.tell(Event::Created(log.id(), content)),
+            // A reassignment has removed the replica during the read.
+            Err(ReadError::Deleted) => {}
             Err(error) => self.fail(format!("a restored log cannot be read: {error}")),
         }
     }
