@@ -5,7 +5,7 @@ import sys
 
 from license_expression import ExpressionError, Licensing
 
-ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "Unicode-3.0", "Zlib"}
+ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "MIT-0", "Unicode-3.0", "Zlib"}
 EXCEPTIONS = {
     # File-level copyleft, acceptable while the crate is used unmodified. glommio depends on it.
     ("bitmaps", "MPL-2.0+"),

@@ -1,5 +1,6 @@
 //! Bytes of records as a walk reads them: from a slice, or out of a decompressor without ever holding all of them.
 
+use super::schema_id::IdSink;
 use super::{
     error::{BatchError, RecordFault},
     varint::{unzigzag32, unzigzag64},
@@ -34,7 +35,7 @@ impl Stop {
 /// Bytes that are read from front to back.
 pub(super) trait Input {
     /// Passes over one record.
-    fn record(&mut self) -> Result<Outline, Stop>;
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop>;
     /// Bytes read so far.
     fn position(&self) -> u64;
     /// The next byte.
@@ -43,6 +44,13 @@ pub(super) trait Input {
     fn skip(&mut self, len: usize) -> Result<(), Stop>;
     /// Whether nothing is left.
     fn at_end(&mut self) -> Result<bool, Stop>;
+
+    /// The next bytes.
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
+        let mut bytes = [0; N];
+        bytes.iter_mut().try_for_each(|byte| self.byte().map(|read| *byte = read))?;
+        Ok(bytes)
+    }
 
     /// A zigzag number of at most 5 bytes.
     #[inline]
@@ -115,8 +123,13 @@ impl<'a> SliceInput<'a> {
 
 impl Input for SliceInput<'_> {
     #[inline]
-    fn record(&mut self) -> Result<Outline, Stop> {
-        walk_record(self)
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
+        Ok(self.take(N)?.try_into().expect("N bytes were taken"))
+    }
+
+    #[inline]
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
+        walk_record(self, ids)
     }
 
     #[inline]
@@ -171,10 +184,10 @@ impl<'a> StreamInput<'a> {
 impl Input for StreamInput<'_> {
     /// Nearly all records lie whole in what has been decompressed already, where they are as cheap as in memory; only
     /// one that crosses the end of a block is read byte by byte.
-    fn record(&mut self) -> Result<Outline, Stop> {
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
         let mut ready = SliceInput::new(self.fill()?);
-        match walk_record(&mut ready) {
-            Err(Stop::Fault(RecordFault::Truncated)) => walk_record(self),
+        match walk_record(&mut ready, ids) {
+            Err(Stop::Fault(RecordFault::Truncated)) => walk_record(self, ids),
             record => {
                 let length = ready.position;
                 self.consume(length);

@@ -22,6 +22,7 @@
 //! | `record` | [`RecordIter`], [`Record`], [`RecordHeaders`] |
 //! | `builder` | [`BatchBuilder`] |
 //! | `control` | [`ControlRecord`], transaction markers |
+//! | `schema_id` | [`SchemaId`], how a record names its schema |
 //! | `copied` | batches on their way to another cluster |
 //! | `input`, `walk` | bytes as validation reads them (from a slice or while decompressing), and one record's fields |
 //! | `error` | [`BatchError`] and its error codes |
@@ -35,6 +36,7 @@ mod error;
 mod header;
 mod input;
 mod record;
+mod schema_id;
 mod validate;
 mod varint;
 mod walk;
@@ -50,5 +52,6 @@ pub use header::{
     NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, sequence_after,
 };
 pub use record::{Record, RecordHeader, RecordHeaders, RecordIter};
-pub use validate::{Depth, Origin, ValidatedBatch, ValidationLimits, validate};
+pub use schema_id::{Part, SchemaId, SchemaIds};
+pub use validate::{Depth, Origin, ValidatedBatch, ValidationLimits, validate, validate_collecting};
 pub use varint::put_varlong;

@@ -5,6 +5,7 @@
 //! batch (Kafka rebuilds compressed batches that break this, and passes uncompressed ones on), no bytes may follow the
 //! batch, lengths below -1 are not another way to write null, and the delete horizon bit is the broker's.
 
+use super::schema_id::{IdSink, SchemaIds};
 use super::{
     assign::{assign, set_max_timestamp},
     batch::BatchView,
@@ -175,6 +176,25 @@ pub fn validate(
     limits: &ValidationLimits,
     now_ms: i64,
 ) -> Result<ValidatedBatch, BatchError> {
+    validate_into(records, limits, now_ms, &mut ())
+}
+
+/// Like [`validate`], and collects the records' schema ids in the same pass.
+pub fn validate_collecting(
+    records: &[u8],
+    limits: &ValidationLimits,
+    now_ms: i64,
+    ids: &mut SchemaIds,
+) -> Result<ValidatedBatch, BatchError> {
+    validate_into(records, limits, now_ms, ids)
+}
+
+fn validate_into(
+    records: &[u8],
+    limits: &ValidationLimits,
+    now_ms: i64,
+    ids: &mut impl IdSink,
+) -> Result<ValidatedBatch, BatchError> {
     let batch = BatchView::parse(records)?;
     let compression = batch.compression()?;
     if compression == Compression::Zstd && !limits.allow_zstd {
@@ -196,11 +216,11 @@ pub fn validate(
     if limits.depth == Depth::Records {
         let mut rules = Rules::new(&batch, limits, now_ms);
         if compression == Compression::None {
-            rules.check_all(&mut SliceInput::new(batch.payload()), u32::MAX)?;
+            rules.check_all(&mut SliceInput::new(batch.payload()), u32::MAX, ids)?;
         } else {
             let limit = limits.decompression.for_input(batch.payload().len());
             let source = Decompressor::new(compression, batch.payload(), limit)?;
-            rules.check_all(&mut StreamInput::new(source), limits.max_decompressed_message_bytes)?;
+            rules.check_all(&mut StreamInput::new(source), limits.max_decompressed_message_bytes, ids)?;
         }
         if limits.origin != Origin::Replication {
             validated.max_timestamp = rules.max_timestamp;
@@ -279,10 +299,15 @@ impl Rules {
         }
     }
 
-    fn check_all(&mut self, input: &mut impl Input, max_record_bytes: u32) -> Result<(), BatchError> {
+    fn check_all(
+        &mut self,
+        input: &mut impl Input,
+        max_record_bytes: u32,
+        ids: &mut impl IdSink,
+    ) -> Result<(), BatchError> {
         let mut previous_offset_delta = -1;
         for index in 0..self.record_count {
-            let record = input.record().map_err(|stop| stop.at(index))?;
+            let record = input.record(ids).map_err(|stop| stop.at(index))?;
             let in_order = if self.dense_offsets {
                 record.offset_delta == index
             } else {

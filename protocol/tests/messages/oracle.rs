@@ -28,6 +28,8 @@ macro_rules! if_in_oracle {
     (restore_cluster $body:block) => {};
     (clone_topic $body:block) => {};
     (describe_tiered_logs $body:block) => {};
+    (schema_log $body:block) => {};
+    (schema_registry $body:block) => {};
     (share_log $body:block) => {};
     (share_state $body:block) => {};
     (streams_log $body:block) => {};

@@ -1,0 +1,18 @@
+//! Avro 1.12, with the text and the compatibility verdicts of its Java library.
+//!
+//! The apache-avro crate drops attributes, ignores aliases in its checker and has another JSON form, so only its binary codec
+//! would be of use.
+
+mod compatibility;
+mod decode;
+mod encode;
+mod model;
+mod parse;
+mod print;
+
+pub use compatibility::problems;
+pub use decode::{decode, read_long};
+pub use encode::{check_defaults, encode, write_long};
+pub use model::Avro;
+pub use parse::parse;
+pub use print::print;

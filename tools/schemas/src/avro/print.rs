@@ -1,0 +1,107 @@
+//! Prints a schema with the attribute order of Java's `Schema.toString`.
+
+use std::collections::BTreeSet;
+
+use super::model::{Annotations, Avro, Field, Kind, TypeId, split_name};
+use crate::error::{Invalid, invalid};
+use crate::json::Json;
+use crate::source::NESTING_MAX;
+
+type Members = Vec<(String, Json)>;
+
+struct Printer<'a> {
+    schema: &'a Avro,
+    normalize: bool,
+    resolve: bool,
+    printed: BTreeSet<&'a str>,
+}
+
+pub fn print(schema: &Avro, normalize: bool, resolve: bool) -> Result<String, Invalid> {
+    Ok(Printer { schema, normalize, resolve, printed: BTreeSet::new() }.any(schema.root, "", 0)?.to_string())
+}
+
+fn member(key: &str, value: impl Into<Json>) -> (String, Json) {
+    (key.to_owned(), value.into())
+}
+
+fn relative<'a>(name: &'a str, outer: &str) -> &'a str {
+    let (namespace, simple) = split_name(name);
+    if namespace == outer && Kind::primitive(simple).is_none() { simple } else { name }
+}
+
+impl<'a> Printer<'a> {
+    fn any(&mut self, id: TypeId, mut outer: &'a str, depth: usize) -> Result<Json, Invalid> {
+        if depth > NESTING_MAX {
+            return Err(invalid!("nesting exceeds {NESTING_MAX} levels with the references"));
+        }
+        let own = &self.schema.types[id];
+        let mut members = vec![member("type", own.kind.name())];
+        if let Some(name) = &own.name {
+            if id < self.schema.first_own && !self.resolve || !self.printed.insert(name) {
+                return Ok(relative(name, outer).into());
+            }
+            let (namespace, simple) = split_name(name);
+            members.push(member("name", simple));
+            members.extend((namespace != outer).then(|| member("namespace", namespace)));
+            members.extend(own.annotations.doc.as_deref().map(|doc| member("doc", doc)));
+            outer = namespace;
+        }
+        match &own.kind {
+            Kind::Union(branches) => {
+                let branches = branches.iter().map(|branch| self.any(*branch, outer, depth + 1));
+                return branches.collect::<Result<_, _>>().map(Json::Array);
+            }
+            Kind::Array(items) => members.push(member("items", self.any(*items, outer, depth + 1)?)),
+            Kind::Map(values) => members.push(member("values", self.any(*values, outer, depth + 1)?)),
+            Kind::Fixed(size) => members.push(member("size", Json::Number(size.to_string()))),
+            Kind::Enum { symbols, default } => {
+                members.push(member(
+                    "symbols",
+                    Json::Array(symbols.iter().cloned().map(Json::String).collect()),
+                ));
+                members.extend(default.as_deref().map(|default| member("default", default)));
+            }
+            Kind::Record { fields, .. } => {
+                let fields = fields.iter().map(|field| self.field(field, outer, depth + 1));
+                members.push(member("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
+            }
+            primitive if own.annotations.custom.is_empty() => return Ok(primitive.name().into()),
+            _ => {}
+        }
+        members.extend(self.custom(&own.annotations));
+        members.extend(self.aliases(&own.annotations, outer));
+        Ok(Json::Object(members))
+    }
+
+    fn field(&mut self, field: &Field, outer: &'a str, depth: usize) -> Result<Json, Invalid> {
+        let mut members =
+            vec![member("name", &*field.name), member("type", self.any(field.type_id, outer, depth)?)];
+        members.extend(field.annotations.doc.as_deref().map(|doc| member("doc", doc)));
+        members.extend(field.default.as_ref().map(|default| member("default", self.value(default))));
+        members.extend(field.order.as_deref().map(|order| member("order", order)));
+        members.extend(self.aliases(&field.annotations, ""));
+        members.extend(self.custom(&field.annotations));
+        Ok(Json::Object(members))
+    }
+
+    fn value(&self, value: &Json) -> Json {
+        if self.normalize { value.sorted() } else { value.clone() }
+    }
+
+    fn custom(&self, annotations: &Annotations) -> Members {
+        self.value(&Json::Object(annotations.custom.clone())).members().to_vec()
+    }
+
+    fn aliases(&self, annotations: &Annotations, namespace: &str) -> Option<(String, Json)> {
+        let spelled = |alias: &String| match alias.contains('.') || namespace.is_empty() {
+            true => relative(alias, namespace).to_owned(),
+            false => format!(".{alias}"),
+        };
+        let mut aliases: Vec<String> = annotations.aliases.iter().map(spelled).collect();
+        if self.normalize {
+            aliases.sort();
+        }
+        (!aliases.is_empty())
+            .then(|| member("aliases", Json::Array(aliases.into_iter().map(Json::String).collect())))
+    }
+}

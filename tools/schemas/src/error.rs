@@ -1,0 +1,34 @@
+//! The error of parsers and codecs.
+
+/// Why a schema or a record is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(String);
+
+/// Messages quote their input, which may be large.
+const MESSAGE_BYTES_MAX: usize = 1000;
+
+impl Invalid {
+    /// An error with this message. The middle of a long one is omitted.
+    pub fn new(message: impl ToString) -> Invalid {
+        Invalid::shortened(message.to_string())
+    }
+
+    fn shortened(mut message: String) -> Invalid {
+        if message.len() > MESSAGE_BYTES_MAX {
+            let [start, end] = [MESSAGE_BYTES_MAX / 2, message.len() - MESSAGE_BYTES_MAX / 2]
+                .map(|at| message.floor_char_boundary(at));
+            message.replace_range(start..end, "…");
+        }
+        Invalid(message)
+    }
+
+    pub(crate) fn within(self, place: &str) -> Invalid {
+        Invalid::new(format!("{place}: {self}"))
+    }
+}
+
+macro_rules! invalid {
+    ($($message:tt)*) => { $crate::error::Invalid::new(format!($($message)*)) };
+}
+pub(crate) use invalid;

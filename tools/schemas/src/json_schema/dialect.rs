@@ -1,0 +1,89 @@
+//! Rewrites a schema for the validator, which would otherwise reject schemas and records that clients accept.
+
+use std::collections::BTreeSet;
+
+use boon::{Draft, Format};
+use regex::Regex;
+use serde_json::{Map, Value};
+
+/// These replace a fractional `multipleOf`. The validator divides floats, by which 19.99 is no multiple of 0.01.
+pub const DECIMAL_PLACES: [Format; 6] = [
+    places::<1>("as tenths"),
+    places::<2>("as hundredths"),
+    places::<3>("as thousandths"),
+    places::<4>("with 4 decimal places"),
+    places::<5>("with 5 decimal places"),
+    places::<6>("with 6 decimal places"),
+];
+
+const fn places<const MAX: usize>(name: &'static str) -> Format {
+    Format {
+        name,
+        func: |value| if places_of(value) <= MAX { Ok(()) } else { Err("it violates multipleOf".into()) },
+    }
+}
+
+fn places_of(value: &Value) -> usize {
+    value.as_f64().and_then(|number| Some(number.to_string().split_once('.')?.1.len())).unwrap_or(0)
+}
+
+/// Ids and anchors are resolved already.
+pub fn adapt(schema: &mut Map<String, Value>) {
+    schema.retain(|key, value| match (key.as_str(), value) {
+        ("$id" | "id" | "$anchor" | "format", Value::String(_))
+        | ("title" | "description" | "$comment" | "examples", Value::Null) => false,
+        ("$schema", Value::String(url)) => Draft::from_url(url).is_some() && url.contains("draft"),
+        ("pattern", Value::String(pattern)) => translated(pattern).map(|new| *pattern = new).is_some(),
+        ("required" | "enum", Value::Array(values)) => {
+            let mut seen = BTreeSet::new();
+            values.retain(|value| seen.insert(value.to_string()));
+            key == "enum" || !values.is_empty()
+        }
+        _ => true,
+    });
+    if let Some(Value::Object(patterns)) = schema.get_mut("patternProperties") {
+        // An unsupported pattern may match any name.
+        let replace = |(pattern, schema): (String, Value)| {
+            translated(&pattern).map_or((String::new(), Map::new().into()), |new| (new, schema))
+        };
+        *patterns = std::mem::take(patterns).into_iter().map(replace).collect();
+    }
+    let is_inexact = |step: f64| (step * 1024.0).fract() > 0.0;
+    if schema.get("multipleOf").and_then(Value::as_f64).is_some_and(is_inexact)
+        && let Some(format) =
+            schema.remove("multipleOf").and_then(|step| DECIMAL_PLACES.get(places_of(&step) - 1))
+    {
+        schema.insert("format".to_owned(), format.name.into());
+    }
+}
+
+/// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the validator to report.
+pub fn translated(pattern: &str) -> Option<String> {
+    const MALFORMED: [&str; 3] = ["unclosed group", "unopened group", "repetition operator missing"];
+    let (mut text, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);
+    while let Some(character) = rest.next() {
+        match (character, rest.next_if(|_| character == '\\')) {
+            (_, Some(class @ ('w' | 'W' | 'd' | 'D' | 's' | 'S'))) => {
+                let members = match class.to_ascii_lowercase() {
+                    'w' => "A-Za-z0-9_",
+                    'd' => "0-9",
+                    _ => r"\s",
+                };
+                text.extend([if class.is_uppercase() { "[^" } else { "[" }, members, "]"]);
+                text.extend(rest.next_if_eq(&'-').map(|_| r"\-"));
+            }
+            (_, Some(literal @ ('<' | '>'))) => text.push(literal),
+            (_, Some(escaped)) => text.extend([character, escaped]),
+            ('[' | '&' | '~', _) if is_in_class => text.extend(['\\', character]),
+            _ => {
+                is_in_class = character == '[' || is_in_class && character != ']';
+                text.push(character);
+            }
+        }
+    }
+    let is_unsupported = Regex::new(&text).is_err_and(|error| {
+        pattern.contains(['{', ']', '\\', '?'])
+            && !MALFORMED.iter().any(|cause| error.to_string().contains(cause))
+    });
+    (!is_unsupported).then_some(text)
+}

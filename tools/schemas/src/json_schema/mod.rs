@@ -1,0 +1,10 @@
+//! JSON Schema, drafts 4 to 2020-12. The default is draft 7.
+
+mod bounds;
+mod compatibility;
+mod dialect;
+mod links;
+mod parse;
+
+pub use compatibility::problems;
+pub use parse::JsonSchema;

@@ -1,0 +1,113 @@
+//! Links a schema with its references and compiles a validator.
+
+use std::cell::OnceCell;
+
+use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde_json::{Map, Value};
+
+use super::dialect::{DECIMAL_PLACES, adapt};
+use super::links::{Links, Location, document_url};
+use crate::error::{Invalid, invalid};
+use crate::json::Json;
+use crate::source::Source;
+
+const ESCAPED_IN_POINTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'~');
+
+pub struct JsonSchema {
+    pub text: Json,
+    /// The schema, then its references. Each `$ref` is rewritten to a [`document_url`] and a pointer.
+    pub documents: Vec<Value>,
+    objects: Vec<Location>,
+    validator: OnceCell<Result<(Schemas, SchemaIndex), Invalid>>,
+}
+
+impl JsonSchema {
+    pub fn parse(source: &Source) -> Result<JsonSchema, Invalid> {
+        let text = Json::parse(source.text.as_bytes())?;
+        if !matches!(text, Json::Object(_) | Json::Bool(_)) {
+            return Err(invalid!("a JSON Schema must be an object or a boolean"));
+        }
+        let mut named = Vec::new();
+        for (name, text) in [&(String::new(), text.to_string())].into_iter().chain(&source.references) {
+            named.push((
+                name.clone(),
+                serde_json::from_str(text).map_err(|error| invalid!("reference {name}: {error}"))?,
+            ));
+        }
+        let links = Links::of(&named);
+        let targets = links.targets(&named)?;
+        let mut documents: Vec<Value> = named.into_iter().map(|(_, document)| document).collect();
+        for (from, (index, pointer)) in targets {
+            let target =
+                format!("{}#{}", document_url(index), utf8_percent_encode(&pointer, ESCAPED_IN_POINTERS));
+            object_at(&mut documents, &from).map(|object| object.insert("$ref".to_owned(), target.into()));
+        }
+        Ok(JsonSchema { text, documents, objects: links.objects, validator: OnceCell::new() })
+    }
+
+    /// The target of a schema's `$ref`.
+    pub fn target(&self, schema: &Value) -> Option<&Value> {
+        let (url, pointer) = schema.get("$ref")?.as_str()?.split_once('#')?;
+        let index: usize = url.rsplit('/').next()?.parse().ok()?;
+        self.documents.get(index)?.pointer(&percent_decode_str(pointer).decode_utf8_lossy())
+    }
+
+    /// Whether keywords beside a `$ref` apply, as they do from draft 2019-09 on.
+    pub fn has_ref_siblings(&self) -> bool {
+        matches!(
+            self.documents[0]["$schema"].as_str().and_then(Draft::from_url),
+            Some(Draft::V2019_09 | Draft::V2020_12)
+        )
+    }
+
+    pub fn defect(&self) -> Option<Invalid> {
+        self.validator().err()
+    }
+
+    pub fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        let (schemas, root) = self.validator()?;
+        let text = std::str::from_utf8(payload).map_err(Invalid::new)?;
+        let value: Value = serde_json::from_str(text).map_err(|error| invalid!("invalid JSON: {error}"))?;
+        schemas.validate(&value, *root).map_err(|error| first_cause(&error))
+    }
+
+    fn validator(&self) -> Result<&(Schemas, SchemaIndex), Invalid> {
+        self.validator.get_or_init(|| self.compile()).as_ref().map_err(Invalid::clone)
+    }
+
+    fn compile(&self) -> Result<(Schemas, SchemaIndex), Invalid> {
+        let mut documents = self.documents.clone();
+        for location in &self.objects {
+            object_at(&mut documents, location).into_iter().for_each(adapt);
+        }
+        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+        // The default loader reads files. This one knows no scheme.
+        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
+        compiler.set_default_draft(Draft::V7);
+        compiler.enable_format_assertions();
+        DECIMAL_PLACES.into_iter().for_each(|format| compiler.register_format(format));
+        for (index, document) in documents.into_iter().enumerate() {
+            compiler.add_resource(&document_url(index), document).map_err(Invalid::new)?;
+        }
+        match compiler.compile(&document_url(0), &mut schemas) {
+            Ok(root) => Ok((schemas, root)),
+            Err(boon::CompileError::ValidationError { src, .. }) => Err(first_cause(&src)),
+            Err(error) => Err(invalid!("{error:#}")),
+        }
+    }
+}
+
+fn object_at<'a>(
+    documents: &'a mut [Value],
+    (index, pointer): &Location,
+) -> Option<&'a mut Map<String, Value>> {
+    documents[*index].pointer_mut(pointer)?.as_object_mut()
+}
+
+fn first_cause(mut error: &boon::ValidationError<'_, '_>) -> Invalid {
+    while let Some(cause) = error.causes.first() {
+        error = cause;
+    }
+    invalid!("at #{}: {}", error.instance_location, error.kind)
+}

@@ -1,0 +1,128 @@
+//! One interface to the three formats.
+
+use crate::avro::{self, Avro};
+use crate::error::{Invalid, invalid};
+use crate::json::Json;
+use crate::json_schema::{self, JsonSchema};
+use crate::protobuf::{self, Protobuf};
+use crate::source::{Format, RECORD_BYTES_MAX, Source};
+
+/// A parsed schema. A *payload* is a key or value without its schema id.
+pub struct Parsed(Kind);
+
+enum Kind {
+    Avro(Avro),
+    Protobuf(Protobuf),
+    Json(JsonSchema),
+}
+
+impl Parsed {
+    /// Parses a schema. It reads nothing but `source`.
+    pub fn new(source: &Source) -> Result<Parsed, Invalid> {
+        Ok(Parsed(match source.format {
+            Format::Avro => Kind::Avro(avro::parse(source)?),
+            Format::Protobuf => Kind::Protobuf(Protobuf::parse(source)?),
+            Format::Json => Kind::Json(JsonSchema::parse(source)?),
+        }))
+    }
+
+    /// A fault that rejects a new schema, but is tolerated in one that another registry has accepted.
+    pub fn defect(&self) -> Option<Invalid> {
+        match &self.0 {
+            Kind::Avro(schema) => schema.defect.clone().or_else(|| avro::check_defaults(schema).err()),
+            Kind::Protobuf(_) => None,
+            Kind::Json(schema) => schema.defect(),
+        }
+    }
+
+    /// The text that the registry stores.
+    pub fn text(&self, normalize: bool) -> Result<String, Invalid> {
+        self.print(normalize, false)
+    }
+
+    /// Like [`Parsed::text`], but Avro includes the types that it references.
+    pub fn resolved(&self, normalize: bool) -> Result<String, Invalid> {
+        self.print(normalize, true)
+    }
+
+    fn print(&self, normalize: bool, resolve: bool) -> Result<String, Invalid> {
+        match &self.0 {
+            Kind::Avro(schema) => avro::print(schema, normalize, resolve),
+            Kind::Protobuf(schema) => Ok(protobuf::print(schema, normalize)),
+            Kind::Json(schema) if normalize => Ok(schema.text.sorted().to_string()),
+            Kind::Json(schema) => Ok(schema.text.to_string()),
+        }
+    }
+
+    /// For Protobuf, the file descriptor in base64; otherwise the text.
+    pub fn serialized(&self) -> Result<String, Invalid> {
+        if let Kind::Protobuf(schema) = &self.0 { Ok(schema.serialized()) } else { self.text(false) }
+    }
+
+    /// What the normal form omits although it affects how records name their message.
+    pub fn layout(&self) -> String {
+        if let Kind::Protobuf(schema) = &self.0 {
+            Vec::from_iter(schema.pinned_entries()).join(" ")
+        } else {
+            String::new()
+        }
+    }
+
+    /// The names from which serializers derive subjects.
+    pub fn record_names(&self) -> Vec<String> {
+        match &self.0 {
+            Kind::Avro(schema) => vec![schema.type_name(schema.root).to_owned()],
+            Kind::Protobuf(schema) => {
+                schema.messages().iter().map(|message| message.full_name().to_owned()).collect()
+            }
+            Kind::Json(schema) => {
+                schema.text.get("title").and_then(Json::as_str).map(str::to_owned).into_iter().collect()
+            }
+        }
+    }
+
+    /// Why this schema cannot read data of `writer`; empty if it can.
+    pub fn problems_reading(&self, writer: &Parsed) -> Result<Vec<String>, Invalid> {
+        match (&self.0, &writer.0) {
+            (Kind::Avro(reader), Kind::Avro(writer)) => avro::problems(reader, writer),
+            (Kind::Protobuf(reader), Kind::Protobuf(writer)) => Ok(protobuf::problems(reader, writer)),
+            (Kind::Json(reader), Kind::Json(writer)) => json_schema::problems(reader, writer),
+            _ => Ok(vec!["SCHEMA_TYPE_CHANGED: the schemas have different types".to_owned()]),
+        }
+    }
+
+    /// A payload as one line of JSON.
+    pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        let json = match &self.0 {
+            Kind::Avro(schema) => avro::decode(schema, payload)?,
+            Kind::Protobuf(schema) => protobuf::decode(schema, payload)?,
+            Kind::Json(_) => Json::parse(payload)?.to_string(),
+        };
+        if json.len() > RECORD_BYTES_MAX {
+            return Err(invalid!("the decoded record exceeds {RECORD_BYTES_MAX} bytes"));
+        }
+        Ok(json)
+    }
+
+    /// Whether a payload conforms to the schema.
+    pub fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        match &self.0 {
+            Kind::Avro(schema) => avro::decode(schema, payload).map(drop),
+            Kind::Protobuf(schema) => protobuf::read(schema, payload).map(drop),
+            Kind::Json(schema) => schema.validate(payload),
+        }
+    }
+
+    /// The payload for a JSON text. `message` selects a Protobuf message; the default is the first.
+    pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        let json = Json::parse(json)?;
+        match &self.0 {
+            Kind::Avro(schema) => avro::encode(schema, &json),
+            Kind::Protobuf(schema) => protobuf::encode(schema, &json.to_string(), message),
+            Kind::Json(schema) => {
+                let payload = json.to_string().into_bytes();
+                schema.validate(&payload).map(|()| payload)
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Compares messages by field number. The rules have Confluent's names.
+
+use std::collections::BTreeSet;
+
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::parse::Protobuf;
+use super::print::declared_oneof;
+use crate::source::PROBLEMS_MAX;
+
+struct Checker<'a> {
+    reader: &'a Protobuf,
+    writer: &'a Protobuf,
+    /// Pairs of the reader's and the writer's message.
+    pending: Vec<(MessageDescriptor, MessageDescriptor)>,
+    problems: Vec<String>,
+}
+
+pub fn problems(reader: &Protobuf, writer: &Protobuf) -> Vec<String> {
+    let (ours, theirs) = (reader.file.package_name(), writer.file.package_name());
+    if ours != theirs {
+        return vec![format!("PACKAGE_CHANGED: the reader has package {ours:?}, the writer {theirs:?}")];
+    }
+    let mut checker = Checker { reader, writer, pending: Vec::new(), problems: Vec::new() };
+    for written in writer.messages() {
+        match reader.file.parent_pool().get_message_by_name(written.full_name()) {
+            Some(read) => checker.pending.push((read, written)),
+            None => checker.fail("MESSAGE_REMOVED", written.full_name(), "the reader lacks this message"),
+        }
+    }
+    let mut seen = BTreeSet::new();
+    while let Some((read, written)) = checker.pending.pop() {
+        if seen.insert(written.full_name().to_owned()) {
+            checker.fields(&read, &written);
+            checker.oneofs(&read, &written);
+        }
+    }
+    checker.problems
+}
+
+impl Checker<'_> {
+    fn fail(&mut self, rule: &str, path: &str, text: &str) {
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(format!("{rule} at {path}: {text}"));
+        }
+    }
+
+    fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        for (one, other, rule) in
+            [(reader, writer, "REQUIRED_FIELD_ADDED"), (writer, reader, "REQUIRED_FIELD_REMOVED")]
+        {
+            for field in
+                one.fields().filter(|field| field.is_required() && other.get_field(field.number()).is_none())
+            {
+                self.fail(rule, field.full_name(), "only one of the schemas has this required field");
+            }
+        }
+        for (ours, theirs) in
+            reader.fields().filter_map(|ours| Some((ours.clone(), writer.get_field(ours.number())?)))
+        {
+            let (read, written) = (ours.kind(), theirs.kind());
+            let rule = match (read.as_message(), written.as_message()) {
+                _ if ours.is_map() != theirs.is_map() || ours.is_group() != theirs.is_group() => {
+                    "FIELD_KIND_CHANGED"
+                }
+                (Some(read), Some(written)) if ours.is_map() || read.full_name() == written.full_name() => {
+                    self.pending.push((read.clone(), written.clone()));
+                    continue;
+                }
+                (Some(_), Some(_)) => "FIELD_NAMED_TYPE_CHANGED",
+                (None, None) if representative(&read) != representative(&written) => {
+                    "FIELD_SCALAR_KIND_CHANGED"
+                }
+                (None, None) => {
+                    if representative(&read) != Kind::Bytes
+                        && label(self.reader, &ours)
+                            .zip(label(self.writer, &theirs))
+                            .is_some_and(|(a, b)| a != b)
+                    {
+                        self.fail(
+                            "FIELD_NUMERIC_LABEL_CHANGED",
+                            ours.full_name(),
+                            "the label of a numeric field differs",
+                        );
+                    }
+                    continue;
+                }
+                _ => "FIELD_KIND_CHANGED",
+            };
+            self.fail(
+                rule,
+                ours.full_name(),
+                &format!("{read:?} cannot read {written:?} in field {}", ours.number()),
+            );
+        }
+    }
+
+    fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        for oneof in reader.oneofs().filter(|oneof| !oneof.is_synthetic()) {
+            let written = oneof.fields().filter_map(|field| writer.get_field(field.number()));
+            let origins: BTreeSet<String> = written
+                .map(|field| {
+                    declared_oneof(&field)
+                        .map_or_else(|| field.name().to_owned(), |oneof| oneof.name().to_owned())
+                })
+                .collect();
+            if origins.len() > 1 {
+                self.fail(
+                    "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
+                    oneof.full_name(),
+                    "the writer can set several of these fields",
+                );
+            }
+            let Some(former) = writer.oneofs().find(|former| former.name() == oneof.name()) else { continue };
+            let is_member = |number| {
+                reader.get_field(number).and_then(|field| field.containing_oneof()).as_ref() == Some(&oneof)
+            };
+            for field in former.fields().filter(|field| !is_member(field.number())) {
+                self.fail("ONEOF_FIELD_REMOVED", field.full_name(), "the reader's oneof lacks this field");
+            }
+        }
+    }
+}
+
+/// The label, if the text has one.
+fn label(schema: &Protobuf, field: &FieldDescriptor) -> Option<Cardinality> {
+    let is_explicit = field.cardinality() != Cardinality::Optional
+        || field.field_descriptor_proto().proto3_optional()
+        || !schema.is_proto3(&field.parent_file()) && field.containing_oneof().is_none();
+    is_explicit.then(|| field.cardinality())
+}
+
+/// One type for each group of scalars that share an encoding.
+fn representative(kind: &Kind) -> Kind {
+    match kind {
+        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
+        Kind::Sint32 => Kind::Sint64,
+        Kind::String => Kind::Bytes,
+        Kind::Sfixed32 => Kind::Fixed32,
+        Kind::Sfixed64 => Kind::Fixed64,
+        other => other.clone(),
+    }
+}

@@ -1,0 +1,13 @@
+//! Protocol Buffers, in the syntaxes proto2 and proto3.
+
+mod built_in;
+mod compatibility;
+mod parse;
+mod print;
+mod records;
+
+pub use built_in::is_built_in;
+pub use compatibility::problems;
+pub use parse::Protobuf;
+pub use print::print;
+pub use records::{decode, encode, read};

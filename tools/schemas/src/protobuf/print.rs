@@ -1,0 +1,355 @@
+//! Prints a descriptor as `.proto` text. Records name their message by its position, so every message keeps its position.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use prost_reflect::prost_types::FieldDescriptorProto;
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::{
+    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
+    OneofDescriptor, ServiceDescriptor, Value,
+};
+
+use super::parse::Protobuf;
+
+const FIELD_NUMBER_MAX: i64 = (1 << 29) - 1;
+
+struct Printer<'a> {
+    schema: &'a Protobuf,
+    normalize: bool,
+    text: String,
+    pinned_entries: BTreeSet<String>,
+    depth: usize,
+}
+
+pub fn print(schema: &Protobuf, normalize: bool) -> String {
+    let (file, proto) = (&schema.file, schema.file.file_descriptor_proto());
+    let pinned_entries = if normalize { BTreeSet::new() } else { schema.pinned_entries() };
+    let mut printer = Printer { schema, normalize, pinned_entries, text: String::new(), depth: 0 };
+    printer.line(&format!("syntax = \"{}\";", if schema.is_proto3(file) { "proto3" } else { "proto2" }));
+    if !file.package_name().is_empty() {
+        printer.line(&format!("package {};", file.package_name()));
+    }
+    let imports = proto.dependency.iter().zip(0..).map(|(name, index)| {
+        let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
+        format!("import {public}{};", literal(name))
+    });
+    printer.section(imports.collect());
+    printer.options(&file.options());
+    printer.blank();
+    let groups = group_types(file.extensions());
+    file.messages().filter(|message| !groups.contains(message)).for_each(|message| printer.message(&message));
+    file.enums().for_each(|enumeration| printer.enumeration(&enumeration));
+    file.extensions().for_each(|extension| printer.extension(&extension));
+    file.services().for_each(|service| printer.service(&service));
+    printer.text
+}
+
+/// The oneof of a field, unless it only marks the field as optional.
+pub fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+    field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+}
+
+fn group_types(extensions: impl Iterator<Item = ExtensionDescriptor>) -> Vec<MessageDescriptor> {
+    extensions
+        .filter(ExtensionDescriptor::is_group)
+        .filter_map(|group| group.kind().as_message().cloned())
+        .collect()
+}
+
+impl Printer<'_> {
+    fn line(&mut self, text: &str) {
+        self.text.extend([&"  ".repeat(self.depth), text, "\n"]);
+    }
+
+    fn blank(&mut self) {
+        if !self.text.ends_with("{\n") && !self.text.ends_with("\n\n") {
+            self.text.push('\n');
+        }
+    }
+
+    fn open(&mut self, head: &str) {
+        self.line(&format!("{head} {{"));
+        self.depth += 1;
+    }
+
+    fn close(&mut self) {
+        self.text.truncate(self.text.trim_end().len() + 1);
+        self.depth -= 1;
+        self.line("}");
+    }
+
+    fn section(&mut self, mut lines: Vec<String>) {
+        if self.normalize {
+            lines.sort();
+        }
+        self.blank();
+        lines.iter().for_each(|line| self.line(line));
+        self.blank();
+    }
+
+    fn options(&mut self, options: &DynamicMessage) {
+        assignments(options, true).iter().for_each(|option| self.line(&format!("option {option};")));
+        self.blank();
+    }
+
+    fn message(&mut self, message: &MessageDescriptor) {
+        self.open(&format!("message {}", message.name()));
+        self.body(message);
+    }
+
+    fn body(&mut self, message: &MessageDescriptor) {
+        self.options(&message.options());
+        let numbers = |keyword, range: std::ops::Range<u32>| {
+            range_line(keyword, range.start.into(), i64::from(range.end) - 1, FIELD_NUMBER_MAX)
+        };
+        let reserved = message.reserved_ranges().map(|range| numbers("reserved", range));
+        let extendable = message.extension_ranges().map(|range| numbers("extensions", range));
+        self.section(reserved.chain(message.reserved_names().map(reserved_name)).chain(extendable).collect());
+
+        let mut fields: Vec<FieldDescriptor> = message.fields().collect();
+        if !self.normalize {
+            fields.sort_by_key(|field| field.path().last().copied());
+        }
+        // Maps and groups declare nested messages, which take positions among the others.
+        let maps: Vec<_> = message
+            .child_messages()
+            .filter(|child| self.is_implied_by_map(child))
+            .map(Kind::Message)
+            .collect();
+        let declares = |field: &&FieldDescriptor| maps.contains(&field.kind()) || field.is_group();
+        let mut implicit = group_types(message.child_extensions());
+        implicit
+            .extend(fields.iter().filter(declares).filter_map(|field| field.kind().as_message().cloned()));
+        let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
+        let mut printed = Vec::new();
+        for field in &fields {
+            while let Some(earlier) =
+                nested.pop_front_if(|_| declares(&field)).filter(|next| !implicit.contains(next))
+            {
+                self.message(&earlier);
+            }
+            match declared_oneof(field) {
+                None => self.field(
+                    field.full_name(),
+                    field.field_descriptor_proto(),
+                    &field.kind(),
+                    &field.options(),
+                ),
+                Some(oneof) if printed.contains(&oneof) => {}
+                Some(oneof) => {
+                    self.oneof(&oneof, &fields);
+                    printed.push(oneof);
+                }
+            }
+        }
+        self.blank();
+        nested.iter().filter(|child| !implicit.contains(child)).for_each(|child| self.message(child));
+        message.child_enums().for_each(|enumeration| self.enumeration(&enumeration));
+        message.child_extensions().for_each(|extension| self.extension(&extension));
+        self.close();
+    }
+
+    fn is_implied_by_map(&self, message: &MessageDescriptor) -> bool {
+        message.is_map_entry() && !self.pinned_entries.contains(message.full_name())
+    }
+
+    fn oneof(&mut self, oneof: &OneofDescriptor, fields: &[FieldDescriptor]) {
+        self.blank();
+        self.open(&format!("oneof {}", oneof.name()));
+        self.options(&oneof.options());
+        for field in fields.iter().filter(|field| field.containing_oneof().as_ref() == Some(oneof)) {
+            self.field(field.full_name(), field.field_descriptor_proto(), &field.kind(), &field.options());
+        }
+        self.close();
+    }
+
+    fn extension(&mut self, field: &ExtensionDescriptor) {
+        self.open(&format!("extend .{}", field.containing_message().full_name()));
+        self.field(field.full_name(), field.field_descriptor_proto(), &field.kind(), &field.options());
+        self.close();
+    }
+
+    fn type_name(&self, field: &str, kind: &Kind) -> String {
+        match (kind, self.schema.written_types.get(field).filter(|_| !self.normalize)) {
+            (Kind::Message(_) | Kind::Enum(_), Some(written)) => written.clone(),
+            (Kind::Message(message), None) => format!(".{}", message.full_name()),
+            (Kind::Enum(enumeration), None) => format!(".{}", enumeration.full_name()),
+            (scalar, _) => format!("{scalar:?}"),
+        }
+    }
+
+    fn field(
+        &mut self,
+        full_name: &str,
+        field: &FieldDescriptorProto,
+        kind: &Kind,
+        options: &DynamicMessage,
+    ) {
+        let mut settings = Vec::new();
+        settings.extend(field.default_value.as_ref().map(|value| match kind {
+            Kind::String => format!("default = {}", literal(value)),
+            Kind::Bytes => format!("default = \"{value}\""),
+            Kind::Float if let Ok(number) = value.parse::<f32>() => {
+                format!("default = {number:?}").to_lowercase()
+            }
+            Kind::Double if let Ok(number) = value.parse::<f64>() => {
+                format!("default = {number:?}").to_lowercase()
+            }
+            _ => format!("default = {value}"),
+        }));
+        let json_name = field
+            .json_name
+            .as_ref()
+            .filter(|name| field.extendee.is_none() && **name != camel_case(field.name()));
+        settings.extend(json_name.map(|name| format!("json_name = {}", literal(name))));
+        settings.extend(assignments(options, true));
+        let (name, number) = (field.name(), format!("{}{}", field.number(), bracketed(&settings)));
+        let is_proto2 = !self.schema.is_proto3(&self.schema.file);
+        let label = match field.label() {
+            Label::Repeated => "repeated ",
+            Label::Required => "required ",
+            Label::Optional if field.proto3_optional() || is_proto2 && field.oneof_index.is_none() => {
+                "optional "
+            }
+            Label::Optional => "",
+        };
+        match kind {
+            Kind::Message(entry) if self.is_implied_by_map(entry) => {
+                let types: Vec<String> =
+                    entry.fields().map(|part| self.type_name(part.full_name(), &part.kind())).collect();
+                self.line(&format!("map<{}> {name} = {number};", types.join(", ")));
+            }
+            Kind::Message(group)
+                if field.r#type() == Type::Group && is_beside(group.full_name(), full_name) =>
+            {
+                self.open(&format!("{label}group {} = {number}", group.name()));
+                self.body(group);
+            }
+            _ => self.line(&format!("{label}{} {name} = {number};", self.type_name(full_name, kind))),
+        }
+    }
+
+    fn enumeration(&mut self, enumeration: &EnumDescriptor) {
+        self.open(&format!("enum {}", enumeration.name()));
+        self.options(&enumeration.options());
+        let ranges = enumeration.reserved_ranges();
+        let ranges = ranges.map(|range| {
+            range_line("reserved", (*range.start()).into(), (*range.end()).into(), i32::MAX.into())
+        });
+        self.section(ranges.chain(enumeration.reserved_names().map(reserved_name)).collect());
+        // The first value is the default, so their order stays.
+        let declared = enumeration.enum_descriptor_proto().value.iter();
+        for value in declared.filter_map(|value| enumeration.get_value_by_name(value.name())) {
+            self.line(&format!(
+                "{} = {}{};",
+                value.name(),
+                value.number(),
+                bracketed(&assignments(&value.options(), true))
+            ));
+        }
+        self.close();
+    }
+
+    fn service(&mut self, service: &ServiceDescriptor) {
+        self.open(&format!("service {}", service.name()));
+        self.options(&service.options());
+        for method in service.methods() {
+            let [input, output] = [
+                (method.is_client_streaming(), method.input()),
+                (method.is_server_streaming(), method.output()),
+            ]
+            .map(|(is_stream, message)| {
+                format!("{}.{}", if is_stream { "stream " } else { "" }, message.full_name())
+            });
+            self.open(&format!("rpc {} ({input}) returns ({output})", method.name()));
+            self.options(&method.options());
+            self.close();
+        }
+        self.close();
+    }
+}
+
+/// Whether two full names have the same scope.
+fn is_beside(one: &str, other: &str) -> bool {
+    one.rsplit_once('.').map(|(scope, _)| scope) == other.rsplit_once('.').map(|(scope, _)| scope)
+}
+
+fn range_line(keyword: &str, first: i64, last: i64, max: i64) -> String {
+    match last {
+        _ if last == first => format!("{keyword} {first};"),
+        _ if last >= max => format!("{keyword} {first} to max;"),
+        _ => format!("{keyword} {first} to {last};"),
+    }
+}
+
+fn reserved_name(name: &str) -> String {
+    format!("reserved {};", literal(name))
+}
+
+fn bracketed(settings: &[String]) -> String {
+    if settings.is_empty() { String::new() } else { format!(" [{}]", settings.join(", ")) }
+}
+
+fn camel_case(name: &str) -> String {
+    let previous = std::iter::once(' ').chain(name.chars());
+    let letters = name.chars().zip(previous).filter(|(letter, _)| *letter != '_');
+    letters
+        .map(|(letter, previous)| if previous == '_' { letter.to_ascii_uppercase() } else { letter })
+        .collect()
+}
+
+fn literal(text: &str) -> String {
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\\' => format!("\\{character}"),
+        '\n' => "\\n".to_owned(),
+        _ if character.is_ascii_control() => format!("\\{:03o}", u32::from(character)),
+        _ => character.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+/// The fields that are set, as options or in the text format. The library's printer orders map entries randomly.
+fn assignments(message: &DynamicMessage, as_options: bool) -> Vec<String> {
+    let (open, close, separator) = if as_options { ('(', ')', " =") } else { ('[', ']', ":") };
+    let fields = message.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
+    let extensions = message
+        .extensions()
+        .map(|(field, value)| (format!("{open}{}{close}", field.full_name()), field.kind(), value));
+    let mut lines = Vec::new();
+    for (name, kind, value) in fields.chain(extensions) {
+        let values = values(value, &kind);
+        // Java's parser wants a list where a field of a message repeats.
+        match value {
+            Value::List(_) | Value::Map(_) if !as_options => {
+                lines.push(format!("{name}: [{}]", values.join(", ")))
+            }
+            _ => lines.extend(values.iter().map(|value| format!("{name}{separator} {value}"))),
+        }
+    }
+    lines
+}
+
+fn values(value: &Value, kind: &Kind) -> Vec<String> {
+    vec![match (value, kind) {
+        (Value::List(elements), _) => {
+            return elements.iter().flat_map(|element| values(element, kind)).collect();
+        }
+        (Value::Map(entries), Kind::Message(entry)) => {
+            let text = |value: &Value| values(value, &entry.map_entry_value_field().kind()).concat();
+            #[expect(clippy::disallowed_methods, reason = "they are sorted below")]
+            let entries = entries.iter().map(|(key, value)| {
+                format!("{{key: {}, value: {}}}", text(&key.clone().into()), text(value))
+            });
+            let mut entries: Vec<String> = entries.collect();
+            entries.sort();
+            return entries;
+        }
+        (Value::Message(message), _) => format!("{{{}}}", assignments(message, false).join(", ")),
+        (Value::EnumNumber(number), Kind::Enum(enumeration)) => {
+            enumeration.get_value(*number).map_or_else(|| number.to_string(), |value| value.name().to_owned())
+        }
+        (Value::String(text), _) => literal(text),
+        (Value::F32(_) | Value::F64(_), _) => value.to_string().to_lowercase(),
+        _ => value.to_string(),
+    }]
+}

@@ -1,0 +1,66 @@
+//! The errors of Confluent's REST API.
+
+use crate::error::Invalid;
+
+/// An `error_code`. Its first three digits are the HTTP status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names say it all")]
+pub enum Code {
+    Forbidden = 40301,
+    SubjectNotFound = 40401,
+    VersionNotFound = 40402,
+    SchemaNotFound = 40403,
+    SubjectSoftDeleted = 40404,
+    SubjectNotSoftDeleted = 40405,
+    VersionSoftDeleted = 40406,
+    VersionNotSoftDeleted = 40407,
+    ConfigNotFound = 40408,
+    ModeNotFound = 40409,
+    Incompatible = 409,
+    InvalidSchema = 42201,
+    InvalidVersion = 42202,
+    InvalidConfig = 42203,
+    InvalidMode = 42204,
+    NotPermitted = 42205,
+    Referenced = 42206,
+    InvalidSubject = 42208,
+    TooLarge = 42209,
+    ContextNotEmpty = 42211,
+    Overloaded = 42901,
+    Storage = 50001,
+    Timeout = 50002,
+    NoLeader = 50004,
+}
+
+/// Why the registry rejects a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// For programs.
+    pub code: Code,
+    /// For people.
+    pub message: String,
+}
+
+impl Code {
+    /// An error with this code.
+    pub fn because(self, message: impl Into<String>) -> Error {
+        Error { code: self, message: message.into() }
+    }
+
+    /// The HTTP status.
+    pub fn status(self) -> u16 {
+        if self == Code::Incompatible { 409 } else { self as u16 / 100 }
+    }
+
+    /// Whether the same request may succeed later.
+    pub fn is_transient(self) -> bool {
+        self.status() >= 429
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(error: Invalid) -> Error {
+        Code::InvalidSchema.because(format!("Invalid schema: {error}"))
+    }
+}

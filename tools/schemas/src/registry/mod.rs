@@ -1,0 +1,30 @@
+//! The registry as a state machine: a change is decided as records, and only replaying a record changes the state.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `error`, [`subject`], `settings`, `schema` | error codes; names and contexts; configs and modes; a stored schema |
+//! | `record`, `plain` | the log's format, which is Confluent's; its fast path |
+//! | `state`, `queries` | replay and lookups |
+//! | `changes`, `transfer` | the rules for changes; import and export |
+//! | `replica` | a copy of the state that follows the log |
+
+mod changes;
+mod error;
+mod plain;
+mod queries;
+mod record;
+mod replica;
+mod schema;
+mod settings;
+mod state;
+pub mod subject;
+mod transfer;
+
+pub use changes::Placement;
+pub use error::{Code, Error};
+pub use queries::{Deleted, Selector};
+pub use record::Record;
+pub use replica::Replica;
+pub use schema::{Fingerprint, Reference, Schema, Version};
+pub use settings::{Compatibility, Config, Mode};
+pub use state::State;

@@ -1,0 +1,94 @@
+//! A copy of the state that follows the committed part of the log, through SchemaLog requests.
+
+use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
+use protocol::records::{BatchBuilder, BatchOptions, RecordIter, iter_batches};
+
+use uuid::Uuid;
+
+use super::error::{Code, Error};
+use super::record::Record;
+use super::state::State;
+
+/// The state at an offset of the log.
+#[derive(Debug, Default)]
+pub struct Replica {
+    /// The result of all records before the offset.
+    pub state: State,
+    topic_id: Uuid,
+    next_offset: i64,
+    last_epoch: i32,
+    is_loaded: bool,
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Error {
+    Code::Storage.because(format!("Cannot read the log of the schema registry: {error}"))
+}
+
+fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Record, Error> {
+    Record::decode(key, value)?.ok_or_else(|| Code::InvalidSchema.because("unknown key type"))
+}
+
+impl Replica {
+    /// The offset of the next record.
+    pub fn next_offset(&self) -> i64 {
+        self.next_offset
+    }
+
+    /// Whether it has reached the end of the log once. Before that, compaction may have left it inconsistent.
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
+    /// A request for new records. It also appends `records`, if there are no new ones.
+    pub fn request(
+        &self,
+        writer: i32,
+        records: &[Record],
+        now_ms: i64,
+    ) -> Result<SchemaLogRequest<'static>, Error> {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for (key, value) in records.iter().map(Record::encode) {
+            let (key, value) = (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+            // A record that cannot be read would stop every node.
+            decode(key, value)?;
+            builder.append(now_ms, key, value, &[]);
+        }
+        let batch = match records {
+            [] => Vec::new(),
+            _ => builder.build().map_err(|error| Code::TooLarge.because(error.to_string()))?.into(),
+        };
+        let Replica { topic_id, next_offset, last_epoch, .. } = *self;
+        Ok(SchemaLogRequest {
+            topic_id,
+            next_offset,
+            last_epoch,
+            writer,
+            batch: batch.into(),
+            ..Default::default()
+        })
+    }
+
+    /// Applies the successful response to the last request. Returns whether it has reached the end of the log.
+    pub fn apply(&mut self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
+        if response.starts_over {
+            *self = Replica::default();
+        }
+        self.topic_id = response.topic_id;
+        for batch in iter_batches(&response.batches) {
+            let batch = batch.and_then(|batch| batch.checked()).map_err(unreadable)?;
+            let mut records = Vec::new();
+            for record in RecordIter::new(&batch, batch.payload()) {
+                let record = record.map_err(unreadable)?;
+                records.push(
+                    decode(record.key, record.value)
+                        .map_err(|error| unreadable(format!("offset {}: {error}", record.offset)))?,
+                );
+            }
+            records.into_iter().for_each(|record| self.state.replay(record));
+            (self.next_offset, self.last_epoch) = (batch.next_offset(), batch.leader_epoch());
+        }
+        (self.next_offset, self.last_epoch) = (response.next_offset, response.last_epoch);
+        self.is_loaded |= response.is_at_end;
+        Ok(response.is_at_end)
+    }
+}

@@ -1,0 +1,74 @@
+//! The text of a schema and of all that it references.
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Invalid, invalid};
+
+/// The limit for one schema's text.
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// The limit for a decoded or encoded record.
+pub const RECORD_BYTES_MAX: usize = 16 << 20;
+pub(crate) const NESTING_MAX: usize = 100;
+const CHECK_STEPS_MAX: usize = 1_000_000;
+/// Named types nest more deeply than the text does.
+const CHECK_DEPTH_MAX: usize = 4 * NESTING_MAX;
+/// A compatibility check reports this many problems at most.
+pub(crate) const PROBLEMS_MAX: usize = 10;
+
+/// A schema language.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Format {
+    /// Apache Avro.
+    #[default]
+    Avro,
+    /// Protocol Buffers.
+    Protobuf,
+    /// JSON Schema.
+    Json,
+}
+
+impl Format {
+    /// The value of `schemaType`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Format::Avro => "AVRO",
+            Format::Protobuf => "PROTOBUF",
+            Format::Json => "JSON",
+        }
+    }
+
+    /// The inverse of [`Format::name`], in any case.
+    pub fn parse(name: &str) -> Result<Format, Invalid> {
+        let mut all = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
+        all.find(|format| format.name().eq_ignore_ascii_case(name))
+            .ok_or_else(|| invalid!("unknown schema type {name:?}; expected AVRO, PROTOBUF or JSON"))
+    }
+}
+
+/// All that is needed to parse a schema.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The language.
+    pub format: Format,
+    /// The schema.
+    pub text: String,
+    /// The names and texts of direct and indirect references. Each follows those that it needs.
+    pub references: Vec<(String, String)>,
+}
+
+/// Bounds the work of a compatibility check.
+#[derive(Debug, Default)]
+pub(crate) struct Steps(usize);
+
+impl Steps {
+    pub fn take(&mut self, depth: usize) -> Result<(), Invalid> {
+        self.0 += 1;
+        if self.0 > CHECK_STEPS_MAX || depth > CHECK_DEPTH_MAX {
+            return Err(invalid!(
+                "the compatibility check exceeds {CHECK_STEPS_MAX} steps or {CHECK_DEPTH_MAX} levels of nesting"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! tools/compat/schemas also compares texts, verdicts and records with Avro's Java library.
+
+use schemas::Format::Avro;
+
+use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+
+fn record(fields: &str) -> String {
+    format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#)
+}
+
+#[test]
+fn verdicts_follow_schema_resolution() {
+    assert_verdicts(
+        |fields| parse(Avro, &record(fields)),
+        r#"
+        {"name":"a","type":"long"} >> {"name":"a","type":"int"}
+        {"name":"a","type":"bytes"} == {"name":"a","type":"string"}
+        {"name":"a","type":"int"} <> {"name":"b","type":"int"}
+        {"name":"a","type":"int","default":1} >> {"name":"b","type":"int"}
+        {"name":"a","type":"int","aliases":["b"]} >> {"name":"b","type":"int"}
+        {"name":"a","type":["null","R","int"]} >> {"name":"a","type":["R","null"]}
+        {"name":"a","type":{"type":"enum","name":"E","symbols":["A","B"]}} >> {"name":"a","type":{"type":"enum","name":"E","symbols":["A"]}}
+        "#,
+    );
+}
+
+#[test]
+fn an_invalid_schema_is_rejected_with_its_cause() {
+    assert_invalid(
+        Avro,
+        &[
+            (&record(r#"{"name":"a","type":"Missing"}"#), r#"field a: undefined type "Missing""#),
+            (&record(r#"{"name":"a","type":"int","default":"1"}"#), "invalid default of field a"),
+            (&record(r#"{"name":"a-b","type":"int"}"#), "invalid name"),
+            (&record(r#"{"name":"a","type":"R","default":{}}"#), "deeply nested"),
+            (r#"["int","int"]"#, "duplicate union branch"),
+            (&"[".repeat(100_000), "100"),
+        ],
+    );
+}
+
+#[test]
+fn the_resolved_form_includes_references() {
+    let inner = r#"{"type":"fixed","name":"F","size":2}"#;
+    let outer = record(r#"{"name":"a","type":"F"}"#);
+    let parsed = try_parse(Avro, &outer, &[("F", inner)]).unwrap();
+    assert_eq!(parsed.resolved(false).unwrap(), outer.replace(r#""F""#, inner));
+    assert_eq!(parsed.text(false).unwrap(), outer);
+}
+
+#[test]
+fn records_have_the_encoding_of_the_specification() {
+    let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":5,"scale":2}"#;
+    let cases: [(&str, &str, &[u8]); 6] = [
+        (
+            &record(r#"{"name":"a","type":"long"},{"name":"b","type":"string"}"#),
+            r#"{"a":27,"b":"foo"}"#,
+            b"\x36\x06foo",
+        ),
+        (r#"{"type":"array","items":"long"}"#, "[3,27]", b"\x04\x06\x36\x00"),
+        (r#"["null","string"]"#, r#""a""#, b"\x02\x02a"),
+        (r#"["int","long"]"#, r#"{"long":-1}"#, b"\x02\x01"),
+        (r#""bytes""#, r#""abc""#, b"abc"),
+        (decimal, "-1.29", b"\xff\x7f"),
+    ];
+    for (schema, json, payload) in cases {
+        assert_eq!(parse(Avro, schema).encode(json.as_bytes(), None).unwrap(), payload);
+        assert_eq!(parse(Avro, schema).decode(payload).unwrap(), json);
+    }
+    assert!(parse(Avro, decimal).encode(b"1.291", None).is_err(), "a digit would be lost");
+    assert!(parse(Avro, decimal).encode(br#""1.29""#, None).is_err(), "as bytes, it is another number");
+}
+
+#[test]
+fn a_few_bytes_do_not_expand_without_limit() {
+    let error =
+        parse(Avro, r#"{"type":"array","items":"null"}"#).decode(b"\xfe\xff\xff\xff\xff\x7f").unwrap_err();
+    assert!(error.to_string().contains("exceeds"), "{error}");
+}

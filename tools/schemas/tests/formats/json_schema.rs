@@ -1,0 +1,93 @@
+use schemas::Format::Json;
+
+use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+
+#[test]
+fn a_reader_may_only_be_looser() {
+    assert_verdicts(
+        |keywords| parse(Json, &format!("{{{keywords}}}")),
+        r##"
+        "type":"number" >> "type":"integer"
+        "type":"string" <> "type":"integer"
+        "type":["string","null"] >> "type":"string"
+        "type":"string","title":"a" == "type":"string","description":"b"
+        "type":"string","maxLength":5 >> "type":"string","maxLength":4
+        "type":"string" >> "type":"string","pattern":"^a"
+        "type":"number","minimum":1 >> "type":"number","minimum":2
+        "type":"number","multipleOf":2 >> "type":"number","multipleOf":4
+        "enum":[1,2] >> "enum":[2]
+        "type":"array","items":{"type":"number"} >> "type":"array","items":{"type":"integer"}
+        "type":"array" >> "type":"array","uniqueItems":true
+        "type":"object" >> "type":"object","properties":{"a":{"type":"string"}}
+        "additionalProperties":false,"properties":{"a":{"type":"string"}} >> "additionalProperties":false
+        "properties":{"a":{}} >> "properties":{"a":{}},"required":["a"]
+        "properties":{"a":{}} == "properties":{"a":{"default":1}},"required":["a"]
+        "type":"object" >> "type":"object","dependencies":{"a":["b"]}
+        "oneOf":[{"type":"null"},{"type":"string"}] >> "oneOf":[{"type":"string"}]
+        "oneOf":[{"type":"null"},{"type":"string"}] >> "type":"string"
+        "allOf":[{"minimum":1}] >> "allOf":[{"maximum":9},{"minimum":1}]
+        "anyOf":[{"type":"integer"},{"type":"number"}] >> "oneOf":[{"type":"integer"},{"type":"number"}]
+        "additionalProperties":false,"properties":{"a":{}} <> "additionalProperties":false,"properties":{"a":{}},"patternProperties":{"a":{"type":"null"}}
+        "not":{"type":"integer"} >> "not":{"type":"number"}
+        "properties":{"next":{"$ref":"#"},"a":{"type":"number"}} >> "properties":{"next":{"$ref":"#"},"a":{"type":"integer"}}
+        "$ref":"#/definitions/a","definitions":{"a":{"type":"number"}} >> "$ref":"#/definitions/a","definitions":{"a":{"type":"integer"}}
+        "##,
+    );
+}
+
+#[test]
+fn an_invalid_schema_is_rejected_with_its_cause() {
+    assert_invalid(
+        Json,
+        &[
+            (r#"{"type":"text"}"#, "type"),
+            (r#"{"pattern":"("}"#, "pattern"),
+            (r##"{"$ref":"#/definitions/missing"}"##, "missing"),
+            (&r#"{"not":"#.repeat(100_000), "100"),
+        ],
+    );
+}
+
+#[test]
+fn a_ref_reads_only_registered_references() {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/referenced.json");
+    std::fs::write(file, "{}").unwrap();
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    for name in [
+        format!("file://{file}"),
+        format!("http://{}/referenced.json", server.local_addr().unwrap()),
+        "referenced.json".to_owned(),
+    ] {
+        let text = format!(r#"{{"items":{{"$ref":"{name}"}}}}"#);
+        assert_invalid(Json, &[(&text, "referenced.json")]);
+        let schema = try_parse(Json, &text, &[(&name, r#"{"type":"integer"}"#)]).unwrap();
+        assert_eq!([b"[123]", b"[1.5]"].map(|json| schema.validate(json).is_ok()), [true, false]);
+    }
+    assert!(server.accept().is_err());
+}
+
+#[test]
+fn only_normalization_reorders_keys() {
+    let schema = parse(Json, "{ \"type\": \"number\",\r\n \"maximum\": 12345678901234567890.10 }");
+    assert_eq!(schema.text(false).unwrap(), r#"{"type":"number","maximum":12345678901234567890.10}"#);
+    assert_eq!(schema.text(true).unwrap(), r#"{"maximum":12345678901234567890.10,"type":"number"}"#);
+}
+
+#[test]
+fn validation_accepts_what_clients_write() {
+    for (schema, valid, invalid) in [
+        (r#"{"multipleOf":0.01}"#, "19.99", "19.999"),
+        (r#"{"multipleOf":0.25}"#, "1.75", "1.7"),
+        (r#"{"pattern":"^[\\w]{1,255}$"}"#, r#""a_1""#, r#""é""#),
+        (r#"{"pattern":"^[\\w-\\.]+@x$"}"#, r#""a-b.c@x""#, r#""!@x""#),
+        (r#"{"type":"string","pattern":"^(?!a)","format":"date-time"}"#, r#""2026-01-01T00:00:00""#, "1"),
+        (r#"{"enum":[1,1],"required":[],"description":null,"x-meta":{"$ref":"data"}}"#, "1", "2"),
+    ] {
+        assert_eq!(
+            [valid, invalid].map(|json| parse(Json, schema).validate(json.as_bytes()).is_ok()),
+            [true, false],
+            "{schema}"
+        );
+    }
+}

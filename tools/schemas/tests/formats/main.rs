@@ -1,0 +1,43 @@
+//! The three formats, through [`Parsed`].
+
+mod avro;
+mod json_schema;
+mod properties;
+mod protobuf;
+
+use schemas::{Format, Invalid, Parsed, Source};
+
+fn try_parse(format: Format, text: &str, references: &[(&str, &str)]) -> Result<Parsed, Invalid> {
+    let references = references.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
+    let parsed = Parsed::new(&Source { format, text: text.to_owned(), references })?;
+    parsed.defect().map_or(Ok(parsed), Err)
+}
+
+fn parse(format: Format, text: &str) -> Parsed {
+    try_parse(format, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// Pairs of a schema and a part of its error.
+fn assert_invalid(format: Format, cases: &[(&str, &str)]) {
+    let outcomes = cases.iter().map(|(text, cause)| (cause, try_parse(format, text, &[]).err()));
+    let wrong: Vec<_> = outcomes
+        .filter(|(cause, error)| !error.as_ref().is_some_and(|it| it.to_string().contains(**cause)))
+        .collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// In each line, `A >> B` means that only A reads the other's data, `==` that both do, and `<>` that neither does.
+fn assert_verdicts(parse: impl Fn(&str) -> Parsed, table: &str) {
+    let mut wrong = Vec::new();
+    for line in table.trim().lines() {
+        let signs = [(" >> ", [true, false]), (" == ", [true, true]), (" <> ", [false, false])];
+        let ((a, b), expected) =
+            signs.iter().find_map(|(sign, reads)| Some((line.split_once(sign)?, *reads))).expect("a sign");
+        let problems = [(a, b), (b, a)]
+            .map(|(reader, writer)| parse(reader).problems_reading(&parse(writer)).expect("a verdict"));
+        if problems.each_ref().map(Vec::is_empty) != expected {
+            wrong.push(format!("{line}: {problems:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}

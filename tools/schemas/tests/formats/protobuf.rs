@@ -1,0 +1,132 @@
+use schemas::Format::Protobuf;
+
+use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+
+pub const PROTO3: &str = r#"
+syntax = "proto3";
+package shop;
+import "google/protobuf/timestamp.proto";
+import "google/type/date.proto";
+import "confluent/meta.proto";
+option java_package = "com.example";
+message Order {
+  reserved 20 to 22;
+  reserved "old";
+  int64 id = 1 [(confluent.field_meta) = { doc: "a \"b\"", tags: ["PII"] }];
+  map<string, Line> lines = 2;
+  optional string note = 3 [json_name = "remark", deprecated = true];
+  oneof when { google.protobuf.Timestamp at = 4; google.type.Date day = 5; }
+  message Line { sint64 count = 1; }
+  enum State { option allow_alias = true; NEW = 0; FRESH = 0; LOST = -1; }
+}
+service Shop { rpc Place(stream Order) returns (Order.Line); }
+"#;
+
+pub const PROTO2: &str = r#"
+import "google/protobuf/descriptor.proto";
+extend google.protobuf.FieldOptions { optional string unit = 50000; }
+message M {
+  required bytes a = 1 [default = "\001\377", (unit) = "kg"];
+  optional double b = 2 [default = -inf];
+  repeated group G = 3 { optional string c = 4 [default = "é\n"]; }
+  extensions 100 to max;
+}
+extend M { repeated int32 more = 100 [packed = true]; }
+"#;
+
+#[test]
+fn text_and_descriptor_convert_into_each_other() {
+    for original in [PROTO2, PROTO3].map(|text| parse(Protobuf, text)) {
+        let (text, descriptor) = (original.text(false).unwrap(), original.serialized().unwrap());
+        assert_eq!(parse(Protobuf, &text).serialized().unwrap(), descriptor, "{text}");
+        assert_eq!(parse(Protobuf, &descriptor).text(true).unwrap(), original.text(true).unwrap());
+        assert!(text.contains("PII") || text.contains("kg"), "custom options are kept: {text}");
+    }
+}
+
+#[test]
+fn verdicts_compare_fields_by_number() {
+    assert_verdicts(
+        |body| parse(Protobuf, &format!("message M {{ {body} }} message N {{}} enum E {{ A = 0; }}")),
+        "
+        optional int32 a = 1; == optional uint64 b = 1; optional string c = 2;
+        optional int32 a = 1; == optional E a = 1;
+        optional string a = 1; == optional bytes a = 1;
+        optional int32 a = 1; <> optional sint32 a = 1;
+        optional float a = 1; <> optional double a = 1;
+        optional int32 a = 1; <> repeated int32 a = 1;
+        optional M a = 1; <> optional N a = 1;
+        optional M a = 1; <> optional bytes a = 1;
+        map<string, int32> a = 1; <> map<string, string> a = 1;
+        optional int32 a = 1; <> required int32 b = 2;
+        message A {} message B {} >> message A {}
+        oneof o { int32 a = 1; int32 b = 2; } >> oneof o { int32 a = 1; }
+        optional int32 a = 1; optional int32 b = 2; >> oneof o { int32 a = 1; int32 b = 2; }
+        ",
+    );
+}
+
+#[test]
+fn an_invalid_schema_is_rejected_with_its_cause() {
+    assert_invalid(
+        Protobuf,
+        &[
+            ("message M { optional Missing a = 1; }", "Missing"),
+            ("message M { optional int32 a = 7; optional int32 b = 7; }", "7"),
+            (r#"import "Cargo.toml";"#, "Cargo.toml"),
+            (r#"edition = "2023"; message M {}"#, "edition"),
+            (&"message M {".repeat(50_000), "100"),
+        ],
+    );
+}
+
+#[test]
+fn a_record_starts_with_the_position_of_its_message() {
+    let (schema, json) = (parse(Protobuf, PROTO3), r#"{"count":"-1"}"#);
+    let payload = schema.encode(json.as_bytes(), Some("Order.Line")).unwrap();
+    // The entry type of the map is nested message 0.
+    assert_eq!(payload, [4, 0, 2, 8, 1]);
+    assert_eq!(schema.decode(&payload).unwrap(), json);
+    assert!(schema.decode(&[2, 10]).is_err());
+
+    let outer =
+        try_parse(Protobuf, r#"import "m.proto"; message O { optional M m = 1; }"#, &[("m.proto", PROTO2)])
+            .unwrap();
+    assert_eq!(outer.encode(br#"{"m":{"a":""}}"#, None).unwrap(), [0, 10, 2, 10, 0]);
+    assert_eq!(outer.validate(&[0, 10, 0]).unwrap_err().to_string(), "missing required field M.a");
+}
+
+#[test]
+fn a_message_after_a_map_is_never_taken_for_another() {
+    let with = |map: &str| {
+        parse(
+            Protobuf,
+            &format!(
+                "syntax = 'proto3'; message M {{ {map} message A {{ bool a = 1; }} message B {{ bool b = 1; }} }}"
+            ),
+        )
+    };
+    let names = |schema: &schemas::Parsed| {
+        [0, 2, 4].map(|index| schema.decode(&[4, 0, index]).ok().and_then(|json| json.chars().nth(2)))
+    };
+    let implied = with("map<bool, bool> l = 1;");
+    let written = with(
+        "repeated LEntry l = 1; message LEntry { option map_entry = true; bool key = 1; bool value = 2; }",
+    );
+    assert_eq!(names(&implied), [Some('a'), None, Some('b')]);
+    assert_eq!(names(&parse(Protobuf, &written.text(false).unwrap())), [None, Some('a'), Some('b')]);
+    assert_eq!(implied.text(true), written.text(true));
+    assert_ne!(implied.layout(), written.layout());
+}
+
+#[test]
+fn what_protoc_accepts_has_one_normal_form() {
+    let text = "syntax = \"proto3\";\n\nmessage M {\n  bool _id = 1;\n  bool id = 2;\n}\n";
+    let schema = parse(Protobuf, &parse(Protobuf, text).serialized().unwrap());
+    assert_eq!(schema.text(false).unwrap(), text);
+    assert_eq!(schema.decode(&[0, 8, 1, 16, 0]).unwrap(), r#"{"_id":true,"id":false}"#);
+    let [a, b] = ["0.1", "0.100000001"].map(|it| {
+        parse(Protobuf, &format!("message M {{ optional float f = 1 [default = {it}]; }}")).text(true)
+    });
+    assert_eq!(a, b);
+}

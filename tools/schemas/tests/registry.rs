@@ -1,0 +1,73 @@
+//! Any sequence of changes keeps the meaning of ids, and survives compaction and export.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use schemas::registry::{Code, Mode, Placement, Record, Schema, Selector, State};
+
+fn schema(number: i32) -> Schema {
+    Schema { text: number.to_string(), ..Schema::default() }
+}
+
+fn replayed(records: impl IntoIterator<Item = Record>) -> State {
+    let mut state = State::default();
+    for (key, value) in records.into_iter().map(|record| record.encode()) {
+        state.replay(
+            Record::decode(Some(key.as_bytes()), value.as_deref().map(str::as_bytes)).unwrap().unwrap(),
+        );
+    }
+    state
+}
+
+fn lines(state: &State) -> Vec<String> {
+    state.export().map(|record| record.to_line()).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn ids_keep_their_meaning(steps in prop::collection::vec((0..7, select(&["a", "b", ":.c:a"][..]), 1..4, any::<bool>()), 0..60)) {
+        let (mut state, mut log, mut meanings) = (State::default(), Vec::new(), BTreeMap::new());
+        for (action, subject, number, flag) in steps {
+            let decided = match action {
+                0 | 1 => state.register(subject, &schema(number), Placement::default()).map(|it| it.1),
+                2 | 3 => state.delete_version(subject, Selector::Number(number), flag).map(|it| it.1),
+                4 => state.delete_subject(subject, flag).map(|it| it.1),
+                5 => state.set_mode(subject, Mode::ReadWrite, flag).map(|it| vec![it]),
+                _ => state.delete_context(":.c:"),
+            };
+            for record in decided.unwrap_or_default() {
+                state.replay(record.clone());
+                log.retain(|(key, _)| *key != record.encode().0);
+                log.push((record.encode().0, record));
+            }
+            for version in state.with_prefix("") {
+                let first = meanings.entry((version.context().to_owned(), version.id)).or_insert(version.schema.text.clone());
+                prop_assert_eq!(first, &version.schema.text);
+            }
+        }
+        let compacted = log.into_iter().map(|it| it.1).filter(|record| record.encode().1.is_some());
+        prop_assert_eq!(lines(&replayed(compacted)), lines(&state));
+        prop_assert_eq!(lines(&replayed(State::default().import(&state.export().collect::<Vec<_>>())?)), lines(&state));
+    }
+}
+
+#[test]
+fn ids_do_not_wrap_around() {
+    let state = replayed([Record::MaxId(String::new(), i32::MAX)]);
+    assert_eq!(state.register("a", &schema(1), Placement::default()).unwrap_err().code, Code::NotPermitted);
+}
+
+#[test]
+fn ids_jump_ahead_once_after_a_restore() {
+    let mut state =
+        replayed([Record::MaxId(String::new(), 7), Record::MaxId(":.c:".to_owned(), 3), Record::Restored(1)]);
+    for (subject, id) in [("a", 100_008), ("b", 100_009), (":.c:a", 100_004), (":.new:a", 100_001)] {
+        let (version, records) = state.register(subject, &schema(id), Placement::default()).unwrap();
+        assert_eq!(version.id, id);
+        records.into_iter().for_each(|record| state.replay(record));
+    }
+}
