@@ -146,11 +146,13 @@ pub enum PlantedBug {
     OnlyCommitsPaused,
     /// A cluster goes on deleting objects after another was restored from it.
     OldOwnerDeletes,
+    /// The schema registry's log accepts a change that was decided on an outdated state.
+    SchemaAppendUnchecked,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 69] = [
+    pub const ALL: [PlantedBug; 70] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -220,6 +222,7 @@ impl PlantedBug {
         PlantedBug::DataCutBeforeOffsets,
         PlantedBug::OnlyCommitsPaused,
         PlantedBug::OldOwnerDeletes,
+        PlantedBug::SchemaAppendUnchecked,
     ];
 
     /// Whether it is a rule of replication.
@@ -244,12 +247,12 @@ impl PlantedBug {
 
     /// Whether it is a rule of repair, of the health check or of moves between directories.
     pub fn is_of_repair(self) -> bool {
-        self >= PlantedBug::ChecksumNotVerified && !self.is_of_tiering()
+        (PlantedBug::ChecksumNotVerified..PlantedBug::UnstableRecordsUploaded).contains(&self)
     }
 
     /// Whether it is a rule of tiered storage.
     pub fn is_of_tiering(self) -> bool {
-        self >= PlantedBug::UnstableRecordsUploaded
+        (PlantedBug::UnstableRecordsUploaded..PlantedBug::SchemaAppendUnchecked).contains(&self)
     }
 }
 

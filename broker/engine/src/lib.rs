@@ -13,6 +13,7 @@
 //! - `share`: share partitions on their leaders;
 //! - `controller`: the metadata quorum, the active controller and broker registration;
 //! - `remote`: tiered storage, restore points and restores;
+//! - `schemas`: the log of the schema registry;
 //! - `logs`: opens, maintains and compacts a shard's logs;
 //! - `repair`: reports damaged replicas and repairs them from the others.
 
@@ -27,6 +28,7 @@ pub mod node;
 pub mod remote;
 pub mod repair;
 pub mod replication;
+pub mod schemas;
 pub mod share;
 pub mod transactions;
 pub mod znodes;

@@ -5,7 +5,8 @@
 use super::ConfigResourceType;
 
 /// Prefixes of the topic and broker configs that release 0.2.0 lacks.
-const NEW_PREFIXES: [&str; 9] = [
+const NEW_PREFIXES: [&str; 11] = [
+    "confluent.",
     "cordoned.",
     "errors.deadletterqueue.",
     "group.",
@@ -15,6 +16,7 @@ const NEW_PREFIXES: [&str; 9] = [
     "remote.fetch.",
     "remote.list.",
     "remote.log.manager.",
+    "schema.",
 ];
 
 /// The group configs of release 0.2.0, with the only value that it accepts, if it is restricted.

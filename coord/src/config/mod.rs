@@ -24,6 +24,7 @@ pub mod resolve;
 pub mod resource;
 pub mod throttle;
 pub mod topic;
+mod validation;
 
 pub use defaults::TopicDefaults;
 pub use definition::{
@@ -35,3 +36,4 @@ pub use log_config::{
 pub use resolve::{ConfigSource, EffectiveConfig, Synonym, effective_config};
 pub use resource::ConfigResourceType;
 pub use topic::{MIGRATION_SOURCE, TOPIC_CONFIGS, topic_config, validate_topic_configs};
+pub use validation::{SchemaValidation, SubjectStrategy};

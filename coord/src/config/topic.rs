@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::definition::Importance::{Low, Medium};
 use super::definition::{ConfigDefinition, ConfigType, ServerSynonym, Support, Valid, check_each};
 use super::throttle::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
+use super::validation::STRATEGIES;
 use crate::error::CoordError;
 
 /// The config of a topic that is being copied from another cluster.
@@ -82,6 +83,46 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         synonyms: &[server("compression.zstd.level")],
         support: Support::Only(&[], NO_LEVELS),
         documentation: "The compression level used when compression.type is \"zstd\".",
+    },
+    ConfigDefinition {
+        name: "confluent.key.schema.validation",
+        kind: ConfigType::Boolean,
+        default: "false",
+        valid: Valid::Any,
+        importance: Low,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "Whether each produced key must have the id of a schema in its subject. Not an Apache Kafka config.",
+    },
+    ConfigDefinition {
+        name: "confluent.key.subject.name.strategy",
+        kind: ConfigType::String,
+        default: STRATEGIES[0],
+        valid: Valid::OneOf(&STRATEGIES),
+        importance: Low,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "How validation derives the subject of a key. Not an Apache Kafka config.",
+    },
+    ConfigDefinition {
+        name: "confluent.value.schema.validation",
+        kind: ConfigType::Boolean,
+        default: "false",
+        valid: Valid::Any,
+        importance: Low,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "Whether each produced value must have the id of a schema in its subject. Not an Apache Kafka config.",
+    },
+    ConfigDefinition {
+        name: "confluent.value.subject.name.strategy",
+        kind: ConfigType::String,
+        default: STRATEGIES[0],
+        valid: Valid::OneOf(&STRATEGIES),
+        importance: Low,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "How validation derives the subject of a value. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "delete.retention.ms",
@@ -394,6 +435,16 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         documentation: "The maximum age of a segment before it is deleted; -1 means no limit. Consumers must read their data \
              within this time. The age is based on the segment's largest timestamp, or on its last append if the \
              records have no timestamps.",
+    },
+    ConfigDefinition {
+        name: "schema.validation.level",
+        kind: ConfigType::String,
+        default: "id",
+        valid: Valid::OneOf(&["id", "payload"]),
+        importance: Low,
+        synonyms: &[],
+        support: Support::Works,
+        documentation: "Whether schema validation checks only the schema id, or also decodes each record. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "segment.bytes",

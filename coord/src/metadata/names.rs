@@ -14,6 +14,10 @@ pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 pub const ZNODES_TOPIC: &str = "__znodes";
 /// The catalog of tiered storage.
 pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
+/// The log of the schema registry. The name avoids those that other registries are commonly given.
+pub const SCHEMAS_TOPIC: &str = "__broker_schemas";
+/// The default topic of other schema registries.
+pub const FOREIGN_SCHEMAS_TOPIC: &str = "_schemas";
 /// Kafka's metadata log; never a topic that anybody may create.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -26,7 +30,13 @@ pub fn is_internal(name: &str) -> bool {
             | SHARE_GROUP_STATE_TOPIC
             | ZNODES_TOPIC
             | REMOTE_LOGS_TOPIC
+            | SCHEMAS_TOPIC
     )
+}
+
+/// Whether only the broker may create the topic, because it depends on its configs.
+pub fn is_reserved(name: &str) -> bool {
+    matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC)
 }
 
 /// Checks a name by itself: not empty, not `.` or `..`, at most 249 of `[a-zA-Z0-9._-]`.

@@ -114,6 +114,8 @@ pub enum AdminCommand {
 /// What a client asks.
 #[derive(Debug, Clone)]
 pub enum Request {
+    /// Reads the schema registry's log, or appends to it.
+    SchemaLog(protocol::messages::SchemaLogRequest<'static>),
     /// Who leads what.
     Metadata,
     /// A batch for a partition, acks=all.
@@ -303,6 +305,8 @@ pub struct Generation {
 /// What a client hears.
 #[derive(Debug, Clone)]
 pub enum Response {
+    /// What the schema registry's log has.
+    SchemaLog(protocol::messages::SchemaLogResponse<'static>),
     /// The offsets that a share fetch has acquired.
     Acquired(Vec<i64>),
     /// The number of finished records in each partition of the share group.
@@ -381,8 +385,14 @@ pub const COMPACT: &str = "compact";
 
 /// Whether a topic is the cluster's own.
 pub fn is_internal(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, ZNODES_TOPIC, coord::metadata::names::REMOTE_LOGS_TOPIC]
-        .contains(&topic)
+    [
+        OFFSETS_TOPIC,
+        TRANSACTIONS_TOPIC,
+        ZNODES_TOPIC,
+        coord::metadata::names::REMOTE_LOGS_TOPIC,
+        coord::metadata::names::SCHEMAS_TOPIC,
+    ]
+    .contains(&topic)
 }
 
 impl ClusterMetadata {

@@ -31,6 +31,7 @@ mod process;
 mod queues;
 mod random;
 mod run;
+mod schemas;
 mod settings;
 mod shard;
 mod sharing;

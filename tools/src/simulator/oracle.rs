@@ -54,6 +54,8 @@ pub struct Oracle {
     pub streams: RunningTasks,
     /// What is known of the tree of znodes.
     pub znodes: ZnodeHistory,
+    /// What the schema registry has acknowledged.
+    pub schemas: super::schemas::SchemaHistory,
     /// The virtual time.
     pub now_us: u64,
     /// Partitions whose candidates have to be looked at, and from which offset on.
@@ -81,6 +83,7 @@ impl Oracle {
             queues: Default::default(),
             streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
+            schemas: Default::default(),
             now_us: 0,
             due: BTreeMap::new(),
             violation: None,

@@ -17,6 +17,8 @@ pub enum Workload {
     Queues,
     /// Those of `transactions` or `queues` on tiered topics. The run ends with a restore. No seed chooses it.
     Tiering,
+    /// Nodes that change the schema registry. No seed chooses it.
+    Schemas,
 }
 
 impl Workload {
@@ -31,6 +33,7 @@ impl Workload {
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
             _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
+            coord::planted::PlantedBug::SchemaAppendUnchecked => Workload::Schemas,
             _ if bug.is_of_tiering() => Workload::Tiering,
             _ if bug.is_of_queues() => Workload::Queues,
             _ if bug.is_of_znodes() => Workload::Znodes,

@@ -150,6 +150,11 @@ mod planted {
         notice(PlantedBug::is_of_tiering);
     }
 
+    #[test]
+    fn a_registry_without_compare_and_set_is_noticed() {
+        notice(|bug| Workload::that_meets(bug) == Workload::Schemas);
+    }
+
     fn notice(is_meant: impl Fn(PlantedBug) -> bool) {
         let mut found = Vec::new();
         for bug in PlantedBug::ALL.into_iter().filter(|bug| is_meant(*bug)) {

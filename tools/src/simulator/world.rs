@@ -7,7 +7,7 @@ use broker_engine::controller::ControllerHost;
 use coord::types::BrokerId;
 
 use super::client::{
-    Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Sharer,
+    Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Registrar, Sharer,
     StreamThread, Transactor, Worker,
 };
 use super::faults::{Fault, Profile};
@@ -215,6 +215,9 @@ impl World {
                 self.clients.extend((0..3).map(|number| Client::Classic(ClassicMember::new(number))));
                 self.clients
                     .extend((0..PROCESSES.len()).map(|number| Client::Streams(StreamThread::new(number))));
+            }
+            Workload::Schemas => {
+                self.clients.extend((0..3).map(|number| Client::Registrar(Registrar::new(number))))
             }
             Workload::Znodes => {
                 self.clients.extend([500, 1_000, 2_000, 3_000].map(|ms| Client::Keeper(Keeper::new(ms))));

@@ -157,6 +157,7 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
         ),
         topic(ZNODES_TOPIC, config.zookeeper_replication_factor, Some(2)),
         topic(coord::metadata::names::REMOTE_LOGS_TOPIC, 3, Some(2)),
+        topic(coord::metadata::names::SCHEMAS_TOPIC, 3, Some(2)),
     ]
 }
 

@@ -135,7 +135,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
     }
 
     /// Waits for the end of a [pause](Self::pause).
-    pub(super) async fn resumed(&self) {
+    pub(crate) async fn resumed(&self) {
         let pause = self.pause.borrow().clone();
         OptionFuture::from(pause).await;
     }

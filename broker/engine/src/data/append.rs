@@ -28,6 +28,8 @@ pub struct PartitionAppend {
     pub leader_epoch: LeaderEpoch,
     /// One record batch.
     pub records: Bytes,
+    /// The outcome of [`validate_ahead`] and of the schema checks, if they were done.
+    pub verdict: Option<Box<Result<ValidatedBatch, AppendFailure>>>,
 }
 
 /// Rules of the whole request.
@@ -43,6 +45,19 @@ pub struct AppendRules {
     pub timeout: Duration,
     /// The transaction protocol (KIP-890) that the client speaks: 2, or 0 for the older ones.
     pub transaction_version: i16,
+}
+
+impl AppendRules {
+    /// For a batch of the broker's own, which all in-sync replicas must have.
+    pub(crate) fn replicated(timeout: Duration) -> AppendRules {
+        AppendRules {
+            allow_zstd: true,
+            wait_until_durable: true,
+            acks_all: true,
+            timeout,
+            transaction_version: 0,
+        }
+    }
 }
 
 /// Where a batch has gone.
@@ -172,7 +187,10 @@ fn append_one<H: AppendHost>(
     let log = LedLog::of(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
     let config = log.log().config();
     let limits = validation_limits(&config, rules);
-    let validated = records::validate(&append.records, &limits, now_ms.0)?;
+    let validated = match &append.verdict {
+        None => records::validate(&append.records, &limits, now_ms.0)?,
+        Some(verdict) => (**verdict).clone()?,
+    };
     let append_validated = |batch: &[u8], validated: &ValidatedBatch| {
         let context = AppendContext {
             leader_epoch: append.leader_epoch,
@@ -193,6 +211,19 @@ fn append_one<H: AppendHost>(
             append_validated(&recoded, &validated)
         }
     }
+}
+
+/// Validates a batch before its append, and collects its schema ids.
+pub fn validate_ahead(
+    host: &impl AppendHost,
+    append: &PartitionAppend,
+    rules: AppendRules,
+    ids: &mut records::SchemaIds,
+) -> Result<ValidatedBatch, AppendFailure> {
+    let log =
+        host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
+    let limits = validation_limits(&log.config(), rules);
+    Ok(records::validate_collecting(&append.records, &limits, host.wall_clock_ms().0, ids)?)
 }
 
 fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits {

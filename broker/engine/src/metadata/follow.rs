@@ -55,6 +55,7 @@ pub async fn take_records<H: MetadataHost>(
         table::after(host, record).await.map_err(|error| store_failed(&**host, &error))?;
     }
     groups::topics_deleted(host, deleted);
+    host.records_taken();
     let concerns_brokers = |record: &MetadataRecord| {
         matches!(record, MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Broker, .. })
             || affects_rules(record)

@@ -36,6 +36,8 @@ pub trait MetadataHost: CoordinatorHost<GroupCoordinator> {
 
     /// Configs of brokers may have changed.
     fn configs_changed(self: &Rc<Self>);
+    /// The image has changed by some records.
+    fn records_taken(&self) {}
 
     /// The journal has done something: for whoever counts it.
     fn note_commit(&self, event: CommitEvent<'_>);

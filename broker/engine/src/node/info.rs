@@ -62,6 +62,10 @@ pub struct BrokerInfo {
     pub listeners: Vec<ClientListener>,
     /// Where HTTP is served, with the actual port.
     pub admin_address: SocketAddr,
+    /// Where the schema registry is served, if it is.
+    pub schema_registry_address: Option<SocketAddr>,
+    /// Where records are served over HTTP, if they are.
+    pub http_proxy_address: Option<SocketAddr>,
     /// Where ZooKeeper's clients connect, if they can.
     pub zookeeper_address: OnceLock<SocketAddr>,
     /// Whether this broker has formed a cluster automatically with other brokers on this machine.

@@ -138,14 +138,8 @@ async fn append_here<H: ShareHost>(
         partitions::find_topic(&host.image(), TopicName::Id(id.topic_id))?,
         id.partition.0,
     )?;
-    let rules = AppendRules {
-        allow_zstd: true,
-        wait_until_durable: true,
-        acks_all: true,
-        timeout: TIMEOUT,
-        transaction_version: 0,
-    };
-    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records });
+    let rules = AppendRules::replicated(TIMEOUT);
+    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records, verdict: None });
     let results = host.call(led.owner, move |host| append_all(host, append, rules)).await;
     results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
 }

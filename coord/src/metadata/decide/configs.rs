@@ -135,7 +135,7 @@ fn alter_one(
             let mut configs = edited(kind, &current, &resource.edit)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
-            super::znodes_topic::check_configs(name, &topic.configs, &configs)?;
+            super::single_logs::check_configs(name, &topic.configs, &configs)?;
             super::restore::check_not_restoring(image)?;
             if rules.tiers_all_topics && topic.is_tiered() {
                 configs.entry("remote.storage.enable".to_owned()).or_insert_with(|| "true".to_owned());

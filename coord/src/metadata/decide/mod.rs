@@ -18,12 +18,12 @@ mod rebalance;
 mod replication;
 mod restore;
 mod security;
+mod single_logs;
 #[cfg(test)]
 mod testing;
 mod tiering;
 mod tokens;
 mod topics;
-mod znodes_topic;
 
 pub use brokers::{RegisterBroker, create_cluster, register_broker, set_fencing, unregister_broker};
 pub use configs::{AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, alter_configs};
@@ -52,7 +52,7 @@ pub use security::{
     AlterCredential, AlterQuotas, CredentialOutcomes, alter_credentials, alter_quotas, create_acls,
     delete_acls,
 };
-pub(super) use tiering::is_true;
+pub(crate) use tiering::is_true;
 pub use tiering::{TieringRules, clone_topic, tier_all_topics};
 pub use tokens::{TokenChange, alter_token, create_token, remove_expired_tokens};
 pub use topics::{

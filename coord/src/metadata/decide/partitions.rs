@@ -69,7 +69,7 @@ fn add_partitions(
     context: &mut DecideContext<'_>,
 ) -> Result<Option<MetadataRecord>, CoordError> {
     let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
-    super::znodes_topic::check_new_partitions(&topic.name)?;
+    super::single_logs::check_new_partitions(&topic.name)?;
     super::restore::check_not_restoring(image)?;
     if &*topic.name == crate::metadata::names::REMOTE_LOGS_TOPIC {
         return Err(CoordError::InvalidPartitions(

@@ -173,7 +173,7 @@ fn plan_topic(
     } else {
         assigned_partitions(image, topic)?
     };
-    super::znodes_topic::check_creation(&topic.name, partitions.len(), &configs)?;
+    super::single_logs::check_creation(&topic.name, partitions.len(), &configs)?;
     Ok(TopicPlan { configs, partitions })
 }
 

@@ -98,6 +98,11 @@ impl Admin {
         let mut topics = vec![topic(OFFSETS_TOPIC, 2), topic("t0", 2), topic("t1", 1)];
         match self.workload {
             Workload::Groups => {}
+            Workload::Schemas => {
+                let mut log = topic(coord::metadata::names::SCHEMAS_TOPIC, 1);
+                log.configs.push(("delete.retention.ms".to_owned(), Some(i32::MAX.to_string())));
+                topics.push(log);
+            }
             Workload::Transactions | Workload::Tiering => topics.push(topic(TRANSACTIONS_TOPIC, 2)),
             Workload::Queues => {
                 let mut dead_letters = topic(DEAD_LETTER_TOPIC, 1);

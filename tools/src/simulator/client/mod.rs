@@ -11,6 +11,7 @@ mod keeper;
 mod member;
 mod producer;
 mod reader;
+mod registrar;
 mod share;
 mod sharer;
 mod stream_thread;
@@ -35,6 +36,7 @@ pub use keeper::Keeper;
 pub use member::Member;
 pub use producer::{Producer, first_sequence, sequence_after};
 pub use reader::Reader;
+pub use registrar::Registrar;
 pub use sharer::Sharer;
 pub use stream_thread::StreamThread;
 pub use transactor::Transactor;
@@ -176,6 +178,8 @@ pub enum Client {
     Worker(Worker),
     /// Locks, watches and changes znodes.
     Keeper(Keeper),
+    /// Registers and deletes schemas.
+    Registrar(Registrar),
     /// Makes topics and changes them.
     Admin(Admin),
 }
@@ -194,6 +198,7 @@ impl Client {
             Client::Reader(reader) => reader.turn(env),
             Client::Worker(worker) => worker.turn(env),
             Client::Keeper(keeper) => keeper.turn(env),
+            Client::Registrar(registrar) => registrar.turn(env),
             Client::Admin(admin) => admin.turn(env),
         }
     }
@@ -211,6 +216,7 @@ impl Client {
             Client::Reader(reader) => reader.response(number, &response, env),
             Client::Worker(worker) => worker.response(number, &response, env),
             Client::Keeper(keeper) => keeper.response(number, &response, env),
+            Client::Registrar(registrar) => registrar.response(number, &response, env),
             Client::Admin(admin) => admin.response(number, &response),
         }
     }
@@ -228,6 +234,7 @@ impl Client {
             Client::Reader(reader) => reader.unfinished(oracle),
             Client::Worker(worker) => worker.unfinished(oracle),
             Client::Keeper(keeper) => keeper.unfinished(),
+            Client::Registrar(registrar) => registrar.unfinished(),
             Client::Admin(_) => None,
         }
     }

@@ -52,6 +52,7 @@ impl Process {
             | Request::FetchOffset(_)
             | Request::FetchStableOffset(_)
             | Request::Queue(..)
+            | Request::SchemaLog(_)
             | Request::Transaction(_)
                 if !self.has_logs =>
             {
@@ -59,6 +60,14 @@ impl Process {
             }
             Request::CommitOffset(of, offset, member) => {
                 groups::commit_offset(env.shard.shard(), (from, number), of, offset, member);
+                None
+            }
+            Request::SchemaLog(request) => {
+                let host = Rc::clone(env.shard.shard());
+                env.shard.shard().spawn(Box::pin(async move {
+                    let outcome = broker_engine::schemas::exchange(&host, request).await;
+                    host.answer(from, number, outcome.map_or(Response::Failed, Response::SchemaLog));
+                }));
                 None
             }
             Request::Queue(member, request) => {

@@ -113,7 +113,7 @@ async fn produce(
     };
     let client =
         TransactionalClient { transactional_id, not_in_transaction: ErrorCode::TRANSACTION_ABORTABLE };
-    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records };
+    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records, verdict: None };
     let rules = AppendRules {
         allow_zstd: true,
         wait_until_durable: true,

@@ -29,10 +29,13 @@ impl MetadataHost for Shard {
     }
 
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
-        let config = match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
+        let mut config = match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
             true => compacted(&self.log_config),
             false => self.log_config.clone(),
         };
+        if let Some(ms) = topic_configs.get("delete.retention.ms") {
+            config.delete_retention_ms = ms.parse().expect("a number");
+        }
         if topic_configs.contains_key("remote.storage.enable") {
             super::remote::tiered(config)
         } else {

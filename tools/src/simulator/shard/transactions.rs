@@ -36,8 +36,7 @@ impl Shard {
     pub fn asked(self: &Rc<Self>, from: BrokerId, connection: u64, number: u64, frame: Bytes) {
         let shard = Rc::clone(self);
         self.spawn(Box::pin(async move {
-            let answer =
-                broker_engine::remote::catalog::answer(Rc::clone(&shard), frame).await.concat().into();
+            let answer = broker_engine::schemas::answer(Rc::clone(&shard), frame).await.concat().into();
             shard.asking.answer(from, connection, number, answer);
         }));
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use coord::metadata::decide::{Decision, tier_all_topics};
-use coord::metadata::names::{REMOTE_LOGS_TOPIC, ZNODES_TOPIC};
+use coord::metadata::names::{REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC, ZNODES_TOPIC};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord};
 use storage::data_dir::FormatVersion;
 
@@ -55,13 +55,15 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
 /// A cluster that waits for a restore must not add a backup of its own.
 fn has_something_to_save(image: &MetadataImage) -> bool {
     image.backup().is_some()
-        || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC].iter().any(|name| image.topic(name).is_some())
+        || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC, SCHEMAS_TOPIC].iter().any(|name| image.topic(name).is_some())
 }
 
 async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), Failure> {
     let _starting = host.remote().backup.starting.lock().await;
     if host.image().backup().is_none() {
-        if host.image().topic(REMOTE_LOGS_TOPIC).is_none() && !restore::has_znodes(host).await? {
+        if [REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC].iter().all(|name| host.image().topic(name).is_none())
+            && !restore::has_znodes(host).await?
+        {
             return Ok(());
         }
         create_backup(host).await?;

@@ -179,6 +179,9 @@ impl<H: RemoteHost> Target<'_, H> {
             )
             .await?;
         }
+        if **self.log.topic() == *coord::metadata::names::SCHEMAS_TOPIC {
+            self.append_new(schemas_restored(point, owner).ok_or(Failure::Outdated)?, self.saved.end).await?;
+        }
         self.log.advance_log_start(self.saved.start)?;
         if let Some(manifest) = &self.saved.manifest {
             catalog::send(
@@ -191,6 +194,17 @@ impl<H: RemoteHost> Target<'_, H> {
         }
         Ok(())
     }
+}
+
+/// The record that makes schema ids jump ahead, in the format of `schemas::registry::Record`.
+fn schemas_restored(point: &Point, owner: u64) -> Option<Bytes> {
+    let (key, value) = (
+        r#"{"keytype":"RESTORED","subject":null,"magic":0}"#,
+        format!(r#"{{"restores":{}}}"#, (owner >> 32).clamp(1, 1 << 10)),
+    );
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(point.id.time_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
+    batch.build().ok()
 }
 
 fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {

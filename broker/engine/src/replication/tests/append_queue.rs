@@ -61,8 +61,12 @@ fn a_batch_does_not_overtake_one_that_found_too_few_replicas() {
     let mut cluster = Cluster::new(3, "3");
     let (host, id) = (Rc::clone(&cluster.nodes[0].life.as_ref().unwrap().host), cluster.id(0));
     let produce = |sequence| {
-        let append =
-            PartitionAppend { id, leader_epoch: LeaderEpoch(0), records: batch(7, sequence, 10).into() };
+        let append = PartitionAppend {
+            id,
+            leader_epoch: LeaderEpoch(0),
+            records: batch(7, sequence, 10).into(),
+            verdict: None,
+        };
         let rules = AppendRules {
             allow_zstd: true,
             wait_until_durable: false,

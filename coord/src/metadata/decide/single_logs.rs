@@ -1,10 +1,10 @@
-//! What may be changed about `__znodes`. The topic is the ZooKeeper tree, whose nodes have ACLs of their own: no topic operation may remove its records,
-//! write to it or make appends to it fail.
+//! What may be changed about the topics of the ZooKeeper tree and of the schema registry. Their contents have permissions of their
+//! own, so no topic operation may remove their records or make appends fail.
 
 use std::collections::BTreeMap;
 
 use crate::error::CoordError;
-use crate::metadata::names::ZNODES_TOPIC;
+use crate::metadata::names::{SCHEMAS_TOPIC, ZNODES_TOPIC};
 
 /// Configs that moving the topic to other brokers needs.
 const ADJUSTABLE: [&str; 3] = [
@@ -22,15 +22,26 @@ const FIXED: [(&str, &str); 5] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
-/// Refuses a `__znodes` that could not hold the tree.
+/// What such a topic holds, and what it is created for.
+fn purpose(topic: &str) -> Option<(&str, &str)> {
+    match topic {
+        ZNODES_TOPIC => Some(("the ZooKeeper tree", "the first ZooKeeper client")),
+        SCHEMAS_TOPIC => Some(("the schema registry", "the first schema")),
+        _ => None,
+    }
+}
+
+/// Refuses a topic that could not serve its purpose.
 pub(super) fn check_creation(
     topic: &str,
     partitions: usize,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), CoordError> {
     let is_compacted = configs.get("cleanup.policy").is_some_and(|policy| policy == "compact");
-    if topic == ZNODES_TOPIC && (partitions != 1 || !is_compacted) {
-        let text = format!("{topic} is reserved: the broker creates it for the first ZooKeeper client.");
+    if let Some((_, occasion)) = purpose(topic)
+        && (partitions != 1 || !is_compacted)
+    {
+        let text = format!("{topic} is reserved: the broker creates it for {occasion}.");
         return Err(CoordError::InvalidRequest(text));
     }
     Ok(())
@@ -38,8 +49,8 @@ pub(super) fn check_creation(
 
 /// Refuses further partitions.
 pub(super) fn check_new_partitions(topic: &str) -> Result<(), CoordError> {
-    if topic == ZNODES_TOPIC {
-        let text = format!("{topic} holds the ZooKeeper tree and has exactly one partition.");
+    if let Some((content, _)) = purpose(topic) {
+        let text = format!("{topic} holds {content} and has exactly one partition.");
         return Err(CoordError::InvalidPartitions(text));
     }
     Ok(())
@@ -51,20 +62,18 @@ pub(super) fn check_configs(
     current: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,
 ) -> Result<(), CoordError> {
-    if topic != ZNODES_TOPIC {
-        return Ok(());
-    }
+    let Some((content, _)) = purpose(topic) else { return Ok(()) };
     let is_refused = |name: &&String| {
         let original = FIXED.iter().find(|(fixed, _)| fixed == name).map(|(_, value)| *value);
         let value = wanted.get(*name);
         value != current.get(*name)
-            && value.map(String::as_str) != original
+            && (topic == SCHEMAS_TOPIC || value.map(String::as_str) != original)
             && !ADJUSTABLE.contains(&name.as_str())
     };
     match wanted.keys().chain(current.keys()).find(is_refused) {
         None => Ok(()),
         Some(name) => Err(CoordError::InvalidConfig(format!(
-            "{topic} holds the ZooKeeper tree: {name} cannot be changed. Configs that can be changed: {}.",
+            "{topic} holds {content}: {name} cannot be changed. Configs that can be changed: {}.",
             ADJUSTABLE.join(", ")
         ))),
     }

@@ -1,0 +1,217 @@
+//! The log of the schema registry. Shards hold none of the registry's state: each node's HTTP layer replays the log, and appends
+//! by compare-and-set on its end offset. The requests use the links of [transactions](crate::transactions::peers).
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coord::metadata::names::SCHEMAS_TOPIC;
+use coord::planted::PlantedBug;
+use protocol::frame::decode_request_header;
+use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
+use protocol::{ApiKey, ErrorCode, Message};
+use storage::disk::Disk;
+use storage::{MonotonicMs, Offset, PartitionId, PartitionLog, TopicIdPartition};
+
+use crate::data::append::{AppendRules, PartitionAppend, append_now, refusal_code};
+use crate::data::append_queue::AppendQueue;
+use crate::data::led_log::LedLog;
+use crate::data::partitions::{self, LedPartition, TopicName};
+use crate::remote::{RemoteHost, catalog};
+use crate::share::peers::{detached, leader_of};
+use crate::transactions::peers;
+
+const VERSION: i16 = 0;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_BYTES: usize = 256 << 10;
+/// How long a node that has lost a compare-and-set keeps its place.
+const PLACE_MS: i64 = 100;
+
+/// The result of a request. After an error, its batch may still be committed.
+pub type Outcome = Result<SchemaLogResponse<'static>, ErrorCode>;
+
+/// A shard that can lead the registry's log.
+pub trait SchemaHost: RemoteHost {
+    /// The nodes that wait to append.
+    fn schema_writers(&self) -> &Writers;
+}
+
+/// Lets nodes append in turn. Otherwise the leader's own node, which learns of each commit first, would always win.
+#[derive(Debug, Default)]
+pub struct Writers(RefCell<VecDeque<(i32, MonotonicMs)>>);
+
+impl Writers {
+    fn admit(&self, writer: i32, now_ms: MonotonicMs) -> bool {
+        let mut waiting = self.0.borrow_mut();
+        waiting.retain(|(_, refused_ms)| now_ms - *refused_ms < PLACE_MS);
+        waiting.is_empty() || waiting.pop_front_if(|(first, _)| *first == writer).is_some()
+    }
+
+    fn refused(&self, writer: i32, now_ms: MonotonicMs) {
+        let mut waiting = self.0.borrow_mut();
+        match waiting.iter_mut().find(|(known, _)| *known == writer) {
+            Some((_, refused_ms)) => *refused_ms = now_ms,
+            None => waiting.push_back((writer, now_ms)),
+        }
+    }
+}
+
+/// Sends a request to the log's leader.
+pub async fn exchange<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> Outcome {
+    let topic_id = partitions::find_topic(&host.image(), TopicName::Name(SCHEMAS_TOPIC))?.id;
+    let node = leader_of(&**host, TopicIdPartition::new(topic_id, PartitionId(0)))
+        .ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+    if node == host.broker_id() {
+        return submit(host, request).await;
+    }
+    let read = |response: SchemaLogResponse<'_>| match ErrorCode(response.error_code) {
+        ErrorCode::NONE => {
+            let SchemaLogResponse {
+                is_appended,
+                starts_over,
+                is_at_end,
+                topic_id,
+                next_offset,
+                last_epoch,
+                ..
+            } = response;
+            let batches = response.batches.into_owned().into();
+            Ok(SchemaLogResponse {
+                is_appended,
+                starts_over,
+                batches,
+                is_at_end,
+                topic_id,
+                next_offset,
+                last_epoch,
+                ..Default::default()
+            })
+        }
+        code => Err(code),
+    };
+    let shard = Rc::clone(host);
+    let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok() });
+    detached(&**host, sent).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
+}
+
+/// Responds to another node's request about the registry, or about what [`catalog::answer`] knows.
+pub async fn answer<H: SchemaHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+    let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
+    if header.request_api_key != ApiKey::SchemaLog as i16 {
+        return catalog::answer(host, frame.clone()).await;
+    }
+    let Ok(request) = SchemaLogRequest::decode(&mut body, header.request_api_version) else {
+        return Vec::new();
+    };
+    peers::respond(&response_of(submit(&host, owned(&request)).await), VERSION)
+}
+
+/// A request that outlives its frame.
+pub fn owned(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
+    let SchemaLogRequest { topic_id, next_offset, last_epoch, writer, .. } = *request;
+    SchemaLogRequest {
+        topic_id,
+        next_offset,
+        last_epoch,
+        writer,
+        batch: request.batch.to_vec().into(),
+        ..Default::default()
+    }
+}
+
+/// An outcome as it is sent.
+pub fn response_of(outcome: Outcome) -> SchemaLogResponse<'static> {
+    outcome.unwrap_or_else(|code| SchemaLogResponse { error_code: code.0, ..Default::default() })
+}
+
+fn led_partition(host: &Rc<impl SchemaHost>) -> Result<LedPartition, ErrorCode> {
+    partitions::find_led(host, partitions::find_topic(&host.image(), TopicName::Name(SCHEMAS_TOPIC))?, 0)
+}
+
+async fn submit<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> Outcome {
+    let submitted = host.call(led_partition(host)?.owner, move |host| {
+        let begun = AppendQueue::call(host, move |host| begin(host, request));
+        async move { begun.await?.await }
+    });
+    submitted.await
+}
+
+fn epoch_before<D: Disk>(log: &PartitionLog<D>, offset: Offset) -> i32 {
+    log.epoch_of_record(Offset(offset.0 - 1)).map_or(-1, |epoch| epoch.0)
+}
+
+/// Compares and appends without yielding. The future waits until all of the log is committed, and reads.
+fn begin<H: SchemaHost>(
+    host: &Rc<H>,
+    request: SchemaLogRequest<'static>,
+) -> Result<impl Future<Output = Outcome> + use<H>, ErrorCode> {
+    let LedPartition { id, leader_epoch, .. } = led_partition(host)?;
+    let is_same_topic = request.topic_id == id.topic_id;
+    let is_deposed = is_same_topic && request.last_epoch > leader_epoch.0;
+    let log = host.store().partition(&id).filter(|_| !is_deposed).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    log.check_readable().map_err(|error| error.code())?;
+    let led = LedLog::of(&**host, log.clone()).map_err(|error| error.code())?;
+    let (next, end, planted) =
+        (Offset(request.next_offset), log.offsets().log_end_offset, host.replicas().planted());
+    let continues = next == Offset::ZERO
+        || is_same_topic
+            && (Offset::ZERO..=end).contains(&next)
+            && epoch_before(&log, next) == request.last_epoch;
+    let is_current = continues && (next == end || planted.has(PlantedBug::SchemaAppendUnchecked));
+    let writer = (!request.batch.is_empty()).then_some(request.writer);
+    let appending =
+        writer.filter(|writer| is_current && host.schema_writers().admit(*writer, host.now_ms())).map(|_| {
+            let append = PartitionAppend {
+                id,
+                leader_epoch,
+                records: request.batch.into_owned().into(),
+                verdict: None,
+            };
+            append_now(host, &[append], AppendRules::replicated(COMMIT_TIMEOUT))
+        });
+    let (host, tail, end) = (Rc::clone(host), led.tail(), log.offsets().log_end_offset);
+    Ok(async move {
+        let is_appended = appending.is_some();
+        if let Some(appending) = appending {
+            appending
+                .await
+                .into_iter()
+                .try_for_each(|result| result.map(drop))
+                .map_err(|failure| failure.code)?;
+        } else if let Some(tail) = tail {
+            tail.acknowledged(&host, COMMIT_TIMEOUT).await.map_err(|why| refusal_code(&why))?;
+        } else if log.offsets().high_watermark < end {
+            host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        }
+        // A restore point cuts this log before the others, which must not get records with a newer id meanwhile.
+        host.transactions().coordinators.resumed().await;
+        let read = read(&log, if continues { next } else { Offset::ZERO }, end).await?;
+        if let Some(writer) = writer.filter(|_| !is_appended) {
+            host.schema_writers().refused(writer, host.now_ms());
+        }
+        Ok(SchemaLogResponse { is_appended, starts_over: !continues, ..read })
+    })
+}
+
+async fn read<D: Disk>(log: &PartitionLog<D>, from: Offset, end: Offset) -> Outcome {
+    let (mut next, mut batches) = (from.max(log.offsets().log_start_offset), Vec::new());
+    if log.offsets().high_watermark < end {
+        return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+    }
+    if next < end {
+        let read = log.read(next, end, READ_BYTES, true).await.map_err(|error| error.code())?;
+        // Without progress, compaction has removed the rest.
+        (next, batches) =
+            (if read.next_offset > next { read.next_offset.min(end) } else { end }, read.slices.concat());
+    }
+    Ok(SchemaLogResponse {
+        batches: batches.into(),
+        is_at_end: next >= end,
+        topic_id: log.id().topic_id,
+        next_offset: next.0,
+        last_epoch: epoch_before(log, next),
+        ..Default::default()
+    })
+}
