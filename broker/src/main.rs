@@ -42,6 +42,10 @@ fn forbid_core_files() {
 }
 
 fn run(flags: &Flags) -> Result<(), Error> {
+    if flags.schema_worker {
+        return broker_http::run_schema_worker()
+            .map_err(|error| Error::system("the schema worker failed", error));
+    }
     let (file, overrides) = (flags.config.as_deref(), flags.overrides());
     if flags.print_config {
         print!("{}", example::file(&read(file, std::env::vars_os(), &overrides)?));

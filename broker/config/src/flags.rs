@@ -36,6 +36,18 @@ pub struct Flags {
     /// HTTP address for metrics, health checks and the console [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     pub admin: Option<String>,
+
+    /// Serve the schema registry [default address: 127.0.0.1:8081]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:8081")]
+    pub schema_registry: Option<String>,
+
+    /// Produce and consume over HTTP [default address: 127.0.0.1:8082]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:8082")]
+    pub http_proxy: Option<String>,
+
+    /// Run as a worker process of the schema registry
+    #[arg(long, hide = true)]
+    pub schema_worker: bool,
     /// Log level, optionally per module, such as info,broker::net=debug [default: info]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
@@ -73,6 +85,8 @@ impl Flags {
             ("advertise", &self.advertise),
             ("node_id", &self.node_id),
             ("admin", &self.admin),
+            ("schema_registry_listen", &self.schema_registry),
+            ("http_proxy_listen", &self.http_proxy),
             ("log_filter", &self.log),
             ("log_format", &self.log_format),
             ("ready_file", &self.ready_file),

@@ -129,6 +129,14 @@ settings! {
     /// "read-only" can only view them, and "off" disables both. Without `admin_token_file`, the console is
     /// available only from this host, and not at all if ACLs are enabled.
     console: Console = Console::Full;
+    /// Whether `admin` serves only health checks without TLS. It accepts TLS whenever `http_listener_name` has it.
+    admin_tls_required: bool = false;
+    /// Address of the schema registry, such as "127.0.0.1:8081". Empty: no such port.
+    schema_registry_listen: Option<HostPort> = None;
+    /// Address for producing and consuming over HTTP, such as "127.0.0.1:8082". Empty: no such port.
+    http_proxy_listen: Option<HostPort> = None;
+    /// The listener whose TLS settings and users the HTTP ports have. Empty: the most secure one.
+    http_listener_name: Option<String> = None;
     /// Maximum number of topics with their own traffic and size metrics. The busiest topics are reported. 0
     /// disables these metrics.
     topic_metrics_max: u32 = 1_000;

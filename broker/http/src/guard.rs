@@ -1,6 +1,6 @@
-//! Who may use the console. Whoever gets there is the operator, and may do everything.
+//! Admits requests: those of the cluster's users, and those of the operator, who may do everything.
 //!
-//! With `admin_token_file` that is who has the token. Without it, it is who comes from this machine, or nobody where access control lists are in force; and
+//! With `admin_token_file` the operator is who has the token. Without it, it is who comes from this machine, or nobody where access control lists are in force; and
 //! because browsers on this machine show pages of others, these must not be able to ask in its name:
 //! - a page of another site says so itself (`Origin`, `Sec-Fetch-Site`), and cannot send JSON without asking first, which is not answered;
 //! - a site that gives its own name this machine's address is known by that name (`Host`).
@@ -10,8 +10,10 @@
 use broker_config::authorizer::rules_in_force;
 use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
+use coord::security::Principal;
 use hyper::{Method, header};
 
+use crate::access::{Caller, Port};
 use crate::http::{Request, Response};
 use crate::state::Admin;
 
@@ -34,15 +36,106 @@ pub fn check_host(admin: &Admin, request: &Request) -> Result<(), Response> {
         Some("v1") => false,
         _ => !admin.broker.admin_address.ip().to_canonical().is_loopback(),
     };
-    let is_own = |host: &str| admin.own_names.iter().any(|name| is_of_this_machine(host, name));
-    let host = request.header(header::HOST).map(host_name);
-    if is_exempt || admin.broker.admin_token.is_some() || host.is_none_or(is_own) {
+    if is_exempt || admin.broker.admin_token.is_some() || has_own_host(admin, request) {
         return Ok(());
     }
     Err(Response::error(
         403,
         "unknown Host header; use localhost, an IP address or this node's host name, or set admin_token_file",
     ))
+}
+
+fn has_own_host(admin: &Admin, request: &Request) -> bool {
+    let is_own = |host: &str| admin.own_names.iter().any(|name| is_of_this_machine(host, name));
+    request.header(header::HOST).map(host_name).is_none_or(is_own)
+}
+
+pub fn missing_token() -> Response {
+    Response::text(
+        401,
+        "missing or invalid token; send Authorization: Bearer TOKEN with the token from admin_token_file\n",
+    )
+}
+
+fn has_admin_token(admin: &Admin, request: &Request) -> bool {
+    admin.broker.admin_token.is_some() && is_known(admin, request)
+}
+
+fn operator(admin: &Admin, request: &Request, port: Port) -> Caller {
+    let mut caller = Caller { port, ..admin.node.clone() };
+    caller.session.client_address = request.peer.ip();
+    caller
+}
+
+/// Before the node is ready, its users and ACLs may be outdated.
+fn check_ready(admin: &Admin) -> Result<(), Response> {
+    admin.is_ready().then_some(()).ok_or_else(|| Response::error(503, "this node is starting or stopping"))
+}
+
+fn check_site(request: &Request) -> Result<(), Response> {
+    if is_of_another_site(request) {
+        Err(Response::error(403, "cross-origin requests are not allowed"))
+    } else {
+        Ok(())
+    }
+}
+
+/// The caller of a request to the registry or the proxy.
+pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
+    check_site(request)?;
+    check_ready(admin)?;
+    if has_admin_token(admin, request) {
+        return Ok(operator(admin, request, port));
+    }
+    let caller = match admin.logins.authenticate(request, port).await {
+        Ok(caller) => caller,
+        Err(refusal) => {
+            let challenge = if admin.logins.policy().await.accepts_passwords {
+                "Basic realm=\"broker\", charset=\"UTF-8\""
+            } else {
+                "Bearer realm=\"broker\""
+            };
+            return Err(refusal.with(header::WWW_AUTHENTICATE, challenge));
+        }
+    };
+    let address = if port == Port::Proxy {
+        admin.broker.http_proxy_address
+    } else {
+        admin.broker.schema_registry_address
+    };
+    let is_local = address.is_some_and(|address| address.ip().to_canonical().is_loopback());
+    if is_local
+        && !request.channel.is_encrypted
+        && caller.session.principal == Principal::anonymous()
+        && !has_own_host(admin, request)
+    {
+        return Err(Response::error(
+            403,
+            "unknown Host header; use localhost, an IP address or this node's host name",
+        ));
+    }
+    Ok(caller)
+}
+
+/// The caller of a request to the console.
+pub async fn admit_to_console(admin: &Admin, request: &Request) -> Result<Caller, Response> {
+    let (has_header, has_certificate) =
+        (request.headers.contains_key(header::AUTHORIZATION), request.channel.certificate.is_some());
+    if (has_header || has_certificate)
+        && !has_admin_token(admin, request)
+        && admin.broker.config.authenticates_clients()
+    {
+        check_site(request)?;
+        check_ready(admin)?;
+        let caller = admin.logins.authenticate(request, Port::Admin).await?;
+        if caller.session.principal != Principal::anonymous() {
+            return Ok(caller);
+        }
+    }
+    if !is_known(admin, request) {
+        return Err(missing_token());
+    }
+    check_operator(admin, request).await.map(|()| operator(admin, request, Port::Admin))
 }
 
 /// Whether ACLs are enforced now; in a cluster that can change while the node runs.
@@ -53,13 +146,13 @@ async fn enforces_acls(admin: &Admin) -> bool {
     enforces.await
 }
 
-/// Refuses whoever may not do this. The token was checked before.
-pub async fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
+/// Refuses whoever may not act as the operator. The token was checked before.
+async fn check_operator(admin: &Admin, request: &Request) -> Result<(), Response> {
     let refuse = |text: &str| Err(Response::error(403, text));
     if admin.broker.admin_token.is_none() {
         if enforces_acls(admin).await {
             return refuse(
-                "the cluster enforces ACLs or authentication and the console has full administrative access, so it requires a token; set admin_token_file",
+                "the cluster enforces ACLs or authentication, so the console requires a token or a user's credentials; log in, or set admin_token_file",
             );
         }
         if !request.peer.ip().is_loopback()
@@ -76,18 +169,15 @@ pub async fn check(admin: &Admin, request: &Request) -> Result<(), Response> {
             );
         }
     }
-    if is_of_another_site(request) {
-        return refuse("cross-origin requests are not allowed");
-    }
-    if request.method == Method::GET {
-        return Ok(());
-    }
+    check_site(request)
+}
+
+/// Refuses changes in a read-only console, and those that a form could send.
+pub fn check_change(admin: &Admin, request: &Request) -> Result<(), Response> {
     if admin.broker.config.console == Console::ReadOnly {
-        return refuse("the console is read-only (console = \"read-only\")");
+        return Err(Response::error(403, "the console is read-only (console = \"read-only\")"));
     }
-    let content_type = request.header(header::CONTENT_TYPE).unwrap_or_default();
-    let media_type = content_type.split(';').next().unwrap_or_default().trim();
-    if request.method != Method::DELETE && !media_type.eq_ignore_ascii_case("application/json") {
+    if request.method != Method::DELETE && request.media_type() != "application/json" {
         return Err(Response::error(415, "Content-Type must be application/json"));
     }
     Ok(())

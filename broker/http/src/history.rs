@@ -3,7 +3,6 @@
 //! The shards' counters are read whether or not somebody looks, so that whoever comes because something is slow sees when it began. It takes some microseconds.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker_engine::metrics::history::{Latency, Point};
@@ -93,7 +92,7 @@ pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
 }
 
 /// Adds a point after each interval, for ever.
-pub async fn keep(admin: Arc<Admin>) {
+pub async fn keep(admin: &Admin) {
     let mut last: Option<(Instant, Counts)> = None;
     loop {
         let pause = INTERVAL_MS - wall_clock_ms().0.rem_euclid(INTERVAL_MS);

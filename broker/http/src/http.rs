@@ -2,20 +2,48 @@
 
 use std::net::SocketAddr;
 use std::str::FromStr;
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Body, Incoming};
+use futures::stream::LocalBoxStream;
+use http_body_util::Full;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Larger bodies are refused: a record that somebody types or pastes, with room for escapes.
-const BODY_BYTES_MAX: usize = 8 << 20;
-/// A body that is not there after so long does not come.
-const BODY_PATIENCE: Duration = Duration::from_secs(30);
+use crate::body::{Body, BodyError};
+
+/// Runs a task on this port's thread. Boxing it spares the build a copy of the task machinery.
+pub fn spawn(task: impl Future<Output = ()> + 'static) {
+    tokio::task::spawn_local(futures::FutureExt::boxed_local(task));
+}
+
+/// What TLS says about a connection.
+#[derive(Debug, Clone, Default)]
+pub struct Channel {
+    pub is_encrypted: bool,
+    /// The client's verified certificate, in DER.
+    pub certificate: Option<Arc<[u8]>>,
+}
+
+/// A response whose body may be a stream.
+pub struct Reply {
+    pub response: Response,
+    pub stream: Option<LocalBoxStream<'static, Bytes>>,
+}
+
+impl From<Response> for Reply {
+    fn from(response: Response) -> Reply {
+        Reply { response, stream: None }
+    }
+}
+
+impl From<BodyError> for Response {
+    fn from((status, message): BodyError) -> Response {
+        Response::error(status, message)
+    }
+}
 
 /// What is asked for.
 pub struct Request {
@@ -29,7 +57,10 @@ pub struct Request {
     pub headers: HeaderMap,
     /// Who asks.
     pub peer: SocketAddr,
-    body: Option<Incoming>,
+    pub channel: Channel,
+    pub body: Body,
+    /// What the body names, for the audit log.
+    pub object: std::rc::Rc<std::cell::OnceCell<String>>,
 }
 
 impl Request {
@@ -37,7 +68,11 @@ impl Request {
     ///
     /// # Errors
     /// Its path is no text.
-    pub fn new(request: hyper::Request<Incoming>, peer: SocketAddr) -> Result<Request, Response> {
+    pub fn new(
+        request: hyper::Request<Body>,
+        peer: SocketAddr,
+        channel: Channel,
+    ) -> Result<Request, Response> {
         let (head, body) = request.into_parts();
         let parts = head.uri.path().trim_start_matches('/').split('/');
         let parts =
@@ -45,12 +80,14 @@ impl Request {
         let path = parts.collect::<Option<Vec<String>>>();
         let path = path.ok_or_else(|| Response::error(400, "request path is not valid UTF-8"))?;
         Ok(Request {
+            object: Default::default(),
             method: if head.method == Method::HEAD { Method::GET } else { head.method },
             path,
             query: Query::parse(head.uri.query().unwrap_or_default()),
             headers: head.headers,
             peer,
-            body: Some(body),
+            channel,
+            body,
         })
     }
 
@@ -65,27 +102,33 @@ impl Request {
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
     }
 
+    /// The `Content-Type` in lower case, without parameters.
+    pub fn media_type(&self) -> String {
+        self.header(header::CONTENT_TYPE)
+            .and_then(|value| value.split(';').next())
+            .unwrap_or_default()
+            .trim()
+            .to_lowercase()
+    }
+
+    /// The path for matching, without a trailing slash.
+    pub fn segments(path: &[String]) -> Vec<&str> {
+        path.strip_suffix(&[String::new()]).unwrap_or(path).iter().map(String::as_str).collect()
+    }
+
     /// The body, read as JSON.
     ///
     /// # Errors
     /// It is too large, does not come, or is not what is expected.
     pub async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Response> {
-        let body =
-            self.body.take().ok_or_else(|| Response::error(400, "request body has already been read"))?;
-        let too_large =
-            || Response::error(413, format!("request body exceeds the limit of {BODY_BYTES_MAX} bytes"));
-        if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
-            return Err(too_large());
-        }
-        let read = tokio::time::timeout(BODY_PATIENCE, Limited::new(body, BODY_BYTES_MAX).collect()).await;
-        let body = match read {
-            Ok(Ok(body)) => body.to_bytes(),
-            Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => return Err(too_large()),
-            Ok(Err(error)) => return Err(Response::error(400, format!("cannot read request body: {error}"))),
-            Err(_) => return Err(Response::error(408, "timed out reading request body")),
-        };
-        serde_json::from_slice(&body)
+        let body = self.body.read_all().await?;
+        serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body))
             .map_err(|error| Response::error(400, format!("invalid request body: {error}")))
+    }
+
+    /// Names what the request changes in the audit log.
+    pub fn note_object(&self, object: &impl Serialize) {
+        self.object.get_or_init(|| format!("{:.1000}", serde_json::to_string(object).unwrap_or_default()));
     }
 }
 
@@ -130,7 +173,23 @@ impl Query {
 
     /// Whether something is asked for: `name`, `name=true` and `name=1`.
     pub fn flag(&self, name: &str) -> bool {
-        matches!(self.given(name), Some("" | "1" | "true" | "yes"))
+        matches!(self.given(name).map(str::to_lowercase).as_deref(), Some("" | "1" | "true" | "yes"))
+    }
+
+    /// Fails on a parameter that is not among `known`.
+    pub fn check_known(&self, known: &[&str]) -> Result<(), Response> {
+        match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+            Some((name, _)) => Err(Response::error(
+                400,
+                format!("unknown query parameter {name:?}; expected {}", known.join(", ")),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The values of a parameter that may be repeated.
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }
 
@@ -174,6 +233,37 @@ impl Response {
         Response { status, ..Response::json(&serde_json::json!({ "error": message.into() })) }
     }
 
+    /// An error in Confluent's form. The first three digits of `code` are the status.
+    pub fn coded(code: u32, message: &str) -> Self {
+        let status = if code < 1000 { code } else { code / 100 } as u16;
+        Response { status, ..Response::json(&serde_json::json!({ "error_code": code, "message": message })) }
+    }
+
+    /// The message of an error in either form.
+    pub fn message(&self) -> String {
+        let body: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        body["error"].as_str().or(body["message"].as_str()).unwrap_or_default().to_owned()
+    }
+
+    fn is_coded(&self) -> bool {
+        self.status >= 400 && self.body.starts_with(b"{\"error_code\"")
+    }
+
+    /// Gives an error the form of [`Response::error`].
+    pub fn into_plain(self) -> Self {
+        if self.is_coded() { Response::error(self.status, self.message()) } else { self }
+    }
+
+    /// Gives an error Confluent's form.
+    pub fn into_coded(self) -> Self {
+        let code = match u32::from(self.status) {
+            _ if self.status < 400 || self.is_coded() => return self,
+            status @ (401 | 403 | 429) => status * 100 + 1,
+            status => status,
+        };
+        Response { body: Response::coded(code, &self.message()).body, ..self }
+    }
+
     /// With one more header.
     pub fn with(mut self, name: HeaderName, value: &str) -> Self {
         self.headers.extend(HeaderValue::from_str(value).ok().map(|value| (name, value)));
@@ -187,6 +277,7 @@ impl Response {
         *response.status_mut() =
             StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
+        headers.reserve(6);
         let fixed = [
             (header::CONTENT_TYPE, self.content_type),
             (header::CACHE_CONTROL, "no-store"),

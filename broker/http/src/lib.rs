@@ -1,22 +1,32 @@
-//! HTTP for operators: metrics, health checks, and the console with its JSON API.
+//! Everything that the broker serves over HTTP. Each port has a thread, which calls shards through the mesh in small pieces, so no
+//! HTTP client can stall a shard. A module uses only those listed before it:
 //!
-//! A thread of its own serves it. It calls shards through the mesh, in small pieces, so no HTTP client can stall a shard.
-//!
-//! - `server`: the listener and its connections; `http`: requests and responses; `pages`: routing;
-//! - `guard`: access checks;
-//! - `console`: the JSON API; `files`: the web assets in `web/`;
-//! - `history`: samples throughput and latency;
-//! - `client_metrics`: decodes and keeps the metrics that clients push;
-//! - `state`: what the handlers share.
+//! - `body`, `http`: requests and responses;
+//! - `access`: authentication, ACLs and quotas;
+//! - `schema_store`: this node's copy of the registry, and the processes that parse schemas;
+//! - `state`: what the handlers share; `guard`: the admin token and cross-site checks;
+//! - `history`, `client_metrics`: samples of throughput and latency; the metrics that clients push;
+//! - `registry`: Confluent's REST API, and validation of produced records;
+//! - `console`: the console's JSON API; `files`: the web assets in `web/`;
+//! - `proxy`: producing and consuming;
+//! - `pages`: the routes of the admin port;
+//! - `listener`, `server`: connections; threads.
 
+mod access;
+mod body;
 mod client_metrics;
 mod console;
 mod files;
 mod guard;
 mod history;
 mod http;
+mod listener;
 pub mod pages;
+mod proxy;
+mod registry;
+mod schema_store;
 pub mod server;
 mod state;
 
+pub use schema_store::run_schema_worker;
 pub use state::Admin;

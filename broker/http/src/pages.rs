@@ -1,18 +1,21 @@
 //! What is served where.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::console::Console;
 use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_runtime::memory;
+use broker_runtime::metrics::Samples;
 use broker_server::shard::figures::ShardFigures;
 use coord::health::Problem;
 use hyper::Method;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::guard::{check_host, is_known};
+use crate::access::Port;
+use crate::guard::{check_host, is_known, missing_token};
 use crate::http::{Request, Response};
 use crate::state::Admin;
 use crate::{console, files};
@@ -26,23 +29,24 @@ const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v
 
 /// Answers one request.
 pub async fn answer(admin: &Admin, mut request: Request) -> Response {
+    // Health checks need neither TLS nor a token.
+    let is_open = request.path[0] == "health";
+    if admin.broker.config.admin_tls_required && !request.channel.is_encrypted && !is_open {
+        return Response::text(403, "this port requires TLS; use https://\n");
+    }
     if let Some(file) = files::answer(admin, &request) {
         return file;
     }
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
-    // Who looks whether the broker lives needs no token.
-    let is_open = path.first() == Some(&"health");
-    if !is_open && !is_known(admin, &request) {
-        return Response::text(
-            401,
-            "missing or invalid token; send Authorization: Bearer TOKEN with the token from admin_token_file\n",
-        );
-    }
+
     if let ["v1", rest] | ["v1", rest, ..] = path[..]
         && !["node", "shards"].contains(&rest)
         && admin.broker.config.console != Console::Off
     {
         return console::answer(admin, &mut request).await;
+    }
+    if !is_open && !is_known(admin, &request) {
+        return missing_token();
     }
     if let Err(refusal) = check_host(admin, &request) {
         return refusal;
@@ -101,7 +105,38 @@ async fn metrics(admin: &Admin) -> Response {
     );
     let labels = [("version", env!("CARGO_PKG_VERSION"))];
     all.gauge("broker_build_info", "Always 1, with the broker version as a label.", &labels, 1.0);
+    add_http_metrics(admin, &mut all);
     Response::new(200, PROMETHEUS_TEXT, all.to_text())
+}
+
+fn add_http_metrics(admin: &Admin, all: &mut Samples) {
+    for (port, counts) in Port::ALL.iter().zip(&admin.responses) {
+        for (class, count) in ["2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts) {
+            let labels = [("service", port.client_id()), ("status", class)];
+            all.counter("broker_http_responses_total", "HTTP responses.", &labels, count.load(Relaxed));
+        }
+    }
+    let (versions, bytes) = admin.schemas.read(|state| (state.version_count(), state.memory_bytes()));
+    all.gauge(
+        "broker_schema_versions",
+        "Versions in this node's copy of the schema registry.",
+        &[],
+        versions as f64,
+    );
+    let share = bytes as f64 / admin.schemas.memory_bytes_max as f64;
+    all.gauge(
+        "broker_schema_memory_ratio",
+        "Memory of the schema registry, relative to its limit.",
+        &[],
+        share,
+    );
+    let invalid = admin.invalid_batches.load(Relaxed);
+    all.counter(
+        "broker_schema_invalid_batches_total",
+        "Record batches that schema validation rejected.",
+        &[],
+        invalid,
+    );
 }
 
 async fn client_metrics(admin: &Admin) -> Response {

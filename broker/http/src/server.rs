@@ -1,119 +1,100 @@
-//! The HTTP server: a thread of its own, with a limit on everything that a client can take.
+//! One thread for each HTTP port.
 
-use std::cell::Cell;
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::net::TcpListener as StdListener;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{io, thread};
 
-use broker_runtime::descriptors;
 use broker_server::client_metrics::{Jobs, Store};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use socket2::{SockRef, Socket};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{LocalSet, spawn_local};
+use broker_server::shard::http::RegistryJobs;
+use futures::FutureExt;
+use socket2::Socket;
+use tokio::net::TcpListener;
+use tokio::task::LocalSet;
 
+use crate::access::Port;
 use crate::console::groups::lag;
-use crate::http::{Request, Response};
+use crate::http::{Reply, spawn};
+use crate::listener::{Handler, Listener};
+use crate::proxy::Proxy;
 use crate::state::Admin;
-use crate::{client_metrics, history, pages};
+use crate::{client_metrics, history, pages, registry};
 
 const LOGGER: &str = "broker::admin::server";
 
-/// More connections than this are closed at once: a console and a scraper need a few.
-const CONNECTIONS_MAX: usize = 64;
-const BACKLOG: i32 = 64;
-/// Larger request heads are refused. hyper takes no less than 8 KiB.
-const HEAD_BYTES_MAX: usize = 16 << 10;
-/// A client that sends no request for so long is dropped, and one that does not take its answer.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// How long to wait when there is no file descriptor left for a new connection.
-const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
-/// What is computed here may take long, and shards go first. With idle priority health would not be told on a busy machine.
+const BACKLOG: i32 = 1024;
+/// Shards go first. With idle priority, health checks would time out on a busy machine.
 const NICE: i32 = 10;
 
-/// Listens on the socket, and serves it on a new thread for the rest of the process's life.
-pub fn start(admin: Arc<Admin>, socket: StdListener, client_metrics_jobs: Jobs) -> io::Result<()> {
+/// The bound sockets of the HTTP ports.
+pub struct Sockets {
+    /// Metrics, health checks and the console.
+    pub admin: StdListener,
+    /// The schema registry.
+    pub registry: Option<StdListener>,
+    /// Records.
+    pub proxy: Option<StdListener>,
+}
+
+/// Starts a thread's background tasks, and returns its handler.
+type Setup = Box<dyn FnOnce(&'static Admin) -> Handler + Send>;
+
+/// Serves the sockets for the rest of the process's life.
+pub fn start(
+    admin: Arc<Admin>,
+    sockets: Sockets,
+    client_metrics_jobs: Jobs,
+    registry_jobs: RegistryJobs,
+) -> io::Result<()> {
+    let (admin, mut registry_jobs): (&'static Admin, _) = (Box::leak(Box::new(admin)), Some(registry_jobs));
+    if let Some(socket) = sockets.registry {
+        let jobs = registry_jobs.take();
+        let setup: Setup = Box::new(|admin| {
+            spawn(registry::serve_shards(admin, jobs));
+            spawn(registry::keep_current(admin));
+            Box::new(move |request| registry::answer(admin, request).map(Reply::from).boxed_local())
+        });
+        serve(admin, Port::Registry, socket, setup)?;
+    }
+    if let Some(socket) = sockets.proxy {
+        let setup: Setup = Box::new(|admin| {
+            let proxy = Rc::new(Proxy::new(admin));
+            Box::new(move |request| crate::proxy::answer(Rc::clone(&proxy), request).boxed_local())
+        });
+        serve(admin, Port::Proxy, socket, setup)?;
+    }
+    let setup: Setup = Box::new(|admin| {
+        spawn(lag::run_sampler(admin));
+        spawn(history::keep(admin));
+        spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
+        spawn(registry::serve_shards(admin, registry_jobs));
+        Box::new(move |request| pages::answer(admin, request).map(Reply::from).boxed_local())
+    });
+    serve(admin, Port::Admin, sockets.admin, setup)
+}
+
+fn serve(admin: &'static Admin, port: Port, socket: StdListener, setup: Setup) -> io::Result<()> {
     let socket = Socket::from(socket);
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
-    let serve = move || {
+    let run = move || {
         // SAFETY: a plain call; process 0 is the calling thread on Linux.
         if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } != 0 {
             broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of the HTTP thread");
         }
+        if port != Port::Admin {
+            broker_runtime::keep_small_blocks();
+        }
         LocalSet::new().block_on(&runtime, async {
             match TcpListener::from_std(socket.into()) {
-                Ok(listener) => {
-                    spawn_local(lag::run_sampler(Arc::clone(&admin)));
-                    spawn_local(history::keep(Arc::clone(&admin)));
-                    spawn_local(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
-                    accept_all(admin, listener).await;
-                }
+                Ok(socket) => Listener::new(admin, port, setup(admin)).accept_all(socket).await,
                 Err(error) => broker_log::error!(%error, "cannot start the HTTP server"),
             }
         });
     };
-    thread::Builder::new().name("admin".into()).spawn(serve)?;
-    Ok(())
-}
-
-/// One of the connections that are counted.
-struct Open(Rc<Cell<usize>>);
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
-}
-
-async fn accept_all(admin: Arc<Admin>, listener: TcpListener) {
-    let open = Rc::new(Cell::new(0));
-    loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(_) => {
-                tokio::time::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
-                continue;
-            }
-        };
-        let count = open.get();
-        if count >= CONNECTIONS_MAX
-            || count >= descriptors::ADMIN_RESERVED && descriptors::is_reserved(&stream)
-        {
-            continue;
-        }
-        open.set(count + 1);
-        let (admin, counted) = (Arc::clone(&admin), Open(Rc::clone(&open)));
-        spawn_local(async move {
-            let _counted = counted;
-            serve(admin, stream, peer).await;
-        });
-    }
-}
-
-async fn serve(admin: Arc<Admin>, stream: TcpStream, peer: SocketAddr) {
-    // The kernel ends the connection of a client that does not take what is sent to it.
-    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(PATIENCE));
-    let _ = stream.set_nodelay(true);
-    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-    let answer = service_fn(|request| {
-        let admin = Arc::clone(&admin);
-        async move {
-            let response = match Request::new(request, peer) {
-                Ok(request) => pages::answer(&admin, request).await,
-                Err(refusal) => refusal,
-            };
-            Ok::<_, std::convert::Infallible>(Response::into_hyper(response))
-        }
-    });
-    let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(HEAD_BYTES_MAX);
-    if let Err(error) = server.serve_connection(TokioIo::new(stream), answer).await {
-        broker_log::debug!(%peer, %error, "HTTP connection failed");
-    }
+    thread::Builder::new()
+        .name(if port == Port::Admin { "admin" } else { port.client_id() }.into())
+        .spawn(run)
+        .map(drop)
 }

@@ -67,3 +67,4 @@ pub fn random_bits() -> u64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high.rotate_left(20) ^ low
 }
+pub use small_blocks::keep_on_this_thread as keep_small_blocks;

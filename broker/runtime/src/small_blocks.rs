@@ -77,7 +77,7 @@ impl Size {
 }
 
 /// This thread keeps blocks from now on. For threads that live as long as the process: what they have at their end is not given back.
-pub(super) fn keep_on_this_thread() {
+pub fn keep_on_this_thread() {
     LISTS.with(|lists| {
         for (steps, list) in lists.iter().enumerate().skip(1) {
             list.room.set((KEPT_BYTES_MAX / (steps * STEP_BYTES)).min(KEPT_BLOCKS_MAX));

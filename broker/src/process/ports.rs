@@ -49,8 +49,7 @@ impl PortTable {
                     .map(str::to_owned),
             );
         }
-        let admin = info.map_or_else(|| config.admin.to_string(), |info| info.admin_address.to_string());
-        rows.push(["admin HTTP", &admin, "none", admin_authentication(config), "no"].map(str::to_owned));
+        rows.extend(http_rows(config, info));
         if let Some((address, is_required)) = config.zookeeper_address() {
             let address = match info.and_then(|info| info.zookeeper_address.get()) {
                 Some(bound) => bound.to_string(),
@@ -102,6 +101,37 @@ fn zookeeper_row(config: &Config, address: &str) -> Row {
     let authentication = if required.is_empty() { "none (digest optional)" } else { &required };
     ["ZooKeeper", address, if protocol.has_tls() { "TLS" } else { "none" }, authentication, "znode ACLs only"]
         .map(str::to_owned)
+}
+
+fn http_rows(config: &Config, info: Option<&BrokerInfo>) -> Vec<Row> {
+    let listeners = config.client_listeners().unwrap_or_default();
+    let Some(listener) = config.http_listener().ok().and_then(|index| listeners.get(index)) else {
+        return Vec::new();
+    };
+    let [_, _, encryption, authentication, acls] = listener_row(config, listener, String::new());
+    let users = (authentication != "none").then(|| format!("users of {}", listener.name));
+    let address = info.map_or_else(|| config.admin.to_string(), |info| info.admin_address.to_string());
+    let tls =
+        if listener.protocol.has_tls() && !config.admin_tls_required { "optional TLS" } else { &encryption };
+    let mut admin = ["admin HTTP", &address, tls, admin_authentication(config), "no"].map(str::to_owned);
+    if let Some(users) = users.as_ref().filter(|_| config.console != Console::Off) {
+        let metrics = if config.admin_token_file.is_some() { "bearer token" } else { "none" };
+        (admin[3], admin[4]) =
+            (format!("{metrics} (console: {users})"), acls.replacen("yes", "for users", 1));
+    }
+    let optional = [
+        (
+            "schema registry",
+            &config.schema_registry_listen,
+            info.and_then(|info| info.schema_registry_address),
+        ),
+        ("HTTP proxy", &config.http_proxy_listen, info.and_then(|info| info.http_proxy_address)),
+    ];
+    let optional = optional.into_iter().filter_map(|(name, planned, bound)| {
+        let address = bound.map_or(planned.as_ref()?.to_string(), |bound| bound.to_string());
+        Some([name, &address, &encryption, users.as_deref().unwrap_or("none"), &acls].map(str::to_owned))
+    });
+    std::iter::once(admin).chain(optional).collect()
 }
 
 fn admin_authentication(config: &Config) -> &'static str {

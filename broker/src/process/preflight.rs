@@ -109,6 +109,7 @@ impl Prepared {
             warnings.extend(warning.flatten());
         }
         warnings.dedup();
+        problems.note(config.http_listener());
         match (io, plan) {
             (Some(io), Some(plan)) if problems.0.is_empty() => Ok(Prepared {
                 io,
@@ -164,6 +165,8 @@ fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
             "zookeeper_listen",
             config.zookeeper_address().and_then(|(address, is_required)| is_required.then_some(address)),
         ),
+        ("schema_registry_listen", config.schema_registry_listen.clone()),
+        ("http_proxy_listen", config.http_proxy_listen.clone()),
         // The default port gives way to the next free one.
         ("admin", Some(config.admin.clone()).filter(|admin| admin.port != Config::default().admin.port)),
     ];

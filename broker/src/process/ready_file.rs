@@ -15,6 +15,8 @@ pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
         "advertised": info.main_listener().advertised.to_string(),
         "listeners": info.listeners.iter().map(admin::pages::listener).collect::<Vec<_>>(),
         "admin": info.admin_address.to_string(),
+        "schema_registry": info.schema_registry_address,
+        "http_proxy": info.http_proxy_address,
         "cluster": info.cluster.as_ref().map(|cluster| cluster.address.to_string()),
     });
     let unfinished = path.with_extension("tmp");

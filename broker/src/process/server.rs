@@ -50,6 +50,7 @@ use broker_server::security;
 use broker_server::security::jwks::{self, KeysInUse};
 use broker_server::security::tls::ListenerTls;
 use broker_server::shard::event::{Event, Phase};
+use broker_server::shard::http::HttpLink;
 use broker_server::shard::quotas::ClientQuotas;
 use broker_server::shard::{Replication, Shard};
 use broker_server::zookeeper::{self, relay};
@@ -104,6 +105,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     let zookeeper = zookeeper::listener::listen_for(&config, count)?;
     let admin_socket = if is_admin_given { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
     let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
+    let registry = bind_optional("schema_registry_listen", &config.schema_registry_listen)?;
+    let proxy = bind_optional("http_proxy_listen", &config.http_proxy_listen)?;
     let internal = cluster::listen_address(&config);
     let internal =
         internal.map(|address| bind(address, count).map_err(|e| Error::listen("cluster_listen", address, e)));
@@ -129,6 +132,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         first_users,
         admin_token,
         admin_address: admin_socket.address,
+        schema_registry_address: registry.as_ref().map(|socket| socket.address),
+        http_proxy_address: proxy.as_ref().map(|socket| socket.address),
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
         has_neighbours: neighbours.is_some(),
         chroot_registry: neighbours.as_ref().and_then(Neighbours::chroot_registry),
@@ -152,12 +157,15 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     // The ports are held until the process ends.
     let (kafka, _kafka_ports): (Vec<_>, Vec<_>) = kafka.into_iter().map(Listeners::into_parts).unzip();
     let (mut admin, _admin_port) = admin_socket.into_parts();
-    let admin = admin.pop().expect("one was asked for");
+    let (registry, _registry_port) = registry.map(Listeners::into_parts).unzip();
+    let (proxy, _proxy_port) = proxy.map(Listeners::into_parts).unzip();
+    let [registry, proxy] = [registry, proxy].map(|sockets| sockets?.pop());
+    let http = admin::server::Sockets { admin: admin.pop().expect("one was asked for"), registry, proxy };
     let (zookeeper, _zookeeper_port) = zookeeper.map(Listeners::into_parts).unzip();
     let (internal, _internal_port) = internal.map(Listeners::into_parts).unzip();
     let sockets = Sockets {
         kafka,
-        admin,
+        http,
         internal: internal.unwrap_or_default(),
         zookeeper: zookeeper.unwrap_or_default(),
         secured,
@@ -176,6 +184,13 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     broker.announce()?;
     broker.serve()?;
     broker.stop()
+}
+
+fn bind_optional(setting: &'static str, address: &Option<HostPort>) -> Result<Option<Listeners>, Error> {
+    address
+        .as_ref()
+        .map(|address| bind(address, 1).map_err(|error| Error::listen(setting, address, error)))
+        .transpose()
 }
 
 /// Several brokers on one machine have the same default admin port.
@@ -226,8 +241,7 @@ fn advertised(listener: &Listener, actual_port: u16) -> HostPort {
 struct Sockets {
     /// For each listener one for each shard.
     kafka: Vec<Vec<TcpListener>>,
-    /// For operators.
-    admin: TcpListener,
+    http: admin::server::Sockets,
     /// One for each shard, or none at all.
     internal: Vec<TcpListener>,
     /// For ZooKeeper's clients: one for each shard, or none at all.
@@ -275,9 +289,16 @@ impl Broker {
         let mut executors = Vec::new();
         let seeds = mesh(&info.pulses);
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
+        let (http, registry_jobs) =
+            HttpLink::new(info.config.http_listener().map_err(Error::Unsuitable)?, &sockets.secured);
         // From the beginning: an operator can watch a long recovery.
-        let admin = Arc::new(Admin::new(Arc::clone(&info), seeds[0].outside(), Arc::clone(&client_metrics)));
-        admin::server::start(Arc::clone(&admin), sockets.admin, client_metrics_jobs)
+        let admin = Arc::new(Admin::new(
+            Arc::clone(&info),
+            seeds[0].outside(),
+            Arc::clone(&client_metrics),
+            Arc::clone(&http),
+        ));
+        admin::server::start(Arc::clone(&admin), sockets.http, client_metrics_jobs, registry_jobs)
             .map_err(|error| Error::system("cannot serve HTTP", error))?;
         for seed in seeds {
             let id = seed.id();
@@ -287,6 +308,7 @@ impl Broker {
                 token_keys: Arc::clone(&token_keys),
                 bucket: bucket.clone(),
                 client_metrics: Arc::clone(&client_metrics),
+                http: Arc::clone(&http),
                 neighbours: neighbours.clone(),
                 kafka: kafka.iter_mut().filter_map(Iterator::next).collect(),
                 internal: internal.next(),
@@ -451,6 +473,7 @@ struct ShardTask {
     token_keys: Arc<KeysInUse>,
     bucket: Option<ObjectBucket>,
     client_metrics: Arc<Collector>,
+    http: Arc<HttpLink>,
     neighbours: Option<Neighbours>,
     /// One for each listener.
     kafka: Vec<TcpListener>,
@@ -497,6 +520,8 @@ impl ShardTask {
             broker: info.clone(),
             token_keys: self.token_keys,
             client_metrics: self.client_metrics,
+            http: self.http,
+            schemas: Default::default(),
             metrics_subscriptions: RefCell::default(),
             znode_relays: Default::default(),
             mesh: self.seed.plant(),
@@ -561,6 +586,7 @@ impl ShardTask {
         // Before any shard lets clients in: their connections may move here.
         let net = open_net(&shard, self.open_in_broker);
         if let Some(limits) = self.per_ip {
+            shard.http.per_ip.get_or_init(|| Arc::clone(&limits));
             net.per_ip.get_or_init(|| limits);
         }
         for (index, tls) in self.secured.iter().cloned().enumerate() {
@@ -575,7 +601,7 @@ impl ShardTask {
             logs::finish_opening(&shard).await?;
         }
         shard.tell_coordinators(Change::AppendsPossible);
-        peers::serve(&shard, remote::catalog::answer);
+        peers::serve(&shard, broker_engine::schemas::answer);
         api::operator_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;

@@ -194,6 +194,7 @@ impl<S: Stream> Connection<S> {
         self.read(timeout).await?;
         let (_, response) = frame::decode_response::<M::Response<'s>>(&self.response, version)
             .map_err(|error| self.protocol_error(error))?;
+        self.stream.throttled(response.throttle_time_ms());
         Ok(response)
     }
 

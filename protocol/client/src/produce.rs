@@ -23,15 +23,24 @@ pub struct ProduceBatch {
     pub acks: i16,
 }
 
+/// What the leader reports about a batch.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Appended {
+    /// The base offset, which is unknown with `acks=0` and for some duplicates.
+    pub offset: Option<i64>,
+    /// The timestamp, if the topic uses `LogAppendTime`.
+    pub log_append_time_ms: Option<i64>,
+}
+
 impl<T: Transport> Client<T> {
-    /// Sends a batch once. Returns its base offset, which is unknown with `acks=0` and for some duplicates.
+    /// Sends a batch once.
     pub async fn produce_to(
         &self,
         leader: i32,
         topic: &str,
         topic_id: Uuid,
         batch: &ProduceBatch,
-    ) -> Result<Option<i64>, ClientError> {
+    ) -> Result<Appended, ClientError> {
         let data = PartitionProduceData {
             index: batch.partition,
             records: Some(batch.records.clone().into()),
@@ -51,7 +60,7 @@ impl<T: Transport> Client<T> {
         };
         let mut connection = self.broker(leader).await?;
         if batch.acks == 0 {
-            return connection.send(&request).await.map(|()| None);
+            return connection.send(&request).await.map(|()| Appended::default());
         }
         let response = connection.call(&request).await?;
         let what = || format!("producing to {topic}-{}", batch.partition);
@@ -59,9 +68,13 @@ impl<T: Transport> Client<T> {
         let result = result.ok_or_else(|| missing_result(what()))?;
         // A duplicate means that an earlier attempt succeeded.
         if ErrorCode(result.error_code) != ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
-            check(what, result.error_code, result.error_message.as_deref())?;
+            let cause =
+                result.record_errors.iter().find_map(|error| error.batch_index_error_message.as_deref());
+            check(what, result.error_code, cause.or(result.error_message.as_deref()))?;
         }
-        Ok(Some(result.base_offset).filter(|offset| *offset >= 0))
+        let [offset, log_append_time_ms] =
+            [result.base_offset, result.log_append_time_ms].map(|it| (it >= 0).then_some(it));
+        Ok(Appended { offset, log_append_time_ms })
     }
 
     /// Sends a batch to the partition's leader. After a retriable error it refreshes `topic` and resends, for up to `retry_timeout`.
@@ -80,7 +93,7 @@ impl<T: Transport> Client<T> {
                 Err(error) => Err(error),
             };
             if !result.as_ref().is_err_and(ClientError::is_retriable) || self.transport().now() >= deadline {
-                return result;
+                return result.map(|appended| appended.offset);
             }
             self.transport().sleep(RETRY_BACKOFF).await;
             self.reset();

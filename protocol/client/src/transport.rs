@@ -58,4 +58,7 @@ pub trait Stream {
 
     /// Receives the next response frame and returns it without its length prefix.
     async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError>;
+
+    /// Reports the throttle time of a response, for a stream that the broker cannot pause.
+    fn throttled(&mut self, _time_ms: i32) {}
 }

@@ -165,6 +165,47 @@ impl Config {
         }
     }
 
+    /// The index of the listener whose TLS settings and users the HTTP ports have.
+    ///
+    /// # Errors
+    /// The settings of these ports do not fit the node.
+    pub fn http_listener(&self) -> Result<usize, String> {
+        if !self.process_roles.broker()
+            && (self.schema_registry_listen.is_some() || self.http_proxy_listen.is_some())
+        {
+            return Err("schema_registry_listen and http_proxy_listen need the broker role".to_owned());
+        }
+        // Invalid listeners are reported elsewhere.
+        let Ok(listeners) = self.client_listeners() else { return Ok(0) };
+        let strength = |listener: &Listener| {
+            let authentication = self.authentication_of(listener.clone());
+            (
+                authentication == ClientAuth::Required,
+                listener.protocol.has_tls(),
+                listener.protocol.has_sasl(),
+            )
+        };
+        let is_named = |listener: &Listener| {
+            self.http_listener_name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&listener.name))
+        };
+        match listeners
+            .iter()
+            .enumerate()
+            .rev()
+            .filter(|(_, one)| is_named(one))
+            .max_by_key(|(_, one)| strength(one))
+        {
+            None => Err(format!(
+                "http_listener_name: there is no listener {}",
+                self.http_listener_name.as_deref().unwrap_or_default()
+            )),
+            Some((_, listener)) if self.admin_tls_required && !listener.protocol.has_tls() => {
+                Err(format!("admin_tls_required needs a listener with TLS, but {} has none", listener.name))
+            }
+            Some((index, _)) => Ok(index),
+        }
+    }
+
     /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.
     pub fn allows_anonymous_access(&self) -> bool {
         let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;

@@ -79,6 +79,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 /// `POST /v1/acls`: an ACL as it is listed
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
+    request.note_object(&acl);
     operator.client().add_acls(&[acl.binding()?]).await?;
     Ok(Response { status: 201, ..Response::json(&acl) })
 }
@@ -86,6 +87,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
 /// `POST /v1/acls/delete`: an ACL as it is listed
 pub async fn delete(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
+    request.note_object(&acl);
     match operator.client().remove_acls(&[acl.binding()?]).await? {
         0 => Err(Response::error(404, "no matching ACL exists")),
         deleted => Ok(Response::json(&json!({ "deleted": deleted }))),

@@ -43,6 +43,7 @@ pub async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Resp
 /// `POST /v1/client-metrics/subscriptions`: an entry as it is listed, which replaces any of its name
 pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let subscription: Subscription = request.json().await?;
+    request.note_object(&subscription.name);
     if subscription.configs.is_empty()
         || subscription.configs.values().any(|value| !value.is_string() && !value.is_number())
     {

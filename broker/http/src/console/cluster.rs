@@ -26,10 +26,17 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /v1/cluster`
 pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
+    // Health covers the topics that the caller cannot see too.
+    let (caller, operator) = (operator.caller, Operator::node(operator.admin));
     let view = operator.view().await?;
     let info = &operator.admin.broker;
     let observation = observe(operator, &view).await;
-    let problem = |problem: Problem| json!({ "kind": problem.kind.name(), "text": problem.text });
+    // A problem's text may name a topic.
+    let sees_all = view.topics.iter().all(|topic| caller.sees_topic(&topic.name));
+    let problem = |problem: Problem| {
+        let text = if sees_all { problem.text } else { problem.kind.name().replace('_', " ") };
+        json!({ "kind": problem.kind.name(), "text": text })
+    };
     let mut partitions = 0;
     let mut held: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
     for topic in view.topics.iter() {
@@ -103,6 +110,24 @@ async fn observe(operator: Operator<'_>, view: &View) -> Observation {
         observation.members = members.collect();
     }
     observation
+}
+
+/// `GET /v1/brokers/ID/disks`
+pub async fn disks(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
+    let id =
+        id.parse().map_err(|_| Response::error(404, format!("broker id must be an integer, got {id:?}")))?;
+    let disks = operator.client().log_dirs(id, None).await?.into_iter().map(|dir| {
+        json!({
+            "path": dir.path,
+            "is_offline": dir.is_offline,
+            "is_cordoned": dir.is_cordoned,
+            "total_bytes": dir.total_bytes,
+            "usable_bytes": dir.usable_bytes,
+            "replicas": dir.replicas.len(),
+            "log_bytes": dir.replicas.iter().map(|replica| replica.bytes).sum::<u64>(),
+        })
+    });
+    Ok(Response::json(&disks.collect::<Vec<_>>()))
 }
 
 /// `GET /v1/history`: the last minutes of all brokers together, or of `broker`

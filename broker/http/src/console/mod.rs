@@ -8,38 +8,68 @@ mod client_metrics;
 mod cluster;
 mod configs;
 pub(crate) mod groups;
-mod kafka;
+pub(crate) mod kafka;
 mod list;
-mod operator;
+pub(crate) mod operator;
 mod quorum;
 mod quotas;
-mod records;
+pub(crate) mod records;
+mod session;
+mod subjects;
 mod topics;
 mod transactions;
 mod users;
 pub(crate) mod view;
 mod znodes;
 
+use coord::security::Operation;
+use futures::FutureExt;
 use hyper::Method;
 
 use self::operator::Operator;
-use crate::guard;
 use crate::http::{Request, Response};
 use crate::state::Admin;
+use crate::{guard, registry};
 
 /// Answers a request for something below `/v1/`.
 pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
-    if let Err(refusal) = guard::check(admin, request).await {
+    let path = request.path.clone();
+    let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
+    if request.method == Method::GET && path == ["login"] {
+        return session::methods(admin, request).await;
+    }
+    let caller = match guard::admit_to_console(admin, request).await {
+        Ok(caller) => caller,
+        Err(refusal) => return refusal,
+    };
+    let is_change = match &path[..] {
+        ["session"] => false,
+        ["registry", rest @ ..] => registry::is_change(&request.method, rest),
+        _ => request.method != Method::GET,
+    };
+    if is_change && let Err(refusal) = guard::check_change(admin, request) {
         return refusal;
     }
-    let operator = Operator { admin, address: request.peer.ip() };
-    let response = route(operator, request).await.unwrap_or_else(|refusal| refusal);
-    if request.method != Method::GET {
-        let (peer, status) = (request.peer, response.status);
-        // What users have named themselves is quoted.
-        broker_log::info!(target: "audit", %peer, method = %request.method, path = ?request.path.join("/"), query = ?request.query.encoded(), status, "console change request");
+    let log = is_change.then(|| caller.log_change(request));
+    let handler = route(Operator { admin, caller: &caller }, request, &path)
+        .map(|outcome| outcome.unwrap_or_else(|refusal| refusal).into());
+    let response = admin.throttles.run(&caller, handler.boxed_local()).await.response;
+    if let Some(log) = log {
+        log.finish(&response);
     }
     response
+}
+
+/// Checks the routes whose data does not come from Kafka requests, which check for themselves.
+fn authorize(Operator { caller, .. }: Operator<'_>, method: &str, path: &[&str]) -> Result<(), Response> {
+    match (method, path) {
+        (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
+        ("GET", ["client-metrics", ..]) => caller.require_on_cluster(Operation::DescribeConfigs),
+        (_, ["client-metrics", ..]) => caller.require_on_cluster(Operation::AlterConfigs),
+        // Znodes have ACLs of their own, and a transaction that the caller cannot see would seem to hang.
+        (_, ["znodes"] | ["transactions", "hanging", ..]) => caller.require_super_user(),
+        _ => Ok(()),
+    }
 }
 
 /// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a request without a token, it catches up with the
@@ -47,24 +77,34 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
 async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
     let broker = &operator.admin.broker;
     let is_status = request.method == Method::GET
-        && request.path.get(1).is_some_and(|part| ["cluster", "history", "quorum"].contains(&part.as_str()));
-    if is_status || broker.admin_token.is_some() || broker.config.process_roles.broker() {
+        && request
+            .path
+            .get(1)
+            .is_some_and(|part| ["cluster", "history", "quorum", "session"].contains(&part.as_str()));
+    let has_token = broker.admin_token.is_some() && operator.caller.policy.is_none();
+    if is_status || has_token || broker.config.process_roles.broker() {
         return Ok(());
     }
     // The controller's response arrives once this node has applied as much as the controller.
-    quorum::describe(operator).await?;
-    guard::check(operator.admin, request).await
+    quorum::describe(Operator::node(operator.admin)).await?;
+    guard::admit_to_console(operator.admin, request).await.map(drop)
 }
 
-async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+async fn route(operator: Operator<'_>, request: &mut Request, path: &[&str]) -> Result<Response, Response> {
     confirm_access(operator, request).await?;
-    let path = request.path.clone();
-    let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
     let method = request.method.as_str().to_owned();
-    match (method.as_str(), &path[..]) {
+    authorize(operator, &method, path)?;
+    match (method.as_str(), path) {
+        ("GET", ["session"]) => Ok(session::describe(operator)),
+        ("POST", ["session"]) => session::open(operator, request),
+        ("DELETE", ["session"]) => Ok(session::close(operator, request)),
+        ("GET", ["permissions"]) => session::permissions(operator, request),
+        ("GET", ["subjects"]) => subjects::list(operator, request).await,
+        (_, ["registry", rest @ ..]) => registry::route(operator.admin, operator.caller, request, rest).await,
         ("GET", ["cluster"]) => cluster::overview(operator).await,
         ("GET", ["history"]) => cluster::history(operator, request).await,
         ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).await,
+        ("GET", ["brokers", id, "disks"]) => cluster::disks(operator, id).await,
         ("GET", ["topics"]) => topics::list(operator, request).await,
         ("POST", ["topics"]) => topics::create(operator, request).await,
         ("GET", ["topics", topic]) => topics::describe(operator, request, topic).await,
@@ -77,6 +117,7 @@ async fn route(operator: Operator<'_>, request: &mut Request) -> Result<Response
         ("GET", ["topics", topic, "records", partition, offset]) => {
             records::whole(operator, request, topic, partition, offset).await
         }
+        ("GET", ["topics", topic, "groups"]) => groups::of_topic(operator, request, topic).await,
         ("GET", ["groups"]) => groups::list(operator, request).await,
         ("GET", ["group"]) => groups::describe(operator, request).await,
         ("DELETE", ["group"]) => groups::delete(operator, request).await,

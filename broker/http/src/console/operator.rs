@@ -1,21 +1,24 @@
-//! The caller of a console request.
-
-use std::net::IpAddr;
+//! Makes requests for a caller.
 
 use coord::types::BrokerId;
 
+use crate::access::Caller;
 use crate::state::Admin;
 
-/// A caller that has passed the access checks. Kafka requests are made on its behalf.
+/// An admitted caller on this node. Kafka requests are made with its permissions.
 #[derive(Clone, Copy)]
 pub struct Operator<'a> {
     /// The state of this node.
     pub admin: &'a Admin,
-    /// The caller's IP address.
-    pub address: IpAddr,
+    pub caller: &'a Caller,
 }
 
-impl Operator<'_> {
+impl<'a> Operator<'a> {
+    /// With all permissions. Its results must be limited to what the real caller may see.
+    pub fn node(admin: &'a Admin) -> Operator<'a> {
+        Operator { admin, caller: &admin.node }
+    }
+
     /// The id of this node.
     pub fn node_id(&self) -> BrokerId {
         BrokerId(self.admin.broker.config.node_id)

@@ -36,6 +36,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 /// `POST /v1/quotas`: an entry as it is listed; quotas that it omits are unchanged
 pub async fn alter(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let change: EntityQuotas = request.json().await?;
+    request.note_object(&change);
     if change.quotas.is_empty() {
         return Err(Response::error(400, "specify at least one quota"));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::names;
 use coord::types::BrokerId;
 use kafka_client::{NewTopic, TopicPartition};
 use serde::Deserialize;
@@ -37,7 +37,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
     let page = window.page(topics);
     let active = view.active();
     let replicas = kafka::replicas(page.items.iter().copied(), |broker| active.contains(broker));
-    let sizes = operator.client().partition_sizes(&replicas).await;
+    let sizes = Operator::node(operator.admin).client().partition_sizes(&replicas).await;
     let mut topic_bytes: BTreeMap<&str, u64> = BTreeMap::new();
     for (partition, bytes) in &sizes.found {
         *topic_bytes.entry(&partition.topic).or_default() += bytes;
@@ -64,7 +64,8 @@ pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> 
     let page = window.page(topic.indexed_partitions());
     let leaders = kafka::leaders_in(&topic, page.items.iter().map(|(index, _)| index.0));
     let replicas = kafka::replicas([&topic], |_| true);
-    let client = operator.client();
+    // Kafka's requests for sizes need a permission on the cluster, because they cover any topic.
+    let client = Operator::node(operator.admin).client();
     let tiering = topic
         .partitions
         .iter()
@@ -119,10 +120,10 @@ struct CreateTopic {
 /// `POST /v1/topics`: `{"name": …, "partitions": …, "replicas": …, "configs": {…}}`
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CreateTopic { name, partitions, replicas, configs } = request.json().await?;
-    // The console has the permissions of a node, and nodes may create this topic.
-    if name == ZNODES_TOPIC {
-        let text =
-            format!("{ZNODES_TOPIC} is reserved: the broker creates it for the first ZooKeeper client");
+    request.note_object(&name);
+    // The operator has the permissions of a node, and nodes may create these topics.
+    if names::is_reserved(&name) {
+        let text = format!("{name} is reserved: the broker creates it when it is needed");
         return Err(Response::error(409, text));
     }
     let configs = configs.into_iter().map(|(name, value)| (name, config_value(&value))).collect();

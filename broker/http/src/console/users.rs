@@ -31,6 +31,7 @@ struct SetPassword {
 /// `POST /v1/users`: `{"name": …, "password": …}`; creates the user or changes the password
 pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let SetPassword { name, password } = request.json().await?;
+    request.note_object(&name);
     if password.is_empty() {
         return Err(Response::error(400, "password must not be empty"));
     }

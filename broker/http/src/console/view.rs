@@ -8,6 +8,7 @@ use coord::config::TopicDefaults;
 use coord::health::FormatVersion;
 use coord::health::PartitionProblems;
 use coord::metadata::{BrokerRegistration, TopicImage};
+use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
 use kafka_client::ClientError;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ pub struct View {
     pub brokers: Vec<BrokerRegistration>,
     /// For each of them, how many directories are cordoned.
     pub cordoned_dirs: Vec<usize>,
-    /// All topics, by name.
+    /// The topics that the caller may describe, by name.
     pub topics: Topics,
     /// The configs that topics have if they say nothing else.
     pub defaults: TopicDefaults,
@@ -81,6 +82,10 @@ impl Operator<'_> {
                 topics
             }
         };
+        if !self.caller.is_super_user() {
+            view.topics =
+                view.topics.iter().filter(|topic| self.caller.sees_topic(&topic.name)).cloned().collect();
+        }
         Ok(view)
     }
 
@@ -104,12 +109,8 @@ impl Operator<'_> {
 
     /// One topic.
     pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
-        let wanted = name.to_owned();
-        let found = self
-            .admin
-            .shards
-            .call(CONTROLLER_SHARD, move |shard| std::future::ready(shard.image().topic(&wanted).cloned()));
-        let found = timeout(PATIENCE, found).await.map_err(|_| starting())?;
+        self.caller.require(Operation::Describe, ResourceType::Topic, name)?;
+        let found = timeout(PATIENCE, self.admin.topic(name)).await.map_err(|_| starting())?;
         found.ok_or_else(|| ClientError::NoSuchTopic { name: name.to_owned(), nearest: None }.into())
     }
 }

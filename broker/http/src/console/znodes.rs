@@ -20,6 +20,7 @@ const DATA_SHOWN_BYTES: usize = 64 << 10;
 async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
     let admin = operator.admin;
     if admin.broker.admin_token.is_none()
+        && operator.caller.policy.is_none()
         && admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(requires_login(shard))).await
     {
         return Err(Response::error(
@@ -39,7 +40,7 @@ async fn each(
     check_login(operator).await?;
     let mut written = Requests::default();
     requests.iter().for_each(|request| written.add(request));
-    let peer = SocketAddr::new(operator.address, 0);
+    let peer = SocketAddr::new(operator.caller.session.client_address, 0);
     let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
         let shard = shard.clone();
         async move {
@@ -138,6 +139,7 @@ struct Written {
 /// `POST /v1/znodes`: `{"path": …, "data": …}`; creates the node, or changes its data
 pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let Written { path, data } = request.json().await?;
+    request.note_object(&path);
     let (path, data) = (path.as_str(), Some(data.as_bytes()));
     let change = Op::SetData { path, data, version: -1 };
     let create =

@@ -4,18 +4,22 @@ mod lag_history;
 mod topic_cache;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_engine::node::BrokerInfo;
 use broker_runtime::mesh::Outside;
 use broker_server::client_metrics::Collector;
+use broker_server::security::Session;
 use broker_server::shard::Shard;
+use broker_server::shard::http::HttpLink;
 
+use crate::access::{Caller, Logins, Port, Throttles};
+use crate::schema_store::SchemaStore;
 use lag_history::LagHistory;
-use topic_cache::TopicCache;
 pub(crate) use topic_cache::Topics;
+use topic_cache::{RecentTopics, TopicCache};
 
-/// The state of the admin port.
+/// The state of the HTTP ports.
 pub struct Admin {
     /// This node's identity and settings.
     pub(crate) broker: Arc<BrokerInfo>,
@@ -23,24 +27,64 @@ pub struct Admin {
     pub(crate) shards: Outside<Shard>,
     pub(crate) client_metrics: Arc<Collector>,
     pub(crate) topics: TopicCache,
+    recent_topics: RecentTopics,
     pub(crate) lag_history: LagHistory,
     /// The host names of this node, in lower case.
     pub(crate) own_names: Vec<String>,
+    pub(crate) link: Arc<HttpLink>,
+    pub(crate) logins: Logins,
+    pub(crate) throttles: Throttles,
+    pub(crate) schemas: SchemaStore,
+    /// The node itself, which has all permissions.
+    pub(crate) node: Caller,
+    /// Responses by port, and by class from 2xx to 5xx.
+    pub(crate) responses: [[AtomicU64; 4]; Port::ALL.len()],
+    /// Batches that schema validation has rejected.
+    pub(crate) invalid_batches: AtomicU64,
     is_ready: AtomicBool,
 }
 
 impl Admin {
     /// The state of a node that is not ready yet.
-    pub fn new(broker: Arc<BrokerInfo>, shards: Outside<Shard>, client_metrics: Arc<Collector>) -> Admin {
+    pub fn new(
+        broker: Arc<BrokerInfo>,
+        shards: Outside<Shard>,
+        client_metrics: Arc<Collector>,
+        link: Arc<HttpLink>,
+    ) -> Admin {
+        let session =
+            Session::of_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());
         Admin {
+            logins: Logins::new(shards.clone(), Arc::clone(&link)),
+            throttles: Throttles::new(shards.clone()),
+            schemas: SchemaStore::new(&broker, shards.clone()),
+            node: Caller { traffic: crate::access::Traffic::Other, session, port: Port::Admin, policy: None },
+            responses: Default::default(),
+            invalid_batches: AtomicU64::new(0),
+            link,
             own_names: own_names(&broker),
             broker,
             shards,
             client_metrics,
             topics: TopicCache::default(),
+            recent_topics: RecentTopics::default(),
             lag_history: LagHistory::default(),
             is_ready: AtomicBool::new(false),
         }
+    }
+
+    /// A topic's metadata, whatever the caller's permissions.
+    pub(crate) async fn topic(&self, name: &str) -> Option<Arc<coord::metadata::TopicImage>> {
+        let (version, wanted) = (self.link.policy_version(), name.to_owned());
+        if let Some(known) = self.recent_topics.get(version, name) {
+            return Some(known);
+        }
+        let find =
+            move |shard: &std::rc::Rc<Shard>| std::future::ready(shard.image().topic(&wanted).cloned());
+        self.shards
+            .call(broker_engine::controller::CONTROLLER_SHARD, find)
+            .await
+            .inspect(|topic| self.recent_topics.insert(version, topic))
     }
 
     /// Sets whether the node is serving clients, which `/health/ready` reports.

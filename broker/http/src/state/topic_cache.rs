@@ -1,5 +1,6 @@
 //! Caches the list of topics, so that no shard has to copy it again until the metadata changes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -44,5 +45,26 @@ impl TopicCache {
 
     fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+type ByName = BTreeMap<Arc<str>, Arc<TopicImage>>;
+
+/// The topics that were looked up by name at one version of the metadata.
+#[derive(Debug, Default)]
+pub struct RecentTopics(Mutex<(u64, ByName)>);
+
+impl RecentTopics {
+    pub fn get(&self, version: u64, name: &str) -> Option<Arc<TopicImage>> {
+        let (known, topics) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        topics.get(name).filter(|_| *known == version).cloned()
+    }
+
+    pub fn insert(&self, version: u64, topic: &Arc<TopicImage>) {
+        let (known, topics) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(known, version) != version {
+            topics.clear();
+        }
+        topics.insert(Arc::clone(&topic.name), Arc::clone(topic));
     }
 }

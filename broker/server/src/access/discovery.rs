@@ -26,6 +26,7 @@ use protocol::messages::{DescribeAclsRequest, DescribeConfigsRequest};
 use protocol::{ErrorCode, Request};
 use serde::{Deserialize, Serialize};
 
+use crate::security::Session;
 use crate::shard::{Shard, peers};
 
 const LOGGER: &str = "broker::security::authorize::discovery";
@@ -216,7 +217,7 @@ async fn call<'q, Q: Request<'q>, R>(
 ) -> Result<R, String> {
     let segments = encode_request(0, None, request, version).map_err(|error| error.to_string())?;
     let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
-    let response = peers::answer_there(shard, node, frame).await?.concat();
+    let response = peers::answer_there(shard, node, &Session::of_node(), frame).await?.concat();
     let body = response.get(LENGTH_BYTES..).unwrap_or_default();
     let (_, response) =
         decode_response::<Q::Response<'_>>(body, version).map_err(|error| error.to_string())?;

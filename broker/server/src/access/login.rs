@@ -64,7 +64,7 @@ fn hashed(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine {
 /// The limit on a principal's name and aliases together, so that they fit into one string of the protocol.
 const NAMES_BYTES_MAX: usize = 32_000;
 
-fn is_too_long(principal: &Principal) -> bool {
+pub(super) fn is_too_long(principal: &Principal) -> bool {
     principal.names().map(str::len).sum::<usize>() > NAMES_BYTES_MAX
 }
 
@@ -123,7 +123,7 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
 }
 
 /// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only one of them.
-fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
+pub(super) fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
     let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
     Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
 }
@@ -312,7 +312,7 @@ fn parse_plain(message: &[u8]) -> Result<plain::Login<'_>, LoginError> {
 }
 
 /// PLAIN with the users of `sasl.jaas.config`. As in Kafka, there are no others on such a listener.
-fn configured_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
+pub(super) fn configured_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
     let login = parse_plain(message)?;
     let (user, known) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
     match is_same_secret(login.password, known.unwrap_or_default()) && known.is_some() {
@@ -322,7 +322,7 @@ fn configured_login(users: &secrets::Users, message: &[u8]) -> Result<Step, Logi
 }
 
 /// The password is checked by what SCRAM has of it. That takes milliseconds, on purpose, so it is done beside the shards.
-fn plain_login(
+pub(super) fn plain_login(
     shard: &Shard,
     message: &[u8],
     decoy_key: &[u8],
@@ -354,7 +354,10 @@ fn plain_login(
 }
 
 /// A signature takes long enough to be checked beside the shards.
-fn bearer_login(shard: &Shard, message: &[u8]) -> impl Future<Output = Result<Bearer, String>> + use<> {
+pub(super) fn bearer_login(
+    shard: &Shard,
+    message: &[u8],
+) -> impl Future<Output = Result<Bearer, String>> + use<> {
     let begun = bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, acts_as)| {
         let keys = shard.token_keys.get().ok_or("OAuth tokens are no longer accepted")?;
         let (token, acts_as) = (token.to_owned(), acts_as.to_owned());
@@ -403,7 +406,7 @@ fn named_token(
 
 /// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone node has no
 /// cluster secret and uses the random id of its data directory.
-async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
+pub(super) async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     if let Some(cluster) = &shard.broker.cluster {
         return cluster.secret.proof("scram decoy", &[]).to_vec();
     }

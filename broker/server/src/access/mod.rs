@@ -6,6 +6,7 @@
 //! - `reload`: picks up changed certificates and keys.
 
 pub mod discovery;
+pub mod http;
 pub mod login;
-pub(crate) mod quotas;
+pub mod quotas;
 pub mod reload;

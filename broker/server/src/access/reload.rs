@@ -87,6 +87,9 @@ async fn install(shard: &Rc<Shard>, reloaded: Arc<[(ListenerId, ListenerTls)]>) 
         let net = shard.net.get().expect("opened before clients are let in");
         for (listener, tls) in reloaded.iter() {
             net.set_tls(*listener, tls.clone());
+            if usize::from(listener.0) == shard.http.listener {
+                shard.http.set_tls(tls);
+            }
         }
         std::future::ready(())
     };

@@ -33,7 +33,7 @@ impl Call {
             RulesSource::Local => live.authorizer.as_ref(),
             RulesSource::Given(rules) => rules.as_ref(),
         };
-        ask(Authority { rules, image: &image, session: &self.session })
+        ask(Authority { rules, acls: &image.security().acls, session: &self.session })
     }
 
     /// Refuses what the client may not do, with the error of that type of resource.
@@ -145,8 +145,11 @@ impl Call {
         name: TopicName<'_>,
     ) -> Result<&'i TopicImage, ErrorCode> {
         let topic = self.find_topic(image, Operation::Read, name)?;
-        // Its records hold every znode, whatever the znode's ACL, and the secret behind session passwords.
-        if &*topic.name == coord::metadata::names::ZNODES_TOPIC {
+        // Their records hold every znode or schema, whatever its ACLs, and the secret behind session passwords.
+        if matches!(
+            &*topic.name,
+            coord::metadata::names::ZNODES_TOPIC | coord::metadata::names::SCHEMAS_TOPIC
+        ) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         Ok(topic)

@@ -11,7 +11,9 @@ use crate::access::discovery::NodeSecurity;
 use crate::api::operator;
 use crate::security::Session;
 use crate::shard::Shard;
-use crate::shard::peers::{ANSWER_BYTES_MAX, ANSWERED, CLIENT_METRICS, HISTORY, KAFKA_REQUEST, SECURITY};
+use crate::shard::peers::{
+    ANSWER_BYTES_MAX, ANSWERED, CLIENT_METRICS, HISTORY, KAFKA_REQUEST, SECURITY, USER_REQUEST,
+};
 
 const REFUSED: u8 = 1;
 
@@ -30,6 +32,10 @@ pub fn serve(shard: &Rc<Shard>) {
 async fn answer(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
     let answered = match frame.try_get_u8() {
         Ok(KAFKA_REQUEST) => answer_here(&shard, Session::of_node(), frame).await,
+        Ok(USER_REQUEST) => match Session::split_off(&frame) {
+            Some((session, request)) => answer_here(&shard, session, request).await,
+            None => Err("the request has no session".to_owned()),
+        },
         Ok(HISTORY) => to_json(&shard.broker.history.all()),
         Ok(SECURITY) => to_json(&NodeSecurity::of(&shard.broker, &shard.image())),
         Ok(CLIENT_METRICS) => {

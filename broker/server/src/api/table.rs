@@ -194,6 +194,10 @@ served! {
     CloneTopic 0..=0 by remote::clone_topic on ActiveController needs [Topic Read, Topic DescribeConfigs, Topic Create, Cluster Create, Topic Write];
     /// The sizes in the bucket.
     DescribeTieredLogs 0..=0 by remote::describe_tiered_logs on Broker needs [Cluster Describe];
+    /// Reads the log of the schema registry.
+    SchemaLog 0..=0 by schemas::schema_log on Broker needs [Cluster Alter];
+    /// Carries a request to the schema registry.
+    SchemaRegistry 0..=0 by schemas::schema_registry on Broker needs [Topic Describe, Topic Write, Topic Delete, Topic AlterConfigs, Cluster AlterConfigs];
 }
 
 /// A refused request costs the client its connection.

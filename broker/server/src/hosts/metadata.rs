@@ -66,6 +66,10 @@ impl MetadataHost for Shard {
         home::leadership_changed(self);
     }
 
+    fn records_taken(&self) {
+        self.http.policy_changed();
+    }
+
     fn configs_changed(self: &Rc<Self>) {
         live::refresh(self);
     }

@@ -48,6 +48,12 @@ impl RemoteHost for Shard {
     }
 }
 
+impl broker_engine::schemas::SchemaHost for Shard {
+    fn schema_writers(&self) -> &broker_engine::schemas::Writers {
+        &self.schemas.writers
+    }
+}
+
 impl CoordinatorHost<Catalog> for Shard {
     fn coordinators(&self) -> &Coordinators<Shard, Catalog> {
         &self.remote.catalogs

@@ -31,7 +31,7 @@ impl PerIpLimits {
     }
 
     /// Counts a connection, unless its address is at its limit.
-    pub(super) fn admit(&self, address: IpAddr) -> bool {
+    pub fn admit(&self, address: IpAddr) -> bool {
         let (address, mut open) = (address.to_canonical(), self.open.lock().expect("no panic while locked"));
         let has_room =
             open.get(&address).unwrap_or(&0) < self.overrides.get(&address).unwrap_or(&self.default);
@@ -42,7 +42,7 @@ impl PerIpLimits {
     }
 
     /// An admitted connection has closed.
-    pub(super) fn release(&self, address: IpAddr) {
+    pub fn release(&self, address: IpAddr) {
         if let Entry::Occupied(mut count) =
             self.open.lock().expect("no panic while locked").entry(address.to_canonical())
         {

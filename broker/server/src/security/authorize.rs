@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use broker_log::Level;
-use coord::metadata::MetadataImage;
+
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::authorizer::{allows_any, decide};
 use coord::security::{Allowed, Operation, Question, ResourceType, Rights, Rules, Verdict};
@@ -15,8 +15,8 @@ use super::Session;
 pub struct Authority<'a> {
     /// The rules; none if everybody may do everything.
     pub rules: Option<&'a Arc<Rules>>,
-    /// What has the access control lists.
-    pub image: &'a MetadataImage,
+    /// The access control lists.
+    pub acls: &'a coord::security::Acls,
     /// Who asks.
     pub session: &'a Session,
 }
@@ -29,7 +29,7 @@ impl<'a> Authority<'a> {
 
     /// What the session may do; none if that is everything.
     pub fn rights(&self) -> Option<Rights<'a>> {
-        let (acls, asker) = (&self.image.security().acls, self.session.asker());
+        let (acls, asker) = (self.acls, self.session.asker());
         self.rules().map(|rules| Rights { acls, rules, asker })
     }
 
@@ -43,7 +43,7 @@ impl<'a> Authority<'a> {
     ) -> bool {
         let Some(rules) = self.rules() else { return true };
         let question = Question { operation, resource_type, name };
-        let verdict = decide(&self.image.security().acls, rules, self.session.asker(), question);
+        let verdict = decide(self.acls, rules, self.session.asker(), question);
         self.note(request, question, verdict);
         verdict.is_allowed()
     }
@@ -64,7 +64,7 @@ impl<'a> Authority<'a> {
             return decide();
         }
         let question = Question { operation, resource_type, name };
-        allowed.or_decide(&self.image.security().acls, rules, self.session.asker(), question, decide)
+        allowed.or_decide(self.acls, rules, self.session.asker(), question, decide)
     }
 
     /// The same for what leaves out silently what is refused, as a list of all topics does.
@@ -75,7 +75,7 @@ impl<'a> Authority<'a> {
     /// Whether something may be done to any resource of the type, existing or not.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         let Some(rules) = self.rules() else { return true };
-        allows_any(&self.image.security().acls, rules, self.session.asker(), operation, resource_type)
+        allows_any(self.acls, rules, self.session.asker(), operation, resource_type)
     }
 
     /// What may be done to a resource, as bits with Kafka's numbers (KIP-430).

@@ -16,6 +16,7 @@ mod session;
 pub mod tls;
 pub(crate) mod tokens;
 
+pub use authorize::Authority;
 pub use login::Login;
 pub use session::Session;
 
@@ -33,6 +34,10 @@ pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
                 listener.address
             ));
         }
+    }
+    let http = [info.schema_registry_address, info.http_proxy_address].into_iter().flatten();
+    for address in http.filter(|address| !is_local(*address) && !info.config.authenticates_clients()) {
+        doors.push(format!("{address} serves HTTP clients without authentication; see docs/security.md, or keep the port private"));
     }
     if !is_local(info.admin_address) && info.admin_token.is_none() {
         doors.push(format!(

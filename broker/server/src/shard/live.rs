@@ -12,6 +12,7 @@ use crate::shard::Shard;
 pub fn refresh(shard: &Rc<Shard>) {
     let live = Rc::new(LiveConfig::resolve(shard.config(), &shard.image()));
     shard.live.replace(Rc::clone(&live));
+    shard.http.policy_changed();
     shard.replication.replicas.rates_changed();
     shard.remote.set_quotas(&live.config);
     shard.background.set_threads(live.config.log_cleaner_threads as usize);

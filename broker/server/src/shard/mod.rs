@@ -7,6 +7,7 @@
 
 pub mod event;
 pub mod figures;
+pub mod http;
 pub(crate) mod live;
 pub(crate) mod lost_leaders;
 pub mod peers;

@@ -11,6 +11,7 @@
 //! | 1 | nothing | JSON: the points of [`broker_engine::metrics::history`] |
 //! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
 //! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
+//! | 4 | as 0, with a user's [`Session`] behind it | as 0 |
 //!
 //! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
 
@@ -22,12 +23,15 @@ use broker_transport::cluster::LinkError;
 use bytes::{Buf, Bytes};
 use coord::types::BrokerId;
 
+use crate::security::Session;
 use crate::shard::Shard;
 
 pub(crate) const KAFKA_REQUEST: u8 = 0;
 pub(crate) const HISTORY: u8 = 1;
 pub(crate) const SECURITY: u8 = 2;
 pub(crate) const CLIENT_METRICS: u8 = 3;
+/// A kind of its own, because earlier releases would ignore the session and grant everything.
+pub(crate) const USER_REQUEST: u8 = 4;
 
 pub(crate) const ANSWERED: u8 = 0;
 
@@ -35,8 +39,14 @@ pub(crate) const ANSWERED: u8 = 0;
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Has another node answer it.
-pub async fn answer_there(shard: &Rc<Shard>, node: BrokerId, frame: Bytes) -> Result<Vec<Bytes>, String> {
-    let answer = ask(shard, node, KAFKA_REQUEST, &frame).await??;
+pub async fn answer_there(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    session: &Session,
+    frame: Bytes,
+) -> Result<Vec<Bytes>, String> {
+    let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
+    let answer = ask(shard, node, kind, &session.added_to(&frame)).await??;
     Ok(vec![answer])
 }
 

@@ -47,6 +47,10 @@ pub struct Shard {
     pub token_keys: Arc<KeysInUse>,
     /// Takes the metrics that clients push; shared by all shards.
     pub client_metrics: Arc<Collector>,
+    /// The way to the HTTP layer; shared by all shards.
+    pub http: Arc<super::http::HttpLink>,
+    /// The registry's writers, and schema validation.
+    pub schemas: super::http::ShardSchemas,
     /// Which metrics clients are asked for.
     pub metrics_subscriptions: RefCell<Subscriptions>,
     /// Calls to other shards.

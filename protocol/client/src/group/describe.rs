@@ -61,6 +61,13 @@ pub struct GroupDescription {
 }
 
 impl GroupDescription {
+    /// The partitions that are assigned to members. In a share group they may repeat.
+    pub fn assigned(&self) -> impl Iterator<Item = TopicPartition> {
+        let topics = self.members.iter().flat_map(|member| &member.assignment);
+        topics
+            .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)))
+    }
+
     /// The member to which `partition` is assigned. Partitions of a share group have no owner.
     pub fn owner(&self, partition: &TopicPartition) -> Option<&GroupMember> {
         self.assignees(partition).next().filter(|_| !self.is_share())

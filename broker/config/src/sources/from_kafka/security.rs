@@ -10,7 +10,8 @@ use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 
 /// Security settings that no client has, so that a variable of this name is meant for a broker.
-const BROKER_ONLY: [&str; 24] = [
+const BROKER_ONLY: [&str; 26] = [
+    "admin_tls_required",
     "admin_token_file",
     "allow_everyone_if_no_acl_found",
     "authorizer_class_name",
@@ -20,6 +21,7 @@ const BROKER_ONLY: [&str; 24] = [
     "cluster_tls",
     "connections_max_reauth_ms",
     "delegation_token_secret_key_file",
+    "http_listener_name",
     "pending_users_file",
     "sasl_enabled_mechanisms",
     "sasl_oauthbearer_expected_audience",

@@ -1,12 +1,11 @@
-//! The total lag of groups, and the task that samples it.
+//! The lag of groups, and the task that samples it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use kafka_client::{CommittedOffsets, GroupListing, LogRange, Partial, TopicPartition};
+use futures::{StreamExt, stream};
+use kafka_client::{CommittedOffsets, GroupDescription, GroupListing, LogRange, TopicPartition};
 
 use crate::console::kafka::{self, Client};
 use crate::console::list::by_coordinator;
@@ -15,29 +14,33 @@ use crate::console::view::View;
 use crate::state::Admin;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+const DESCRIPTIONS_AT_ONCE: usize = 16;
 
-type LogRanges = BTreeMap<TopicPartition, LogRange>;
+/// The partitions that a group reads, with their committed offsets.
+pub type Progress = BTreeMap<TopicPartition, Option<i64>>;
+/// The lag of each partition, if it is known.
+pub type Lags = BTreeMap<TopicPartition, Option<i64>>;
 
-/// The log ranges of all partitions in which any of the groups has a committed offset.
-pub async fn log_ranges<'a>(
-    client: &Client<'_>,
-    view: &View,
-    groups: impl IntoIterator<Item = &'a CommittedOffsets>,
-) -> Partial<LogRanges> {
-    let partitions: BTreeSet<&TopicPartition> = groups.into_iter().flat_map(BTreeMap::keys).collect();
-    client.log_ranges(&kafka::leaders(view, partitions)).await
+/// The partitions that have a committed offset or are assigned.
+pub fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) -> Progress {
+    let assigned = group.into_iter().flat_map(GroupDescription::assigned).map(|partition| (partition, None));
+    assigned.chain(committed.iter().map(|(partition, it)| (partition.clone(), Some(it.offset)))).collect()
 }
 
-/// The lag of a group, summed over the partitions whose log range is known.
-pub fn total(committed: &CommittedOffsets, logs: &LogRanges) -> i64 {
-    committed
-        .iter()
-        .filter_map(|(partition, committed)| Some(logs.get(partition)?.lag(committed.offset)))
-        .sum()
+/// Without a committed offset, all records count.
+pub fn lags(mut progress: Progress, logs: &BTreeMap<TopicPartition, LogRange>) -> Lags {
+    for (partition, offset) in &mut progress {
+        *offset = logs.get(partition).map(|log| log.lag(offset.unwrap_or(log.start)));
+    }
+    progress
 }
 
-/// The lag of each group whose coordinator responds, by id.
-pub async fn totals(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, i64> {
+pub fn total(lags: &Lags) -> i64 {
+    lags.values().flatten().sum()
+}
+
+/// The lags of each group whose coordinator responds, by id. They are known for the topics of `view`.
+pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, Lags> {
     let [consumer_ids, share_ids] = [false, true].map(|is_share| {
         let selected = groups.iter().filter(|group| group.is_share() == is_share);
         by_coordinator(selected.map(|group| (group.coordinator, group.id.as_str())))
@@ -47,58 +50,43 @@ pub async fn totals(client: &Client<'_>, view: &View, groups: &[&GroupListing]) 
         join_all(share_ids.iter().map(|(coordinator, ids)| client.share_offsets_on(*coordinator, ids))),
     )
     .await;
-    let committed: BTreeMap<String, CommittedOffsets> = committed
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|(id, result)| Some((id, result.ok()?)))
-        .collect();
-    let logs = log_ranges(client, view, committed.values()).await.found;
-    let shares = shares
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|(id, result)| Some((id, result.ok()?.total_lag())));
-    committed.into_iter().map(|(id, offsets)| (id, total(&offsets, &logs))).chain(shares).collect()
+    let active: &BTreeSet<&str> =
+        &groups.iter().filter(|group| group.state != "Empty").map(|group| &*group.id).collect();
+    let committed =
+        committed.into_iter().flatten().flatten().filter_map(|(id, result)| Some((id, result.ok()?)));
+    let described = committed.map(|(id, committed)| async move {
+        let group = if active.contains(&*id) { client.describe_group(&id).await.ok() } else { None };
+        (id, progress(group.as_ref(), &committed))
+    });
+    let consumers: Vec<_> = stream::iter(described).buffer_unordered(DESCRIPTIONS_AT_ONCE).collect().await;
+    let partitions: BTreeSet<_> = consumers.iter().flat_map(|(_, progress)| progress.keys()).collect();
+    let logs = client.log_ranges(&kafka::leaders(view, partitions)).await.found;
+    let shares = shares.into_iter().flatten().flatten().filter_map(|(id, result)| {
+        Some((id, result.ok()?.0.into_iter().map(|(partition, offset)| (partition, offset.lag)).collect()))
+    });
+    consumers.into_iter().map(|(id, progress)| (id, lags(progress, &logs))).chain(shares).collect()
 }
 
-/// Samples the watched groups and expires the topic cache. Never returns.
-pub async fn run_sampler(admin: Arc<Admin>) {
+/// Samples the watched groups, and frees what has been idle. Never returns.
+pub async fn run_sampler(admin: &Admin) {
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         admin.topics.expire();
-        let operator = Operator { admin: &admin, address: Ipv4Addr::LOCALHOST.into() };
+        admin.schemas.expire();
         for id in admin.lag_history.watched() {
-            if let Some(lag) = sample(operator, &id).await {
-                admin.lag_history.record(&id, lag);
+            if let Some(lags) = sample(admin, &id).await {
+                admin.lag_history.record(&id, total(&lags));
             }
         }
     }
 }
 
-async fn sample(operator: Operator<'_>, id: &str) -> Option<i64> {
-    let client = operator.client();
-    if client.is_share_group(id).await.ok()? {
-        return Some(client.share_offsets(id).await.ok()?.total_lag());
-    }
-    let committed = client.committed(id).await.ok()?;
-    let logs = log_ranges(&client, &operator.view().await.ok()?, [&committed]).await;
-    Some(total(&committed, &logs.found))
-}
-
-#[cfg(test)]
-mod tests {
-    use kafka_client::Committed;
-
-    use super::*;
-
-    #[test]
-    fn the_total_counts_the_readable_records_of_reachable_partitions() {
-        let partition = |index| TopicPartition::new("t", index);
-        let committed = [(0, 10), (1, 3), (2, 20), (3, 20)]
-            .map(|(index, offset)| (partition(index), Committed { offset, metadata: String::new() }));
-        let logs = [(0, 0, 15), (1, 5, 9), (2, 0, 9)]
-            .map(|(index, start, end)| (partition(index), LogRange { start, end }));
-        assert_eq!(total(&committed.into(), &logs.into()), 5 + 4);
-    }
+/// The lags of a group in all topics.
+pub async fn sample(admin: &Admin, id: &str) -> Option<Lags> {
+    let operator = Operator::node(admin);
+    let GroupDescription { id, kind, state, coordinator, .. } =
+        operator.client().describe_group(id).await.ok()?;
+    let listing =
+        GroupListing { id, protocol_type: String::new(), state, kind: kind.to_owned(), coordinator };
+    of_groups(&operator.client(), &operator.view().await.ok()?, &[&listing]).await.into_values().next()
 }

@@ -25,29 +25,58 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
         groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
     );
     // Lag is computed only for the groups on this page.
-    let lags = lag::totals(&client, &view, &page.items).await;
-    Ok(Response::json(&page.missing(groups.failed_brokers()).map(|group| {
-        json!({
-            "id": group.id,
-            "state": group.state,
-            "type": group.kind,
-            "protocol_type": group.protocol_type,
-            "coordinator": group.coordinator,
-            "lag": lags.get(&group.id),
-        })
-    })))
+    let lags = lag::of_groups(&client, &view, &page.items).await;
+    Ok(Response::json(
+        &page.missing(groups.failed_brokers()).map(|group| listing_json(group, lags.get(&group.id))),
+    ))
+}
+
+/// `GET /v1/topics/TOPIC/groups`: the groups that read the topic, with their lag in it; `from`, `limit`
+pub async fn of_topic(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
+    const GROUPS_AT_ONCE: usize = 500;
+    let (window, client, mut view) = (Window::of(&request.query)?, operator.client(), operator.view().await?);
+    view.topics = [operator.topic(name).await?].into();
+    let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
+    for some in groups.found.chunks(GROUPS_AT_ONCE) {
+        let mut lags = lag::of_groups(&client, &view, &some.iter().collect::<Vec<_>>()).await;
+        for group in some {
+            let mut lags = lags.remove(&group.id).unwrap_or_default();
+            lags.retain(|partition, _| partition.topic == name);
+            rows.extend((!lags.is_empty()).then(|| listing_json(group, Some(&lags))));
+        }
+    }
+    Ok(Response::json(&window.page(rows).missing(groups.failed_brokers())))
+}
+
+fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) -> Value {
+    json!({
+        "id": group.id,
+        "state": group.state,
+        "type": group.kind,
+        "protocol_type": group.protocol_type,
+        "coordinator": group.coordinator,
+        "lag": lags.map(lag::total),
+    })
 }
 
 /// `GET /v1/group?id=…`: members, committed offsets and lag; `from` and `limit` select the offsets
 pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.needed("id")?;
     let window = Window::of(&request.query)?;
-    let group = operator.client().describe_group(id).await?;
+    let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
+    // The coordinator does not look into the assignments of classic groups.
+    group.members.iter_mut().for_each(|member| member.assignment.retain(|topic, _| caller.sees_topic(topic)));
     let (total_lag, mut body) = match group.is_share() {
         true => share::details(operator, &group, window).await?,
         false => consumer_details(operator, &group, window).await?,
     };
-    operator.admin.lag_history.watch(id, total_lag);
+    // The history is the sum over all topics.
+    let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.sees_topic(&partition.topic));
+    body["history"] = Value::Null;
+    if caller.is_super_user() || lag::sample(admin, id).await.is_some_and(sees_all) {
+        admin.lag_history.watch(id, total_lag);
+        body["history"] = json!(admin.lag_history.points(id));
+    }
     body["id"] = json!(id);
     body["state"] = json!(group.state);
     body["type"] = json!(group.kind);
@@ -56,7 +85,6 @@ pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Respo
     body["coordinator"] = json!(group.coordinator);
     body["lag"] = json!(total_lag);
     body["members"] = group.members.iter().map(member_json).collect();
-    body["history"] = json!(operator.admin.lag_history.points(id));
     Ok(Response::json(&body))
 }
 
@@ -68,22 +96,24 @@ async fn consumer_details(
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let committed = client.committed(&group.id).await?;
-    let logs = lag::log_ranges(&client, &operator.view().await?, [&committed]).await;
-    let offsets = window.page(&committed).missing(logs.failed_brokers()).map(|(partition, committed)| {
+    let progress = lag::progress(Some(group), &committed);
+    let logs = client.log_ranges(&super::kafka::leaders(&operator.view().await?, progress.keys())).await;
+    let lags = lag::lags(progress, &logs.found);
+    let offsets = window.page(&lags).missing(logs.failed_brokers()).map(|(partition, lag)| {
         let (log, owner) = (logs.found.get(partition), group.owner(partition));
         json!({
             "topic": partition.topic,
             "partition": partition.partition,
-            "committed": committed.offset,
-            "metadata": committed.metadata,
+            "committed": committed.get(partition).map(|it| it.offset),
+            "metadata": committed.get(partition).map_or("", |it| &it.metadata),
             "start_offset": log.map(|log| log.start),
             "end_offset": log.map(|log| log.end),
-            "lag": log.map(|log| log.lag(committed.offset)),
+            "lag": lag,
             "client_id": owner.map(|member| &member.client_id),
             "host": owner.map(|member| &member.client_host),
         })
     });
-    Ok((lag::total(&committed, &logs.found), json!({ "offsets": offsets })))
+    Ok((lag::total(&lags), json!({ "offsets": offsets })))
 }
 
 fn member_json(member: &GroupMember) -> Value {

@@ -33,7 +33,7 @@ fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
     }
 }
 
-/// `GET /v1/group/offsets?id=…&to=…`: previews a reset of `topic`, or of every partition with a committed offset
+/// `GET /v1/group/offsets?id=…&to=…`: previews a reset of `topic` or its `partition`, or of every partition with a committed offset
 pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
     let (id, target) = (query.needed("id")?, parse_target(query)?);
@@ -42,10 +42,16 @@ pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response,
     let committed =
         if is_share { client.share_offsets(id).await?.to_committed() } else { client.committed(id).await? };
     let partitions: Vec<TopicPartition> = match query.get("topic") {
+        None if query.get("partition").is_some() => {
+            return Err(Response::error(400, "a partition needs a topic"));
+        }
         None => committed.keys().cloned().collect(),
         Some(name) => {
             let topic = operator.topic(name).await?;
-            kafka::partition_indexes(&topic).map(|index| TopicPartition::new(name, index)).collect()
+            kafka::selected_partitions(query, &topic)?
+                .into_iter()
+                .map(|index| TopicPartition::new(name, index))
+                .collect()
         }
     };
     if partitions.len() > MAX_PARTITIONS {

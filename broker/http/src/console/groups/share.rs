@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kafka_client::{GroupDescription, TopicPartition};
+use kafka_client::GroupDescription;
 use serde_json::{Value, json};
 
 use crate::console::kafka;
@@ -17,11 +17,10 @@ pub async fn details(
     window: Window,
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
-    let (offsets, configs) = (client.share_offsets(&group.id).await?, client.share_configs(&group.id).await?);
-    let assigned = group.members.iter().flat_map(|member| &member.assignment);
-    let assigned = assigned
-        .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)));
-    let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(assigned).collect();
+    let offsets = client.share_offsets(&group.id).await?;
+    // The state of a queue is shown to whoever may describe it.
+    let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
+    let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
     let page = window.page(&partitions);
     let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
     let page = page.missing(logs.failed_brokers()).map(|partition| {
@@ -39,6 +38,7 @@ pub async fn details(
             "member_count": group.assignees(partition).count(),
         })
     });
-    let (is_paused, topic) = (configs.is_paused(), configs.dead_letter_topic());
+    let (is_paused, topic) =
+        (configs.is_paused(), configs.dead_letter_topic().filter(|name| operator.caller.sees_topic(name)));
     Ok((offsets.total_lag(), json!({ "offsets": page, "is_paused": is_paused, "dead_letter_topic": topic })))
 }

@@ -14,6 +14,8 @@ fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
         | ErrorCode::GROUP_ID_NOT_FOUND
         | ErrorCode::RESOURCE_NOT_FOUND
         | ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => 404,
+        code if code.name().ends_with("AUTHORIZATION_FAILED") => 403,
+        ErrorCode::THROTTLING_QUOTA_EXCEEDED => 429,
         code if code.is_retriable() => 503,
         _ => 409,
     };

@@ -7,11 +7,26 @@ use coord::types::BrokerId;
 use kafka_client::{PartitionsByBroker, TopicPartition};
 
 use crate::console::view::View;
-use crate::http::Response;
+use crate::http::{Query, Response};
 
 /// The indexes of a topic's partitions.
 pub fn partition_indexes(topic: &TopicImage) -> std::ops::Range<i32> {
     0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+}
+
+/// The partitions in the query parameter `partition`, or all.
+pub fn selected_partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
+    let all = partition_indexes(topic);
+    let Some(text) = query.get("partition") else { return Ok(all.collect()) };
+    let numbers =
+        text.split(',').map(|number| number.trim().parse().ok().filter(|number| all.contains(number)));
+    let invalid = || {
+        Response::error(
+            400,
+            format!("partition must be a list of integers from 0 to {}, got {text:?}", all.end - 1),
+        )
+    };
+    numbers.collect::<Option<std::collections::BTreeSet<i32>>>().map(Vec::from_iter).ok_or_else(invalid)
 }
 
 /// The broker id of a partition's leader.

@@ -3,11 +3,12 @@
 //! Frames are encoded and decoded on the HTTP thread, not on a shard.
 
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
+use broker_runtime::placement::ShardId;
 use broker_server::api::operator_links;
-use broker_server::security::Session;
 use broker_server::shard::peers;
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use kafka_client::{ClientError, Config, Route, Stream, Target, Transport};
 use protocol::ApiKey;
 use protocol::wire::Few;
 
+use crate::access::Port;
 use crate::console::operator::Operator;
 
 /// The timeout that is sent in requests.
@@ -71,8 +73,15 @@ pub type Client<'a> = kafka_client::Client<NodeTransport<'a>>;
 impl<'a> Operator<'a> {
     /// A client that acts for this operator. It does not retry, so a page fails fast and a change is never sent twice.
     pub fn client(self) -> Client<'a> {
-        let config =
-            Config { retry_timeout: Duration::ZERO, ..Config::new("console", Vec::new(), REQUEST_TIMEOUT) };
+        self.retrying_client(Duration::ZERO)
+    }
+
+    /// A client that retries, for requests that are safe to repeat.
+    pub fn retrying_client(self, retry_timeout: Duration) -> Client<'a> {
+        let config = Config {
+            retry_timeout,
+            ..Config::new(self.caller.port.client_id(), Vec::new(), REQUEST_TIMEOUT)
+        };
         Client::new(NodeTransport(self), config)
     }
 }
@@ -148,10 +157,15 @@ impl NodeStream<'_> {
     }
 
     async fn exchange(&self, request: Bytes) -> Result<Vec<Bytes>, String> {
-        let Operator { admin, address } = self.operator;
+        static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+        let Operator { admin, caller } = self.operator;
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
-        let session = Session::of_operator(address, admin.broker.main_listener().name.clone());
-        let response = admin.shards.call(CONTROLLER_SHARD, move |shard| {
+        let session = caller.session.clone();
+        let shard = match caller.port {
+            Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shards()),
+            _ => CONTROLLER_SHARD,
+        };
+        let response = admin.shards.call(shard, move |shard| {
             let shard = shard.clone();
             async move {
                 if shard.net.get().is_none() {
@@ -159,7 +173,7 @@ impl NodeStream<'_> {
                 }
                 match is_local {
                     true => operator_links::answer_here(&shard, session, request).await,
-                    false => peers::answer_there(&shard, node, request).await,
+                    false => peers::answer_there(&shard, node, &session, request).await,
                 }
             }
         });
@@ -168,6 +182,10 @@ impl NodeStream<'_> {
 }
 
 impl Stream for NodeStream<'_> {
+    fn throttled(&mut self, time_ms: i32) {
+        self.operator.admin.throttles.note(self.operator.caller, time_ms.into());
+    }
+
     async fn send(&mut self, frame: Few<Bytes>) -> Result<(), ClientError> {
         self.request = Some(frame_body(&frame));
         Ok(())
@@ -177,6 +195,15 @@ impl Stream for NodeStream<'_> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
         match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
             Ok(Ok(segments)) => Ok(frame_body(&segments)),
+            // Every release rejects an unknown kind of request with these words.
+            Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Refused {
+                what: self.peer(),
+                code: protocol::ErrorCode::UNSUPPORTED_VERSION,
+                message: Some(format!(
+                    "{} must be upgraded before it can serve the HTTP requests of users",
+                    self.peer()
+                )),
+            }),
             Ok(Err(reason)) => Err(self.error(reason)),
             Err(_) => Err(self.error("request timed out")),
         }

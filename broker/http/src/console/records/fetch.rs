@@ -1,21 +1,19 @@
 //! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use kafka_client::{ClientError, FetchLimits, TopicPartition};
+use kafka_client::{ClientError, OFFSETS_TOPIC};
 use protocol::ErrorCode;
-use protocol::client::isolation::READ_UNCOMMITTED;
-use protocol::messages::fetch::PartitionData;
-use protocol::records::{BatchError, BatchView, RecordIter, decompress, iter_batches};
-use protocol::wire::Records;
+use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
+use protocol::records::{BatchError, BatchView, Record, RecordIter, decompress, iter_batches};
 
 use super::filter::Filter;
-use super::shown::{Form, Shown};
-use crate::console::kafka::Client;
+use super::group_records;
+use super::shown::{Form, Meaning, Shown};
+use crate::console::kafka::{self, Fetched};
+use crate::console::operator::Operator;
 
-/// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
-const FETCH_LIMITS: FetchLimits =
-    FetchLimits { partition_max_bytes: 256 << 10, max_bytes: 1 << 20, max_wait_ms: 0 };
+const DECODED_AT_ONCE: usize = 256;
 /// The limit for a decompressed batch. It is lower than brokerctl's, because the console uses the broker's memory.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
@@ -58,132 +56,195 @@ pub struct Piece {
     pub error: Option<String>,
 }
 
-/// Fetches once from `leader` and searches the records. At least one partition advances unless all are at their end.
-pub async fn fetch(
-    client: &Client<'_>,
-    leader: i32,
-    topic: &str,
-    ranges: &[Wanted],
-    filter: &Filter,
-    form: Form,
-    keep: Keep,
-) -> Result<Vec<Piece>, ClientError> {
-    let positions: Vec<_> =
-        ranges.iter().map(|range| (TopicPartition::new(topic, range.partition), range.from)).collect();
-    let mut pieces = Vec::new();
-    let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
-        let range = ranges.iter().find(|range| range.partition == partition.partition);
-        pieces.extend(range.map(|range| piece(data, *range, filter, form, keep)));
-    };
-    // The console's Fetch version identifies topics by name, so it needs no topic ids.
-    client.fetch(leader, &BTreeMap::new(), &positions, FETCH_LIMITS, READ_UNCOMMITTED, visit).await?;
-    Ok(pieces)
+/// Reads and searches one topic.
+#[derive(Clone, Copy)]
+pub struct Reader<'a> {
+    pub operator: Operator<'a>,
+    pub topic: &'a str,
+    pub filter: &'a Filter,
+    pub form: Form,
+    pub keep: Keep,
 }
 
-fn piece(data: &PartitionData<'_>, wanted: Wanted, filter: &Filter, form: Form, keep: Keep) -> Piece {
-    let mut piece = Piece {
-        partition: wanted.partition,
-        next: wanted.from,
-        is_end: false,
-        found: VecDeque::new(),
-        records_seen: 0,
-        bytes_seen: 0,
-        error: None,
-    };
-    match ErrorCode(data.error_code) {
-        ErrorCode::NONE => {}
-        // Retention has removed what was there.
-        ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
-            piece.next = data.log_start_offset;
-            return piece;
+impl Reader<'_> {
+    /// Fetches from `leader` and searches the records. At least one partition advances unless all are at their end.
+    pub async fn fetch(self, leader: i32, ranges: &[Wanted]) -> Result<Vec<Piece>, ClientError> {
+        let (client, mut pieces) = (self.operator.client(), Vec::new());
+        let meanings = async |records: &[Record<'_>]| self.meanings(records).await;
+        let search = Search { filter: self.filter, form: self.form, keep: self.keep, meanings };
+        let mut positions: Vec<_> = ranges.iter().map(|range| (range.partition, range.from)).collect();
+        // Only the first level names aborted transactions, and only the second reads beyond the last stable offset.
+        for level in [READ_COMMITTED, READ_UNCOMMITTED] {
+            if positions.is_empty() {
+                break;
+            }
+            for data in
+                kafka::fetch(&client, leader, self.topic, &std::mem::take(&mut positions), level, 0).await?
+            {
+                let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
+                    continue;
+                };
+                match level == READ_COMMITTED
+                    && (data.last_stable_offset..data.high_watermark).contains(&range.from)
+                {
+                    true => positions.push((range.partition, range.from)),
+                    false => pieces.push(search.piece(data, *range, level == READ_COMMITTED).await),
+                }
+            }
         }
-        ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
-        code => piece.error = Some(code.message().to_owned()),
+        Ok(pieces)
     }
-    let records = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
-    for batch in iter_batches(&records).tolerate_cut_tail() {
-        let batch = match batch {
-            Ok(batch) if batch.base_offset() >= wanted.until => {
-                piece.next = wanted.until;
-                break;
-            }
-            Ok(batch) => batch,
-            Err(error) => {
-                piece.error = Some(format!("cannot read the data at offset {}: {error}", piece.next));
-                break;
-            }
+
+    async fn meanings(self, records: &[Record<'_>]) -> Vec<[Meaning; 2]> {
+        if self.topic == OFFSETS_TOPIC {
+            return records
+                .iter()
+                .map(|record| {
+                    group_records::decode(record).map(|json| Meaning { json, ..Meaning::default() })
+                })
+                .collect();
+        }
+        let decoded = self.operator.admin.schemas.decode(self.operator.caller, self.topic, records).await;
+        decoded
+            .into_iter()
+            .map(|parts| parts.map(|part| part.map(Meaning::from).unwrap_or_default()))
+            .collect()
+    }
+}
+
+/// Searches fetched batches. `meanings` decodes records.
+struct Search<'a, M> {
+    filter: &'a Filter,
+    form: Form,
+    keep: Keep,
+    meanings: M,
+}
+
+impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
+    async fn piece(&self, mut data: Fetched, wanted: Wanted, is_stable: bool) -> Piece {
+        let mut piece = Piece {
+            partition: wanted.partition,
+            next: wanted.from,
+            is_end: false,
+            found: VecDeque::new(),
+            records_seen: 0,
+            bytes_seen: 0,
+            error: None,
         };
-        piece.bytes_seen += batch.size() as u64;
-        match search(&batch, wanted, filter, form, keep, &mut piece) {
-            Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
-            // Enough was found; the rest of the batch is for the next time.
-            Ok(false) => return piece,
-            Err(error) => {
-                piece.error =
-                    Some(format!("cannot read the record batch at offset {}: {error}", batch.base_offset()));
-                piece.next = piece.next.max(batch.next_offset().min(wanted.until));
+        match data.error {
+            ErrorCode::NONE => {}
+            // Retention has removed what was there.
+            ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
+                piece.next = data.log_start_offset;
+                return piece;
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
+            code => piece.error = Some(code.message().to_owned()),
+        }
+        let records = data.batches;
+        for batch in iter_batches(&records).tolerate_cut_tail() {
+            let batch = match batch {
+                Ok(batch) if batch.base_offset() >= wanted.until => {
+                    piece.next = wanted.until;
+                    break;
+                }
+                Ok(batch) => batch,
+                Err(error) => {
+                    piece.error = Some(format!("cannot read the data at offset {}: {error}", piece.next));
+                    break;
+                }
+            };
+            piece.bytes_seen += batch.size() as u64;
+            let outcome = match data.aborted.has(&batch) {
+                true => "aborted",
+                false if is_stable => "committed",
+                false => "pending",
+            };
+            match self.search(&batch, outcome, wanted, &mut piece).await {
+                Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
+                // Enough was found; the rest of the batch is for the next time.
+                Ok(false) => return piece,
+                Err(error) => {
+                    piece.error = Some(format!(
+                        "cannot read the record batch at offset {}: {error}",
+                        batch.base_offset()
+                    ));
+                    piece.next = piece.next.max(batch.next_offset().min(wanted.until));
+                }
+            }
+            if piece.next >= wanted.until {
+                break;
             }
         }
-        if piece.next >= wanted.until {
-            break;
-        }
+        let is_stuck = piece.next == wanted.from && records.is_empty();
+        piece.is_end |= piece.error.is_none()
+            && (piece.next >= data.high_watermark || is_stuck && data.high_watermark <= wanted.from);
+        piece
     }
-    let is_stuck = piece.next == wanted.from && records.is_empty();
-    piece.is_end |= piece.error.is_none()
-        && (piece.next >= data.high_watermark || is_stuck && data.high_watermark <= wanted.from);
-    piece
-}
 
-/// Looks at the records of a batch; whether it got to the end.
-fn search(
-    batch: &BatchView<'_>,
-    wanted: Wanted,
-    filter: &Filter,
-    form: Form,
-    keep: Keep,
-    piece: &mut Piece,
-) -> Result<bool, BatchError> {
-    batch.check_crc()?;
-    // Transaction markers are not user records.
-    if batch.is_control() {
-        return Ok(true);
-    }
-    let payload = decompress(batch, BATCH_BYTES_MAX)?;
-    for record in RecordIter::new(batch, &payload) {
-        let record = record?;
-        if record.offset < wanted.from {
-            continue;
-        }
-        if record.offset >= wanted.until {
+    /// Looks at the records of a batch; whether it got to the end.
+    async fn search(
+        &self,
+        batch: &BatchView<'_>,
+        outcome: &str,
+        wanted: Wanted,
+        piece: &mut Piece,
+    ) -> Result<bool, BatchError> {
+        batch.check_crc()?;
+        // Transaction markers are not user records.
+        if batch.is_control() {
             return Ok(true);
         }
-        piece.records_seen += 1;
-        if filter.takes(&record) {
-            piece.found.push_back(Shown::new(wanted.partition, batch, &record, form));
-        }
-        piece.next = record.offset + 1;
-        match keep {
-            Keep::First(most) if piece.found.len() >= most => return Ok(false),
-            Keep::Last(most) if piece.found.len() > most => {
-                piece.found.pop_front();
+        let payload = decompress(batch, BATCH_BYTES_MAX)?;
+        let is_outside = |record: &Record<'_>| !(wanted.from..wanted.until).contains(&record.offset);
+        let mut records = RecordIter::new(batch, &payload)
+            .filter(|record| !record.as_ref().is_ok_and(is_outside))
+            .peekable();
+        while records.peek().is_some() {
+            let some: Vec<Record<'_>> = records.by_ref().take(DECODED_AT_ONCE).collect::<Result<_, _>>()?;
+            for (record, meanings) in some.iter().zip((self.meanings)(&some).await) {
+                piece.records_seen += 1;
+                if self.filter.takes(record, meanings.each_ref().map(|meaning| meaning.json.as_deref())) {
+                    let mut shown = Shown::new(wanted.partition, batch, record, &meanings, self.form);
+                    shown.json["transaction"] = batch.is_transactional().then_some(outcome).into();
+                    piece.found.push_back(shown);
+                }
+                piece.next = record.offset + 1;
+                match self.keep {
+                    Keep::First(most) if piece.found.len() >= most => return Ok(false),
+                    Keep::Last(most) if piece.found.len() > most => {
+                        piece.found.pop_front();
+                    }
+                    _ => {}
+                }
             }
-            _ => {}
         }
+        Ok(true)
     }
-    Ok(true)
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use protocol::client::isolation::AbortedTransactions;
     use protocol::records::{BatchBuilder, BatchOptions};
 
     use super::*;
 
     fn read(batch: &[u8]) -> Piece {
-        let records = Some(Records::Borrowed(batch));
-        let data = PartitionData { high_watermark: 1, records, ..Default::default() };
-        let wanted = Wanted { partition: 0, from: 0, until: 1 };
-        piece(&data, wanted, &Filter::default(), Form::Short, Keep::First(10))
+        let data = Fetched {
+            partition: 0,
+            error: ErrorCode::NONE,
+            log_start_offset: 0,
+            last_stable_offset: 1,
+            high_watermark: 1,
+            aborted: AbortedTransactions::of(None),
+            batches: batch.to_vec(),
+        };
+        let meanings = async |_: &[Record<'_>]| vec![<[Meaning; 2]>::default()];
+        let search =
+            Search { filter: &Filter::default(), form: Form::Short, keep: Keep::First(10), meanings };
+        search.piece(data, Wanted { partition: 0, from: 0, until: 1 }, true).now_or_never().unwrap()
     }
 
     #[test]

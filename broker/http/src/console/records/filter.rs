@@ -1,33 +1,81 @@
 //! What is looked for in records. Letters of ASCII match in whatever case; everything else byte by byte.
 
 use protocol::records::Record;
+use schemas::json::Json;
 
 /// Which records are wanted.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     key: Option<Vec<u8>>,
     text: Option<Vec<u8>>,
+    field: Option<String>,
 }
 
 impl Filter {
-    /// Those with `key` in their key, and `text` in key, value or headers.
-    pub fn new(key: Option<&str>, text: Option<&str>) -> Filter {
+    /// Those with `key` in their key, and `text` in key, value or headers. `field` is `a.b=value`, or `a.b` for any value but null.
+    pub fn new(key: Option<&str>, text: Option<&str>, field: Option<&str>) -> Filter {
         let lower = |wanted: &str| wanted.to_ascii_lowercase().into_bytes();
-        Filter { key: key.map(lower), text: text.map(lower) }
+        Filter { key: key.map(lower), text: text.map(lower), field: field.map(str::to_owned) }
     }
 
-    /// Whether a record is wanted.
-    pub fn takes(&self, record: &Record<'_>) -> bool {
+    /// Whether a record is wanted. `decoded` is the JSON of its key and value, if they have a schema.
+    pub fn takes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> bool {
         let has = |part: Option<&[u8]>, wanted: &[u8]| part.is_some_and(|part| contains(part, wanted));
-        let key = self.key.as_ref().is_none_or(|wanted| has(record.key, wanted));
-        key && self.text.as_ref().is_none_or(|wanted| {
+        let [key, value] = decoded.map(|json| json.map(str::as_bytes));
+        let key_has = |wanted: &[u8]| {
             has(record.key, wanted)
-                || has(record.value, wanted)
-                || record
-                    .headers
-                    .clone()
-                    .any(|header| contains(header.key, wanted) || has(header.value, wanted))
-        })
+                || has(key, wanted)
+                || record.key.and_then(integer).is_some_and(|number| number.as_bytes() == wanted)
+        };
+        let has_field = |condition: &String| {
+            let (path, wanted) = condition
+                .split_once('=')
+                .map_or((&**condition, None), |(path, wanted)| (path, Some(wanted.trim())));
+            let mut parts = [value.or(record.value), key.or(record.key)].into_iter().flatten();
+            parts.any(|part| Json::parse(part).is_ok_and(|json| field_is(&json, path.trim(), wanted)))
+        };
+        self.key.as_deref().is_none_or(key_has)
+            && self.field.as_ref().is_none_or(has_field)
+            && self.text.as_ref().is_none_or(|wanted| {
+                key_has(wanted)
+                    || has(record.value, wanted)
+                    || has(value, wanted)
+                    || record
+                        .headers
+                        .clone()
+                        .any(|header| contains(header.key, wanted) || has(header.value, wanted))
+            })
+    }
+}
+
+/// The decimal digits of a big-endian integer of 4 or 8 bytes, unless the bytes are printable text.
+pub fn integer(bytes: &[u8]) -> Option<String> {
+    let number = bytes
+        .try_into()
+        .map(i64::from_be_bytes)
+        .or_else(|_| bytes.try_into().map(i32::from_be_bytes).map(i64::from))
+        .ok()?;
+    let is_text = std::str::from_utf8(bytes)
+        .is_ok_and(|text| text.chars().all(|it| !it.is_control() || it.is_ascii_whitespace()));
+    (!is_text).then(|| number.to_string())
+}
+
+/// In an array, any element may match. A key may contain dots.
+fn field_is(json: &Json, path: &str, wanted: Option<&str>) -> bool {
+    match (json, path, wanted) {
+        (Json::Array(elements), ..) => elements.iter().any(|element| field_is(element, path, wanted)),
+        (_, "", None) => *json != Json::Null,
+        (_, "", Some(wanted)) => {
+            let is_same_fraction = matches!(json, Json::Number(digits) if digits.contains('.'))
+                && json.number::<f64>() == wanted.parse().ok();
+            json.as_str() == Some(wanted) || json.to_string() == wanted || is_same_fraction
+        }
+        _ => json.members().iter().any(|(key, member)| {
+            let rest = path
+                .strip_prefix(key)
+                .and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') });
+            rest.is_some_and(|rest| field_is(member, rest, wanted))
+        }),
     }
 }
 

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use coord::metadata::TopicImage;
 use futures::future::join_all;
 
-use super::fetch::{Keep, Piece, Wanted, fetch};
+use super::fetch::{Keep, Piece, Reader, Wanted};
 use super::filter::Filter;
 use super::positions::Positions;
 use super::shown::{Form, Shown};
-use crate::console::kafka::{self, Client};
+use crate::console::kafka;
+use crate::console::operator::Operator;
 
 /// A search that has found too little by then says how far it got; whoever wants more asks again.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -143,7 +144,7 @@ impl Lane {
 /// What is searched.
 pub struct Search<'a> {
     /// Fetches the records.
-    pub client: &'a Client<'a>,
+    pub operator: Operator<'a>,
     /// In which topic.
     pub topic: &'a TopicImage,
     /// What for.
@@ -238,9 +239,14 @@ impl Search<'_> {
         };
         let asked = by_leader.iter().map(|(leader, wanted)| async move {
             let leader = leader.ok_or("the partition has no leader")?;
-            let fetched =
-                fetch(self.client, leader, &self.topic.name, wanted, self.filter, Form::Short, keep);
-            fetched.await.map_err(|error| error.to_string())
+            let reader = Reader {
+                operator: self.operator,
+                topic: &self.topic.name,
+                filter: self.filter,
+                form: Form::Short,
+                keep,
+            };
+            reader.fetch(leader, wanted).await.map_err(|error| error.to_string())
         });
         let answers = join_all(asked).await;
         for (wanted, answer) in by_leader.values().zip(answers) {

@@ -1,19 +1,21 @@
 //! Records: reading, searching, sending.
 //!
 //! - [`positions`]: where to go on, partition by partition;
-//! - [`filter`]: what is looked for; [`shown`]: how a record is shown;
+//! - [`filter`]: what is looked for; [`shown`]: how a record is shown; [`group_records`]: those of `__consumer_offsets`;
 //! - [`fetch`](mod@fetch): pieces of partitions, from their leaders, decompressed and searched;
 //! - [`merge`]: the records of several partitions in the order of time;
 //! - [`produce`](mod@produce): produces one record.
 
 mod fetch;
 mod filter;
+mod group_records;
 mod merge;
 mod positions;
 mod produce;
 mod shown;
 
 use coord::metadata::TopicImage;
+use coord::security::{Operation, ResourceType};
 use hyper::header;
 use kafka_client::OffsetSpec;
 use serde_json::json;
@@ -21,10 +23,10 @@ use serde_json::json;
 use crate::console::kafka::{self, Client};
 use crate::console::operator::Operator;
 use crate::http::{Query, Request, Response};
-use fetch::{Keep, Wanted, fetch};
+use fetch::{Keep, Reader, Wanted};
 use filter::Filter;
 use merge::{Direction, Lane, Search};
-use positions::Positions;
+pub use positions::Positions;
 pub use produce::produce;
 use shown::{Form, Shown};
 
@@ -35,17 +37,18 @@ const PARTITIONS_MAX: usize = 1000;
 
 /// `GET /v1/topics/TOPIC/records`
 ///
-/// Where from: `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` and `before=` with what an answer has said. What: `partition`, `key`, `text`,
+/// Where from: `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` and `before=` with what an answer has said. What: `partition`, `key`, `text`, `field`,
 /// `limit`.
 pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
     let query = &request.query;
+    operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
     let topic = operator.topic(name).await?;
     let partitions = partitions(query, &topic)?;
     let limit = query.number("limit")?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let client = operator.client();
     let (direction, lanes) = lanes(&client, query, &topic, &partitions).await?;
-    let filter = Filter::new(query.get("key"), query.get("text"));
-    let found = Search { client: &client, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
+    let filter = Filter::new(query.get("key"), query.get("text"), query.get("field"));
+    let found = Search { operator, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
     let mut errors = found.errors;
     for partition in partitions {
         if found.after.get(partition).is_none() {
@@ -66,23 +69,8 @@ pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Resu
 }
 
 /// The partitions that are asked for: one, some, or all.
-fn partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
-    let count = topic.partitions.len() as i32;
-    let chosen: Vec<i32> = match query.get("partition") {
-        None => (0..count).collect(),
-        Some(text) => {
-            let numbers: Option<Vec<i32>> =
-                text.split(',').map(|number| number.trim().parse().ok()).collect();
-            numbers.filter(|numbers| numbers.iter().all(|number| (0..count).contains(number))).ok_or_else(
-                || {
-                    Response::error(
-                        400,
-                        format!("partition must be a list of integers from 0 to {}, got {text:?}", count - 1),
-                    )
-                },
-            )?
-        }
-    };
+pub fn partitions(query: &Query, topic: &TopicImage) -> Result<Vec<i32>, Response> {
+    let chosen = kafka::selected_partitions(query, topic)?;
     if chosen.len() > PARTITIONS_MAX {
         let text =
             format!("cannot read {} partitions at once; select at most {PARTITIONS_MAX}", chosen.len());
@@ -140,6 +128,7 @@ pub async fn whole(
     partition: &str,
     offset: &str,
 ) -> Result<Response, Response> {
+    operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
     let topic = operator.topic(name).await?;
     let missing =
         || Response::error(404, format!("no record exists at offset {offset} of {name}-{partition}"));
@@ -156,8 +145,9 @@ pub async fn whole(
     };
     let leader = kafka::require_leader(&topic, partition)?;
     let range = Wanted { partition, from: offset, until: offset.saturating_add(1) };
-    let pieces =
-        fetch(&operator.client(), leader, name, &[range], &Filter::default(), form, Keep::First(1)).await?;
+    let pieces = Reader { operator, topic: name, filter: &Filter::default(), form, keep: Keep::First(1) }
+        .fetch(leader, &[range])
+        .await?;
     let piece = pieces.into_iter().next().ok_or_else(missing)?;
     let Shown { json, raw, .. } = piece.found.into_iter().next().ok_or_else(missing)?;
     if form == Form::Whole {

@@ -3,8 +3,9 @@
 use broker_runtime::clock::wall_clock_ms;
 use kafka_client::ProduceBatch;
 use protocol::partitioner::{partition_for_key, partition_without_key};
-use protocol::records::{BatchBuilder, BatchOptions, RecordHeader};
+use protocol::records::{BatchBuilder, BatchOptions, Part, RecordHeader};
 use protocol::sasl::scram::from_base64;
+use schemas::registry::{Deleted, Selector};
 use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 use crate::console::kafka;
 use crate::console::operator::Operator;
 use crate::http::{Request, Response};
+use crate::schema_store::Freshness;
 
 const ACKS_ALL: i16 = -1;
 
@@ -34,22 +36,45 @@ struct Header {
 
 /// A key, a value or a header value.
 #[derive(Debug, Deserialize)]
-#[serde(untagged, expecting = "expected a string or an object with \"text\" or \"base64\"")]
+#[serde(untagged, expecting = "expected a string or an object with \"text\", \"base64\" or \"json\"")]
 enum Data {
     Plain(String),
-    Text { text: String },
-    Base64 { base64: String },
+    Text {
+        text: String,
+    },
+    Base64 {
+        base64: String,
+    },
+    /// JSON text, to be encoded with the latest schema of the topic's subject.
+    Json {
+        json: String,
+    },
 }
 
 /// `field` names the data in errors.
 fn decode(field: &str, data: Option<Data>) -> Result<Option<Vec<u8>>, Response> {
     let bytes = data.map(|data| match data {
-        Data::Plain(text) | Data::Text { text } => Ok(text.into_bytes()),
+        Data::Plain(text) | Data::Text { text } | Data::Json { json: text } => Ok(text.into_bytes()),
         Data::Base64 { base64 } => {
             from_base64(&base64).ok_or_else(|| Response::error(400, format!("{field}: invalid base64")))
         }
     });
     bytes.transpose()
+}
+
+async fn encode(
+    operator: Operator<'_>,
+    topic: &str,
+    part: Part,
+    data: Option<Data>,
+) -> Result<Option<Vec<u8>>, Response> {
+    let Some(Data::Json { json }) = data else { return decode(part.name(), data) };
+    let store = &operator.admin.schemas;
+    store.sync(Freshness::Current).await?;
+    let latest = store
+        .read(|state| state.version(&part.subject(topic), Selector::Latest, Deleted::Hidden).cloned())?;
+    let encoded = store.encode(&latest, None, vec![json.into()]).await?.pop().transpose();
+    encoded.map_err(|error| Response::error(400, format!("{}: {error}", part.name())))
 }
 
 /// `POST /v1/topics/TOPIC/records`: `{"key": …, "value": …, "headers": [{"name": …, "value": …}], "partition": …}`
@@ -63,7 +88,8 @@ pub async fn produce(
     if topic.is_internal() {
         return Err(Response::error(409, format!("cannot produce to internal topic '{name}'")));
     }
-    let (key, value) = (decode("key", record.key)?, decode("value", record.value)?);
+    let key = encode(operator, name, Part::Key, record.key).await?;
+    let value = encode(operator, name, Part::Value, record.value).await?;
     let mut headers = Vec::new();
     for Header { name, value } in record.headers {
         let value = decode(&format!("header {name:?}"), value)?;
@@ -90,6 +116,6 @@ pub async fn produce(
     builder.append(wall_clock_ms().0, key.as_deref(), value.as_deref(), &headers);
     let records = builder.build().map_err(|error| Response::error(500, error.to_string()))?;
     let batch = ProduceBatch { partition, records, acks: ACKS_ALL };
-    let offset = operator.client().produce_to(leader, name, topic.id, &batch).await?;
+    let offset = operator.client().produce_to(leader, name, topic.id, &batch).await?.offset;
     Ok(Response { status: 201, ..Response::json(&json!({ "partition": partition, "offset": offset })) })
 }

@@ -1,8 +1,11 @@
 //! How a record is shown: text where it is text, base64 where it is not, and no more than a person looks at.
 
-use protocol::records::{BatchView, Record};
+use protocol::records::{BatchView, Record, SchemaId};
 use protocol::sasl::scram::to_base64;
 use serde_json::{Value, json};
+
+use super::filter::integer;
+use crate::schema_store::Decoded;
 
 /// So much of a key, a value and a header's value is shown in a list. The whole record is there for one more click.
 const PART_BYTES_MAX: usize = 2 << 10;
@@ -35,9 +38,48 @@ pub struct Shown {
     pub raw: Option<Vec<u8>>,
 }
 
+/// What a key or value means.
+#[derive(Default)]
+pub struct Meaning {
+    pub schema_id: Value,
+    /// As text, which keeps 64-bit numbers exact in browsers.
+    pub json: Option<String>,
+    pub error: Option<String>,
+}
+
+impl From<Decoded> for Meaning {
+    fn from(Decoded { id, json }: Decoded) -> Meaning {
+        let schema_id = if let SchemaId::Number(id) = id { id.into() } else { id.to_string().into() };
+        Meaning { schema_id, error: json.as_ref().err().map(ToString::to_string), json: json.ok() }
+    }
+}
+
+impl Meaning {
+    fn show(&self, bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+        let mut shown = part(bytes, bytes_max);
+        let fields = [
+            ("schema_id", self.schema_id.clone()),
+            ("decoded", part(self.json.as_deref().map(str::as_bytes), bytes_max)),
+            ("decode_error", self.error.clone().into()),
+            ("integer", bytes.filter(|_| self.json.is_none()).and_then(integer).into()),
+        ];
+        fields
+            .into_iter()
+            .filter(|(_, value)| !value.is_null())
+            .for_each(|(name, value)| shown[name] = value);
+        shown
+    }
+}
+
 impl Shown {
     /// Makes it of a record of `partition`, from `batch`.
-    pub fn new(partition: i32, batch: &BatchView<'_>, record: &Record<'_>, form: Form) -> Shown {
+    pub fn new(
+        partition: i32,
+        batch: &BatchView<'_>,
+        record: &Record<'_>,
+        [key, value]: &[Meaning; 2],
+        form: Form,
+    ) -> Shown {
         let raw = match form {
             Form::Key => record.key,
             Form::Value => record.value,
@@ -56,8 +98,8 @@ impl Shown {
             "partition": partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
-            "key": part(record.key, part_bytes_max),
-            "value": part(record.value, part_bytes_max),
+            "key": key.show(record.key, part_bytes_max),
+            "value": value.show(record.value, part_bytes_max),
             "headers": headers,
             "more_headers": all.count(),
             "is_transactional": batch.is_transactional(),

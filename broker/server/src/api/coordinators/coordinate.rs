@@ -62,7 +62,11 @@ impl CoordinatorRequest {
         decide: impl FnOnce(&RequestContext<'_>) -> R,
     ) -> R {
         let (live, image) = (shard.live(), shard.image());
-        let authority = Authority { rules: live.authorizer.as_ref(), image: &image, session: &self.session };
+        let authority = Authority {
+            rules: live.authorizer.as_ref(),
+            acls: &image.security().acls,
+            session: &self.session,
+        };
         decide(&RequestContext {
             api_version: self.version,
             client_id: &self.client_id,

@@ -44,6 +44,18 @@ pub async fn ensure_catalog_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     create(shard, catalog_topic).await
 }
 
+/// Creates the topic of the schema registry.
+pub async fn create_schemas_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    create(shard, schemas_topic).await
+}
+
+fn schemas_topic(_: &Config, brokers: usize) -> NewTopic {
+    let mut topic = single_log(coord::metadata::names::SCHEMAS_TOPIC, 3, brokers);
+    // A century. Nodes read the log only on demand, and must not miss a tombstone.
+    topic.configs.push(("delete.retention.ms".to_owned(), Some("3153600000000".to_owned())));
+    topic
+}
+
 fn catalog_topic(_: &Config, brokers: usize) -> NewTopic {
     let configs = [
         ("cleanup.policy", "compact"),
@@ -62,10 +74,14 @@ fn catalog_topic(_: &Config, brokers: usize) -> NewTopic {
     }
 }
 
-/// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
 fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
+    single_log(ZNODES_TOPIC, config.zookeeper_replication_factor, brokers)
+}
+
+/// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
+fn single_log(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
-    let replication_factor = config.zookeeper_replication_factor.min(brokers);
+    let replication_factor = replication_factor.min(brokers);
     let configs = [
         ("cleanup.policy", "compact"),
         ("compression.type", "uncompressed"),
@@ -75,7 +91,7 @@ fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
         ("unclean.leader.election.enable", "false"),
     ];
     NewTopic {
-        name: ZNODES_TOPIC.to_owned(),
+        name: name.to_owned(),
         num_partitions: 1,
         replication_factor,
         configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),

@@ -12,3 +12,4 @@ pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod old_fetch;
 pub(crate) mod old_produce;
 pub(crate) mod produce;
+mod validated_append;

@@ -12,9 +12,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_engine::data::append::{self, AppendFailure, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::data::append::{AppendFailure, AppendResult, AppendRules, PartitionAppend};
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
-use broker_engine::transactions;
 use broker_engine::transactions::append::TransactionalClient;
 use broker_runtime::clock::monotonic_ms;
 use broker_runtime::placement::ShardId;
@@ -210,17 +209,14 @@ fn append_on(
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
     call.note_call(owner);
     let mesh = &call.shard.mesh;
-    if let Some(client) = client {
-        let append =
-            move |shard: &Rc<Shard>| transactions::append::append_all(shard, &client, appends, rules);
-        return Either::Left(mesh.call(owner, append).boxed_local());
-    }
+    let append =
+        move |shard: &Rc<Shard>| super::validated_append::append_all(shard, appends, rules, client.as_ref());
     if owner == call.shard.id {
         // What has to keep its order has happened when `append_all` returns, so the mesh need not poll ahead.
         mesh.note_local_call();
-        return Either::Right(Either::Left(append::append_all(&call.shard, appends, rules)));
+        return Either::Left(append(&call.shard));
     }
-    Either::Right(Either::Right(mesh.call(owner, move |shard| append::append_all(shard, appends, rules))))
+    Either::Right(mesh.call(owner, append))
 }
 
 type Routed = Result<(ShardId, PartitionAppend), AppendFailure>;
@@ -263,7 +259,7 @@ fn partition_append(call: &Call, led: LedPartition, data: &PartitionProduceData<
             return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
         }
     };
-    Ok((led.owner, PartitionAppend { id: led.id, leader_epoch: led.leader_epoch, records }))
+    Ok((led.owner, PartitionAppend { id: led.id, leader_epoch: led.leader_epoch, records, verdict: None }))
 }
 
 fn has_topic_ids(version: i16) -> bool {

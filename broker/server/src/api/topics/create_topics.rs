@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use broker_engine::controller;
 use coord::config::{TOPIC_CONFIGS, TopicDefaults, effective_config};
 use coord::metadata::decide::{CreatedTopic, NewTopic};
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::names;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
@@ -56,9 +56,7 @@ pub async fn handle(call: Call) -> Answer {
 pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
     let creates_all = call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
     let may_create = |name: &str| {
-        // These get their configs from the broker, never from a client.
-        let is_reserved = [ZNODES_TOPIC, coord::metadata::names::REMOTE_LOGS_TOPIC].contains(&name)
-            && !call.session.is_node;
+        let is_reserved = names::is_reserved(name) && !call.session.is_node;
         !is_reserved && (creates_all || call.check(Operation::Create, ResourceType::Topic, name).is_ok())
     };
     let denied = request.topics.extract_if(.., |topic| !may_create(&topic.name));

@@ -139,6 +139,10 @@ fn authorized(
         let text = format!("{name} cannot be deleted: all tiered records would be lost.");
         return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
+    if name == coord::metadata::names::SCHEMAS_TOPIC {
+        let text = format!("{name} cannot be deleted: the schema ids in records would lose their meaning.");
+        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+    }
     // Its deletion would remove every znode, whatever the znodes' own ACLs say.
     if name == ZNODES_TOPIC && !is_super_user(call) {
         let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");

@@ -1,0 +1,109 @@
+//! Enforces quotas. A Kafka connection is paused; here the user's later requests of the same kind wait.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_runtime::RecentMap;
+use broker_runtime::mesh::Outside;
+use broker_server::access::quotas;
+use broker_server::shard::Shard;
+use coord::security::quotas::QuotaKey;
+use futures::future::{LocalBoxFuture, poll_fn};
+use hyper::header;
+
+use super::caller::{Caller, Port};
+use crate::http::{Reply, Response};
+
+/// A request that would wait longer gets status 429.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub struct Throttles {
+    shards: Outside<Shard>,
+    until: Mutex<RecentMap<Key, Option<Instant>>>,
+}
+
+/// It includes the user's quotas, so that a change of them ends the wait.
+type Key = (Port, super::Traffic, String, [Option<u64>; 4]);
+
+fn key(caller: &Caller) -> Option<Key> {
+    let (all, user) = (&caller.policy.as_ref()?.security.quotas, &caller.session.principal);
+    (!all.is_empty()).then(|| {
+        let keys = [
+            QuotaKey::ProducerByteRate,
+            QuotaKey::ConsumerByteRate,
+            QuotaKey::RequestPercentage,
+            QuotaKey::ControllerMutationRate,
+        ];
+        let quotas =
+            keys.map(|key| Some(all.find(all.user_of(user), caller.port.client_id(), key)?.1.to_bits()));
+        (caller.port, caller.traffic, user.to_string(), quotas)
+    })
+}
+
+impl Throttles {
+    pub fn new(shards: Outside<Shard>) -> Throttles {
+        Throttles { shards, until: Mutex::default() }
+    }
+
+    /// Notes the throttle time of a response.
+    pub fn note(&self, caller: &Caller, time_ms: i64) {
+        if time_ms > 0
+            && let Some(key) = key(caller)
+        {
+            let mut all = self.until.lock().expect("a panic ends the process");
+            let until = all.get_or_default(&key);
+            *until = Some(Instant::now() + Duration::from_millis(time_ms.unsigned_abs())).max(*until);
+        }
+    }
+
+    /// How long the caller is still throttled.
+    pub fn remaining(&self, caller: &Caller) -> Option<Duration> {
+        let key = key(caller)?;
+        self.until
+            .lock()
+            .expect("a panic ends the process")
+            .get(&key)?
+            .as_ref()?
+            .checked_duration_since(Instant::now())
+    }
+
+    /// Runs a handler when its caller is no longer throttled, and charges its time to `request_percentage`.
+    pub async fn run(&self, caller: &Caller, mut handler: LocalBoxFuture<'_, Reply>) -> Reply {
+        if key(caller).is_none() {
+            return handler.await;
+        }
+        let arrived = Instant::now();
+        while let Some(wait) = self.remaining(caller) {
+            if arrived.elapsed() + wait > WAIT_MAX {
+                let seconds = (wait.as_secs() + 1).to_string();
+                return Response::error(429, format!("a quota is exceeded; retry in {seconds} s"))
+                    .with(header::RETRY_AFTER, &seconds)
+                    .into();
+            }
+            tokio::time::sleep(wait).await;
+        }
+        let mut busy = Duration::ZERO;
+        let timed = poll_fn(|context| {
+            let (started, polled) = (Instant::now(), handler.as_mut().poll(context));
+            busy += started.elapsed();
+            polled
+        });
+        let reply = timed.await;
+        self.charge(caller, busy).await;
+        reply
+    }
+
+    async fn charge(&self, caller: &Caller, busy: Duration) {
+        let (key, client_id, session) =
+            (QuotaKey::RequestPercentage, caller.port.client_id(), caller.session.clone());
+        let all = caller.policy.as_ref().map(|policy| &policy.security.quotas);
+        if all.and_then(|all| all.find(all.user_of(&session.principal), client_id, key)).is_some() {
+            let percent = busy.as_secs_f64() * 100.0;
+            let charged = self.shards.call(CONTROLLER_SHARD, move |shard| {
+                std::future::ready(quotas::charge(shard, &session, client_id, key, percent))
+            });
+            self.note(caller, charged.await);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Fetches whose results outlive the response.
+
+use std::collections::BTreeMap;
+
+use kafka_client::{ClientError, FetchLimits, OffsetSpec, PartitionsByBroker, TopicPartition};
+use protocol::ErrorCode;
+use protocol::client::isolation::AbortedTransactions;
+use protocol::messages::fetch::PartitionData;
+use protocol::wire::Records;
+
+use super::transport::Client;
+
+/// One partition of a fetch response.
+pub struct Fetched {
+    pub partition: i32,
+    pub error: ErrorCode,
+    pub log_start_offset: i64,
+    pub last_stable_offset: i64,
+    pub high_watermark: i64,
+    pub aborted: AbortedTransactions,
+    pub batches: Vec<u8>,
+}
+
+/// Fetches once from `leader`. `positions` are partitions and offsets.
+pub async fn fetch(
+    client: &Client<'_>,
+    leader: i32,
+    topic: &str,
+    positions: &[(i32, i64)],
+    isolation_level: i8,
+    max_wait_ms: i32,
+) -> Result<Vec<Fetched>, ClientError> {
+    // Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
+    let limits = FetchLimits { partition_max_bytes: 256 << 10, max_bytes: 1 << 20, max_wait_ms };
+    let positions: Vec<_> = positions
+        .iter()
+        .map(|(partition, offset)| (TopicPartition::new(topic, *partition), *offset))
+        .collect();
+    let mut fetched = Vec::new();
+    let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
+        fetched.push(Fetched {
+            partition: partition.partition,
+            error: ErrorCode(data.error_code),
+            log_start_offset: data.log_start_offset,
+            last_stable_offset: data.last_stable_offset,
+            high_watermark: data.high_watermark,
+            aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
+            batches: data.records.as_ref().map(Records::contiguous).unwrap_or_default().to_vec(),
+        });
+    };
+    // This Fetch version identifies topics by name, so it needs no topic ids.
+    client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
+    // A failed fetch does not tell on which side of the log its offset is.
+    for data in fetched.iter_mut().filter(|data| data.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
+        let mut leaders = PartitionsByBroker::default();
+        leaders.add(leader, topic, data.partition);
+        let mut starts = client.list_offsets(&leaders, OffsetSpec::Earliest).await.complete()?;
+        data.log_start_offset = starts.pop_first().map_or(-1, |(_, start)| start);
+    }
+    Ok(fetched)
+}

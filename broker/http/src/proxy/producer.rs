@@ -1,0 +1,290 @@
+//! An idempotent producer for each client and partition. Records that arrive while its batch is in flight form the next one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use broker_runtime::clock::wall_clock_ms;
+use coord::metadata::TopicImage;
+use kafka_client::{Appended, ClientError, ProduceBatch, RETRY_BACKOFF};
+use protocol::ErrorCode;
+use protocol::partitioner::{partition_for_key, partition_without_key};
+use protocol::records::{BatchBuilder, BatchOptions, RecordHeader, sequence_after};
+use tokio::sync::{Notify, oneshot};
+use uuid::Uuid;
+
+use crate::access::Caller;
+use crate::console::kafka;
+use crate::console::operator::Operator;
+use crate::http::{Response, spawn};
+use crate::state::Admin;
+
+const BATCH_BYTES: usize = 256 << 10;
+const QUEUE_BYTES: usize = 64 << 20;
+/// What a producer is charged while it exists.
+const LANE_BYTES: usize = 2 << 10;
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Default)]
+pub struct NewRecord {
+    pub partition: Option<i32>,
+    pub timestamp: Option<i64>,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl NewRecord {
+    pub fn memory_bytes(&self) -> usize {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        256 + length(&self.key)
+            + length(&self.value)
+            + self.headers.iter().map(|(name, value)| 48 + name.len() + length(value)).sum::<usize>()
+    }
+}
+
+/// The partition of a record, and its place there.
+pub type Delivery = Result<(i32, Appended), Response>;
+
+struct Pending {
+    record: NewRecord,
+    deadline: Instant,
+    result: oneshot::Sender<Delivery>,
+}
+
+/// All that ACLs depend on, and the partition.
+type LaneKey = (bool, Vec<String>, IpAddr, Uuid, i32);
+
+struct Lane {
+    caller: RefCell<Caller>,
+    queue: RefCell<VecDeque<Pending>>,
+    wake: Notify,
+}
+
+#[derive(Default)]
+pub struct Producer {
+    lanes: RefCell<HashMap<LaneKey, Rc<Lane>>>,
+    memory_bytes: Cell<usize>,
+    requests: Cell<usize>,
+}
+
+/// Fails if a topic lacks a partition.
+pub fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Response> {
+    match kafka::partition_indexes(topic).contains(&partition) {
+        true => Ok(partition),
+        false => Err(Response::coded(40402, &format!("topic '{}' has no partition {partition}", topic.name))),
+    }
+}
+
+impl Producer {
+    /// Produces with `acks=all`. Records without key and partition stay together. After the outer error, none was produced.
+    pub async fn send(
+        self: &Rc<Self>,
+        admin: &'static Admin,
+        caller: &Caller,
+        topic: &TopicImage,
+        records: Vec<NewRecord>,
+    ) -> Result<Vec<Delivery>, Response> {
+        let bytes: usize = records.iter().map(NewRecord::memory_bytes).sum();
+        if self.memory_bytes.get() + bytes > QUEUE_BYTES {
+            return Err(Response::error(429, "too many records are waiting to be produced; retry later"));
+        }
+        self.memory_bytes.update(|total| total + bytes);
+        let (count, deadline) = (topic.partitions.len() as u32, Instant::now() + DELIVERY_TIMEOUT);
+        let turn = self.requests.replace(self.requests.get().wrapping_add(1));
+        let keyless =
+            partition_without_key(turn, count, |partition| kafka::leader(topic, partition as i32).is_some());
+        let mut receivers = Vec::new();
+        for record in records {
+            let by_key = || record.key.as_deref().map_or(keyless, |key| partition_for_key(key, count)) as i32;
+            let (partition, (result, receiver)) =
+                (record.partition.unwrap_or_else(by_key), oneshot::channel());
+            receivers.push(receiver);
+            if let Err(error) = check_partition(topic, partition) {
+                self.memory_bytes.update(|total| total - record.memory_bytes());
+                drop(result.send(Err(error)));
+                continue;
+            }
+            let lane = self.lane(admin, caller, topic, partition);
+            if lane.queue.borrow().is_empty() {
+                lane.caller.replace(caller.clone());
+                lane.wake.notify_one();
+            }
+            lane.queue.borrow_mut().push_back(Pending { record, deadline, result });
+        }
+        let mut deliveries = Vec::new();
+        for receiver in receivers {
+            deliveries.push(receiver.await.expect("a producer reports on every record"));
+        }
+        Ok(deliveries)
+    }
+
+    fn lane(
+        self: &Rc<Self>,
+        admin: &'static Admin,
+        caller: &Caller,
+        topic: &TopicImage,
+        partition: i32,
+    ) -> Rc<Lane> {
+        let session = &caller.session;
+        let key = (
+            session.is_node,
+            session.principal.names().map(str::to_owned).collect(),
+            session.client_address,
+            topic.id,
+            partition,
+        );
+        let start = |key: &LaneKey| {
+            let lane = Rc::new(Lane {
+                caller: caller.clone().into(),
+                queue: RefCell::default(),
+                wake: Notify::new(),
+            });
+            let sender =
+                Sender { admin, topic: Arc::clone(&topic.name), topic_id: topic.id, partition, next: None };
+            spawn(Rc::clone(self).run(key.clone(), Rc::clone(&lane), sender));
+            lane
+        };
+        Rc::clone(self.lanes.borrow_mut().entry(key).or_insert_with_key(start))
+    }
+
+    async fn run(self: Rc<Self>, key: LaneKey, lane: Rc<Lane>, mut sender: Sender) {
+        self.memory_bytes.update(|total| total + LANE_BYTES);
+        loop {
+            let mut bytes = 0;
+            let next = || {
+                lane.queue
+                    .borrow_mut()
+                    .pop_front_if(|_| bytes < BATCH_BYTES)
+                    .inspect(|it| bytes += it.record.memory_bytes())
+            };
+            let (batch, caller): (Vec<Pending>, _) =
+                (std::iter::from_fn(next).collect(), lane.caller.borrow().clone());
+            if batch.is_empty() {
+                let is_crowded = self.lanes.borrow().len() * LANE_BYTES > QUEUE_BYTES / 2;
+                if is_crowded
+                    || tokio::time::timeout(IDLE_TIMEOUT, lane.wake.notified()).await.is_err()
+                        && lane.queue.borrow().is_empty()
+                {
+                    break;
+                }
+                continue;
+            }
+            Box::pin(sender.deliver(&caller, batch)).await;
+            self.memory_bytes.update(|total| total - bytes);
+        }
+        self.memory_bytes.update(|total| total - LANE_BYTES);
+        self.lanes.borrow_mut().remove(&key);
+    }
+}
+
+struct Sender {
+    admin: &'static Admin,
+    topic: Arc<str>,
+    topic_id: Uuid,
+    partition: i32,
+    /// The producer id, epoch and sequence of the next batch.
+    next: Option<BatchOptions>,
+}
+
+/// The status for a rejection that single records can cause.
+fn status_of_records(error: &ClientError) -> Option<u16> {
+    match error.code()? {
+        ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => Some(413),
+        ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP => Some(422),
+        _ => None,
+    }
+}
+
+impl Sender {
+    /// A rejected batch is split, so that one record does not fail those of other requests.
+    async fn deliver(&mut self, caller: &Caller, batch: Vec<Pending>) {
+        let mut parts = vec![batch];
+        while let Some(mut part) = parts.pop() {
+            let outcome = self.send(Operator { admin: self.admin, caller }, &part).await;
+            if part.len() > 1 && outcome.as_ref().is_err_and(|error| matches!(error.status, 413 | 422)) {
+                parts.extend([part.split_off(part.len() / 2), part]);
+                continue;
+            }
+            for (pending, index) in part.into_iter().zip(0..) {
+                let own =
+                    |batch: Appended| Appended { offset: batch.offset.map(|base| base + index), ..batch };
+                drop(pending.result.send(outcome.clone().map(|batch| (self.partition, own(batch)))));
+            }
+        }
+    }
+
+    async fn send(&mut self, operator: Operator<'_>, records: &[Pending]) -> Result<Appended, Response> {
+        // Unless the outcome is certain, the next batch gets a new producer id.
+        let options = match self.next.take() {
+            Some(options) => options,
+            None => {
+                let client = Operator::node(self.admin)
+                    .retrying_client(records[0].deadline.saturating_duration_since(Instant::now()));
+                let (producer_id, producer_epoch) = client.init_producer_id().await?;
+                BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..BatchOptions::default() }
+            }
+        };
+        let (batch, mut cause, mut is_in_doubt) = (self.build(options.clone(), records)?, None, false);
+        while Instant::now() < records[records.len() - 1].deadline {
+            let topic = self.admin.topic(&self.topic).await.filter(|topic| topic.id == self.topic_id);
+            let topic =
+                topic.ok_or_else(|| Response::error(404, format!("topic '{}' was deleted", self.topic)))?;
+            if let Some(leader) = kafka::leader(&topic, self.partition) {
+                match operator.client().produce_to(leader, &topic.name, topic.id, &batch).await {
+                    Ok(appended) => {
+                        self.next = Some(BatchOptions {
+                            base_sequence: sequence_after(options.base_sequence, records.len() as i32),
+                            ..options
+                        });
+                        return Ok(appended);
+                    }
+                    Err(error) if error.is_retriable() => {
+                        is_in_doubt |= !matches!(
+                            error.code(),
+                            Some(ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::NOT_ENOUGH_REPLICAS)
+                        );
+                        cause = Some(error);
+                    }
+                    Err(error) => {
+                        let Some(status) = status_of_records(&error) else { return Err(error.into()) };
+                        self.next = Some(options).filter(|_| cause.is_none());
+                        return Err(Response { status, ..error.into() });
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+        Err(Response::error(
+            503,
+            match cause {
+                Some(cause) if !is_in_doubt => format!("timed out: {cause}"),
+                Some(cause) => format!("timed out, and the record may still be stored: {cause}"),
+                None => format!("timed out waiting for the leader of {}-{}", self.topic, self.partition),
+            },
+        ))
+    }
+
+    fn build(&self, options: BatchOptions, records: &[Pending]) -> Result<ProduceBatch, Response> {
+        let (mut builder, now_ms) = (BatchBuilder::new(options), wall_clock_ms().0);
+        for Pending { record, .. } in records {
+            let headers: Vec<_> = record
+                .headers
+                .iter()
+                .map(|(name, value)| RecordHeader { key: name.as_bytes(), value: value.as_deref() })
+                .collect();
+            builder.append(
+                record.timestamp.unwrap_or(now_ms),
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &headers,
+            );
+        }
+        let records = builder.build().map_err(|error| Response::error(500, error.to_string()))?;
+        Ok(ProduceBatch { partition: self.partition, records, acks: -1 })
+    }
+}

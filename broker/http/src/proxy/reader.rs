@@ -1,0 +1,292 @@
+//! Reads committed records from a cursor.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coord::metadata::TopicImage;
+use coord::security::Operation;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use kafka_client::{ClientError, OffsetSpec, RETRY_BACKOFF};
+use protocol::ErrorCode;
+use protocol::client::isolation::READ_COMMITTED;
+use protocol::records::{BatchError, Part, Record, RecordIter, SchemaId, decompress, iter_batches};
+use protocol::sasl::scram::to_base64;
+use schemas::json::quoted;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::context::{Context, RECORDS_MAX};
+use super::cursor::{self, Offsets};
+use crate::console::kafka::{self, Fetched};
+use crate::console::records::partitions;
+use crate::http::{Query, Response};
+use crate::schema_store::Decoded;
+
+const DEFAULT_LIMIT: usize = 500;
+/// A page ends with the record that reaches this size.
+const PAGE_BYTES: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// How long the other leaders may take after the first has responded.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Page {
+    /// The partition, offset and JSON of each record.
+    pub records: Vec<(i32, i64, String)>,
+    /// Offsets that retention has deleted before they were read.
+    pub skipped: i64,
+    bytes: usize,
+    /// Whether a partition has more.
+    is_behind: bool,
+    error: Option<Response>,
+}
+
+impl Page {
+    /// A permanent error takes precedence.
+    fn fail(&mut self, error: Response) {
+        self.error = self.error.take().filter(|earlier| earlier.status != 503).or(Some(error));
+    }
+}
+
+pub struct Reader {
+    pub context: Context,
+    pub topic: Arc<TopicImage>,
+    pub offsets: Offsets,
+    query: Query,
+    limit: usize,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Reader {
+    /// `resumed` replaces the start that the query gives.
+    pub async fn open(
+        context: &Context,
+        name: &str,
+        query: &Query,
+        resumed: Option<&str>,
+    ) -> Result<Reader, Response> {
+        let topic = context.topic(Operation::Read, name).await?;
+        let permit = Arc::clone(&context.proxy.readers)
+            .try_acquire_owned()
+            .map_err(|_| Response::error(429, "too many readers; retry later"))?;
+        let (mut offsets, spec) = match resumed.or(query.get("from")).unwrap_or("earliest") {
+            "earliest" => (Offsets::new(), OffsetSpec::Earliest),
+            "latest" => (Offsets::new(), OffsetSpec::LatestCommitted),
+            text => (cursor::parse(&topic, text)?, OffsetSpec::Earliest),
+        };
+        let selected = partitions(query, &topic)?;
+        if let Some(group) =
+            query.get("group").filter(|_| !selected.iter().all(|partition| offsets.contains_key(partition)))
+        {
+            let committed = context
+                .client()
+                .committed(group)
+                .await?
+                .into_iter()
+                .filter(|(partition, _)| partition.topic == name);
+            for (partition, committed) in committed {
+                offsets.entry(partition.partition).or_insert(committed.offset);
+            }
+        }
+        let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, RECORDS_MAX);
+        offsets.retain(|partition, _| selected.contains(partition));
+        let mut reader =
+            Reader { context: context.clone(), topic, offsets, query: query.clone(), limit, _permit: permit };
+        let deadline = Instant::now() + UNAVAILABLE_TIMEOUT;
+        // A partition that a cursor omits starts at its earliest offset, so only the latest ones must be known now.
+        while !matches!(spec, OffsetSpec::Earliest)
+            && let Err(error) = reader.refresh(spec).await
+        {
+            if error.status != 503 || Instant::now() >= deadline {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+        Ok(reader)
+    }
+
+    /// Updates the leaders, and starts the partitions without an offset at `spec`.
+    async fn refresh(&mut self, spec: OffsetSpec) -> Result<(), Response> {
+        let topic = self.context.topic(Operation::Read, &self.topic.name).await?;
+        self.topic = Some(topic)
+            .filter(|topic| topic.id == self.topic.id)
+            .ok_or_else(|| cursor::recreated(&self.topic))?;
+        let mut missing = partitions(&self.query, &self.topic)?;
+        missing.retain(|partition| !self.offsets.contains_key(partition));
+        let listed =
+            self.context.client().list_offsets(&kafka::leaders_in(&self.topic, missing.clone()), spec).await;
+        self.offsets.extend(listed.found.iter().map(|(partition, offset)| (partition.partition, *offset)));
+        if let Some(error) = listed.complete().err().filter(|error| !error.is_retriable()) {
+            return Err(error.into());
+        }
+        match missing.iter().find(|partition| !self.offsets.contains_key(partition)) {
+            Some(partition) => {
+                Err(Response::error(503, format!("partition {}-{partition} is unavailable", self.topic.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub fn cursor(&self) -> String {
+        cursor::print(&self.topic, &self.offsets)
+    }
+
+    /// The next records. An unavailable partition is reported only if no partition has any.
+    pub async fn next(&mut self, wait: Duration) -> Result<Page, Response> {
+        let (started, mut page, mut fetch_wait) = (Instant::now(), Page::default(), Duration::ZERO);
+        loop {
+            let before = self.offsets.clone();
+            page.error = self.refresh(OffsetSpec::Earliest).await.err();
+            if !self.offsets.is_empty() {
+                self.round(&mut page, fetch_wait).await;
+            }
+            let is_unfinished = std::mem::take(&mut page.is_behind) || page.error.is_some();
+            let left = if is_unfinished { wait.max(UNAVAILABLE_TIMEOUT) } else { wait }
+                .saturating_sub(started.elapsed());
+            match page.error.take() {
+                Some(error) if error.status != 503 => return Err(error),
+                _ if !page.records.is_empty() => return Ok(page),
+                Some(error) if left.is_zero() && page.skipped == 0 => return Err(error),
+                _ if left.is_zero() => return Ok(page),
+                Some(_) => tokio::time::sleep(RETRY_BACKOFF).await,
+                None => {}
+            }
+            fetch_wait = if self.offsets == before { left.min(FETCH_WAIT) } else { Duration::ZERO };
+        }
+    }
+
+    /// Fetches from all leaders. It starts at a random partition, so that a busy one does not starve the others.
+    async fn round(&mut self, page: &mut Page, wait: Duration) {
+        let mut positions: Vec<(i32, i64)> = self.offsets.clone().into_iter().collect();
+        positions.rotate_left(broker_runtime::random_bits() as usize % self.offsets.len());
+        let mut by_leader: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
+        for position in &positions {
+            match kafka::require_leader(&self.topic, position.0) {
+                Ok(leader) => by_leader.entry(leader).or_default().push(*position),
+                Err(error) => page.fail(error),
+            }
+        }
+        let (context, name, mut fetched) = (self.context.clone(), Arc::clone(&self.topic.name), Vec::new());
+        let client = context.client();
+        let fetches = by_leader.iter().map(|(leader, some)| {
+            kafka::fetch(&client, *leader, &name, some, READ_COMMITTED, wait.as_millis() as i32)
+        });
+        let mut fetches: FuturesUnordered<_> = fetches.collect();
+        let mut next = fetches.next().await;
+        while let Some(outcome) = next {
+            fetched.extend(outcome.map_err(|error| page.fail(error.into())).into_iter().flatten());
+            if !wait.is_zero() && fetched.iter().any(|data: &Fetched| !data.batches.is_empty()) {
+                break;
+            }
+            next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
+                page.fail(Response::error(503, format!("a leader of topic '{name}' does not respond")));
+                None
+            });
+        }
+        fetched.sort_by_key(|data| (data.partition < positions[0].0, data.partition));
+        for data in fetched {
+            if let Err(error) = self.take(data, page).await {
+                page.fail(error);
+            }
+        }
+    }
+
+    async fn take(&mut self, mut data: Fetched, page: &mut Page) -> Result<(), Response> {
+        let (name, partition) = (&self.topic.name, data.partition);
+        let Some(next) = self.offsets.get_mut(&partition) else { return Ok(()) };
+        match data.error {
+            ErrorCode::NONE => {}
+            ErrorCode::OFFSET_OUT_OF_RANGE if *next < data.log_start_offset => {
+                page.skipped += data.log_start_offset - std::mem::replace(next, data.log_start_offset);
+                page.is_behind = true;
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => {
+                return Err(Response::error(
+                    409,
+                    format!("offset {next} is beyond the end of {name}-{partition}"),
+                ));
+            }
+            code if code.is_retriable() => {
+                return Err(Response::error(503, format!("{name}-{partition}: {}", code.message())));
+            }
+            code => return Err(ClientError::Refused { what: String::new(), code, message: None }.into()),
+        }
+        let corrupt = |error: BatchError| Response::error(500, format!("{name}-{partition}: {error}"));
+        for batch in iter_batches(&data.batches).tolerate_cut_tail() {
+            let batch = batch.and_then(|batch| batch.checked()).map_err(corrupt)?;
+            let (room, mut bytes) = (self.limit - page.records.len(), page.bytes);
+            if room == 0 || bytes >= PAGE_BYTES {
+                break;
+            }
+            if !data.aborted.has(&batch) && !batch.is_control() {
+                let (payload, from) = (decompress(&batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?, *next);
+                let mut unread = RecordIter::new(&batch, &payload)
+                    .filter(|it| !it.as_ref().is_ok_and(|record| record.offset < from))
+                    .peekable();
+                let mut records = Vec::new();
+                while let Some(record) = unread.next_if(|_| records.len() < room && bytes < PAGE_BYTES) {
+                    records.push(record.inspect(|record| bytes += record.size).map_err(corrupt)?);
+                }
+                let decoded = match self.query.flag("decode") {
+                    true => {
+                        self.context.proxy.admin.schemas.decode(&self.context.caller, name, &records).await
+                    }
+                    false => vec![[None, None]; records.len()],
+                };
+                for (record, decoded) in records.iter().zip(decoded) {
+                    let json = record_json(partition, record, decoded)?;
+                    (page.bytes, *next) = (page.bytes + json.len().max(record.size), record.offset + 1);
+                    page.records.push((partition, record.offset, json));
+                }
+                if unread.peek().is_some() {
+                    break;
+                }
+            }
+            *next = batch.next_offset().max(*next);
+        }
+        page.is_behind |= *next < data.last_stable_offset;
+        Ok(())
+    }
+}
+
+/// `"name":"text"`, or `"name_base64":"…"`.
+fn member(name: &str, bytes: Option<&[u8]>) -> String {
+    match bytes.map(|bytes| std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).ok_or(bytes))
+    {
+        None => format!(r#""{name}":null"#),
+        Some(Ok(text)) => format!(r#""{name}":{}"#, quoted(text)),
+        Some(Err(bytes)) => format!(r#""{name}_base64":"{}""#, to_base64(bytes)),
+    }
+}
+
+fn record_json(
+    partition: i32,
+    record: &Record<'_>,
+    decoded: [Option<Decoded>; 2],
+) -> Result<String, Response> {
+    let mut json =
+        format!(r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, record.offset, record.timestamp);
+    for (part, decoded) in Part::BOTH.into_iter().zip(decoded) {
+        let (name, raw) = (part.name(), || member(part.name(), part.of(record)));
+        let _ = match decoded.map(|it| (it.id, it.json)) {
+            None => write!(json, "{},", raw()),
+            Some((SchemaId::Number(id), Ok(text))) => {
+                write!(json, r#""{name}":{text},"{name}_schema_id":{id},"#)
+            }
+            Some((guid, Ok(text))) => write!(json, r#""{name}":{text},"{name}_schema_id":"{guid}","#),
+            Some((_, Err(error))) if error.code.is_transient() => {
+                return Err(Response::error(503, error.message));
+            }
+            Some((_, Err(error))) => write!(json, r#"{},"{name}_error":{},"#, raw(), quoted(&error.message)),
+        };
+    }
+    let headers = record
+        .headers
+        .clone()
+        .map(|header| format!("{{{},{}}}", member("name", Some(header.key)), member("value", header.value)));
+    Ok(format!(r#"{json}"headers":[{}]}}"#, headers.collect::<Vec<_>>().join(",")))
+}

@@ -1,0 +1,84 @@
+//! What all handlers of the registry have.
+
+use std::sync::Arc;
+
+use coord::security::{Operation, ResourceType};
+use schemas::registry::{Deleted, Error, Selector, Version, subject};
+use serde_json::Value;
+
+use crate::access::Caller;
+use crate::http::{Query, Response};
+use crate::state::Admin;
+
+pub type Outcome = Result<Value, Response>;
+
+impl From<Error> for Response {
+    fn from(error: Error) -> Response {
+        Response::coded(error.code as u32, &error.message)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    pub admin: &'a Admin,
+    pub caller: &'a Caller,
+    pub query: &'a Query,
+    /// The prefix of the context that the path names.
+    pub context: &'a str,
+}
+
+impl Call<'_> {
+    pub fn qualify(&self, name: &str) -> String {
+        subject::qualify(name, self.context)
+    }
+
+    /// The subject that a name stands for. An alias grants nothing, and is followed only for a caller that may see it.
+    pub fn subject(&self, name: &str) -> String {
+        let subject = self.qualify(name);
+        if self.caller.sees_subject(&subject) {
+            self.admin.schemas.read(|state| state.resolve_alias(&subject))
+        } else {
+            subject
+        }
+    }
+
+    /// Requires a permission on the subject's topic.
+    pub fn require(&self, operation: Operation, subject: &str) -> Result<(), Response> {
+        self.caller.require(operation, ResourceType::Topic, subject::topic_of(subject))
+    }
+
+    pub fn deleted(&self) -> Deleted {
+        match (self.query.flag("deletedOnly"), self.query.flag("deleted")) {
+            (true, _) => Deleted::Only,
+            (_, true) => Deleted::Included,
+            _ => Deleted::Hidden,
+        }
+    }
+
+    /// A version that the caller may read, directly or as a reference.
+    pub fn version(
+        &self,
+        subject: &str,
+        selector: Selector,
+        deleted: Deleted,
+    ) -> Result<Arc<Version>, Response> {
+        let found = self.admin.schemas.read(|state| state.version(subject, selector, deleted).cloned());
+        if !found.as_ref().is_ok_and(|version| self.admin.schemas.is_readable(self.caller, version)) {
+            self.require(Operation::Describe, subject)?;
+        }
+        Ok(found?)
+    }
+
+    /// The parameters `offset` and `limit`. A negative limit means none.
+    pub fn window(&self) -> Result<(usize, usize), Response> {
+        let limit = self.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok());
+        Ok((self.query.number("offset")?.unwrap_or(0), limit.unwrap_or(usize::MAX)))
+    }
+
+    /// The requested part of a sorted list, without repetitions.
+    pub fn page(&self, mut items: Vec<Value>) -> Outcome {
+        let (offset, limit) = self.window()?;
+        items.dedup();
+        Ok(items.into_iter().skip(offset).take(limit).collect())
+    }
+}

@@ -1,0 +1,104 @@
+//! Handlers that change the registry without parsing a schema.
+
+use coord::security::Operation;
+use schemas::registry::{Code, Error, Mode, Record, Selector, State, subject};
+use serde_json::{Value, json};
+
+use super::call::{Call, Outcome};
+use crate::http::Response;
+
+/// The response and the records of a change.
+type Decided = Result<(Value, Vec<Record>), Error>;
+
+fn nothing_set(scope: &str) -> Error {
+    Code::SubjectNotFound.because(format!("Subject '{scope}' has no such setting"))
+}
+
+impl Call<'_> {
+    async fn write(&self, decide: &dyn Fn(&State) -> Decided) -> Outcome {
+        let mut response = Value::Null;
+        let mut decide = |state: &State| {
+            let records;
+            (response, records) = decide(state)?;
+            Ok(records)
+        };
+        self.admin.schemas.write(&mut decide).await?;
+        Ok(response)
+    }
+
+    pub(super) async fn delete(&self, subject: &str, version: Option<Selector>) -> Outcome {
+        self.require(Operation::Delete, subject)?;
+        let is_permanent = self.query.flag("permanent");
+        // A retry must not delete the version before the latest too.
+        let version = version.map(|selector| {
+            self.admin.schemas.read(|state| state.delete_version(subject, selector, is_permanent))
+        });
+        let number = version.transpose()?.map(|(number, _)| number);
+        self.write(&|state| match number {
+            Some(number) => {
+                Ok((number.into(), state.delete_version(subject, Selector::Number(number), is_permanent)?.1))
+            }
+            None => state
+                .delete_subject(subject, is_permanent)
+                .map(|(numbers, records)| (numbers.into(), records)),
+        })
+        .await
+    }
+
+    pub(super) async fn delete_context(&self, prefix: &str) -> Outcome {
+        self.caller.require_on_cluster(Operation::AlterConfigs)?;
+        self.write(&|state| Ok((Value::Null, state.delete_context(prefix)?))).await
+    }
+
+    fn require_settings(&self, scope: &str) -> Result<(), Response> {
+        match subject::context_of(scope) == scope {
+            true => self.caller.require_on_cluster(Operation::AlterConfigs),
+            false => self.require(Operation::AlterConfigs, scope),
+        }
+    }
+
+    /// Without a body, it deletes the config and returns it.
+    pub(super) async fn set_config(&self, scope: &str, body: Option<&Value>) -> Outcome {
+        self.require_settings(scope)?;
+        self.write(&|state| match (body, state.own_config(scope)) {
+            (Some(Value::Object(changes)), _) => {
+                Ok((changes.clone().into(), vec![state.update_config(scope, changes)?]))
+            }
+            (Some(_), _) => Err(Code::InvalidConfig.because("The config must be an object")),
+            (None, None) if !scope.is_empty() => Err(nothing_set(scope)),
+            (None, _) => state
+                .check_writable(scope)
+                .map(|()| (state.config(scope).into(), vec![Record::Config(scope.to_owned(), None)])),
+        })
+        .await
+    }
+
+    /// Without a body, it deletes the mode and returns it.
+    pub(super) async fn set_mode(&self, scope: &str, body: Option<&Value>) -> Outcome {
+        self.require_settings(scope)?;
+        let mode = body.map(|body| Mode::parse(body["mode"].as_str().unwrap_or_default())).transpose()?;
+        if mode == Some(Mode::Import) {
+            self.caller.require_on_cluster(Operation::AlterConfigs)?;
+        }
+        self.write(&|state| {
+            let (shown, record) = match (mode, state.own_mode(scope)) {
+                (Some(mode), _) => (mode, state.set_mode(scope, mode, self.query.flag("force"))?),
+                (None, None) if !scope.is_empty() => return Err(nothing_set(scope)),
+                (None, own) => (own.unwrap_or(Mode::ReadWrite), Record::Mode(scope.to_owned(), None)),
+            };
+            Ok((json!({ "mode": shown.name() }), vec![record]))
+        })
+        .await
+    }
+
+    /// The body is an array of exported records. They may concern any subject, so this needs the permission that could grant access to all.
+    pub(super) async fn import(&self, body: &Value) -> Outcome {
+        self.caller.require_on_cluster(Operation::Alter)?;
+        let invalid = || Code::InvalidSchema.because("Expected an array of exported records");
+        let lines = body.as_array().ok_or_else(invalid)?.iter();
+        let records: Vec<Record> = lines
+            .map(|line| Record::from_json(&line["key"], &line["value"])?.ok_or_else(invalid))
+            .collect::<Result<_, _>>()?;
+        self.write(&|state| Ok((json!({}), state.import(&records)?))).await
+    }
+}

@@ -1,0 +1,17 @@
+//! Confluent's Schema Registry API, documented in `docs/schema-registry-api.md`.
+//!
+//! - `call`: a request's caller, context and parameters; `routes`: its handler;
+//! - `reads`, `registration`, `changes`: the handlers;
+//! - `validation`: checks produced batches; `service`: takes requests from the port and from the shards.
+
+mod call;
+mod changes;
+mod reads;
+mod registration;
+mod routes;
+mod service;
+mod validation;
+
+pub use call::Call;
+pub use routes::{is_change, route};
+pub use service::{answer, keep_current, serve_shards};

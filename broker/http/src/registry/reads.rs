@@ -1,0 +1,192 @@
+//! Handlers that only read. Lists omit the subjects that the caller may not see.
+
+use std::sync::Arc;
+
+use coord::security::Operation::Describe;
+use protocol::records::SchemaId;
+use schemas::Format;
+use schemas::registry::{Code, Deleted, Selector, Version, subject};
+use serde_json::{Value, json};
+
+use super::call::{Call, Outcome};
+use crate::http::Response;
+use crate::schema_store::{Freshness, Operation};
+
+/// As in Confluent's registry.
+const SCHEMAS_MAX: usize = 1000;
+const SCHEMAS_BYTES_MAX: usize = 32 << 20;
+
+impl Call<'_> {
+    /// A version, with its schema in the requested `format`.
+    pub(super) async fn show(&self, version: &Version) -> Outcome {
+        let (mut json, store) = (version.to_json(), &self.admin.schemas);
+        let operation = match (version.schema.format, self.query.get("format")) {
+            (Format::Protobuf, Some("serialized")) => Operation::Serialize,
+            (Format::Avro, Some("resolved")) => Operation::Resolve,
+            _ => return Ok(json),
+        };
+        json["schema"] = store.run(operation, &store.source(version)?, Vec::new()).await?.into();
+        Ok(json)
+    }
+
+    fn named_subject(&self) -> String {
+        self.subject(self.query.get("subject").unwrap_or_default())
+    }
+
+    pub(super) async fn find(&self, id: SchemaId) -> Result<Arc<Version>, Response> {
+        Ok(self.admin.schemas.find(self.caller, id, &self.named_subject()).await?)
+    }
+
+    pub(super) async fn by_id(&self, id: SchemaId) -> Outcome {
+        let version = self.find(id).await?;
+        let mut json = self.show(&version).await?;
+        if self.query.flag("fetchMaxId") {
+            self.admin.schemas.sync(Freshness::Current).await?;
+            json["maxId"] = self.admin.schemas.read(|state| state.max_id(version.context())).into();
+        }
+        Ok(json)
+    }
+
+    /// `list` is `subjects`, `versions` or `ids`.
+    pub(super) async fn uses_of(&self, id: SchemaId, list: &str) -> Outcome {
+        let (store, subject) = (&self.admin.schemas, self.named_subject());
+        store.sync(Freshness::Current).await?;
+        store.find(self.caller, id, &subject).await?;
+        let versions = store.versions(id, &subject).into_iter().filter(|version| self.lists(version));
+        let items = versions.map(|version| match list {
+            "subjects" => json!(*version.subject),
+            "versions" => json!({ "subject": *version.subject, "version": version.number }),
+            _ => json!({ "context": subject::context_name(version.context()), "id": version.id }),
+        });
+        self.page(items.collect())
+    }
+
+    fn lists(&self, version: &Version) -> bool {
+        self.deleted().admits(version) && self.caller.sees_subject(&version.subject)
+    }
+
+    /// The versions that `subjectPrefix` selects.
+    fn selected(&self, default: &str) -> Vec<Arc<Version>> {
+        let given = self.query.given("subjectPrefix").unwrap_or(default);
+        let (in_all, prefix) = (given.strip_prefix(subject::ALL_CONTEXTS), self.qualify(given));
+        let is_selected = |version: &&Arc<Version>| match in_all {
+            Some(name) => subject::split(&version.subject).1.starts_with(name),
+            None => version.context() == subject::context_of(&prefix),
+        };
+        self.admin.schemas.read(|state| {
+            let candidates = state.with_prefix(if in_all.is_some() { self.context } else { &prefix });
+            candidates.filter(is_selected).filter(|version| self.lists(version)).cloned().collect()
+        })
+    }
+
+    pub(super) fn list_subjects(&self) -> Outcome {
+        let mut versions = self.selected(subject::ALL_CONTEXTS);
+        if self.deleted() == Deleted::Only {
+            self.admin.schemas.read(|state| {
+                versions.retain(|it| state.versions_of(&it.subject, Deleted::Hidden).next().is_none())
+            });
+        }
+        self.page(versions.iter().map(|version| json!(*version.subject)).collect())
+    }
+
+    pub(super) fn list_schemas(&self) -> Outcome {
+        let (versions, (offset, limit), latest_only) =
+            (self.selected(""), self.window()?, self.query.flag("latestOnly"));
+        let shown = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
+        let shown: Vec<_> = shown.skip(offset).take(limit.min(SCHEMAS_MAX)).collect();
+        if shown.iter().map(|version| version.schema.text.len()).sum::<usize>() > SCHEMAS_BYTES_MAX {
+            return Err(Code::TooLarge
+                .because(format!("The response exceeds {SCHEMAS_BYTES_MAX} bytes; set a lower limit"))
+                .into());
+        }
+        Ok(shown.iter().map(|version| version.to_json()).collect())
+    }
+
+    pub(super) fn list_contexts(&self) -> Outcome {
+        self.page(self.admin.schemas.read(|state| {
+            let is_visible = |prefix: &str| {
+                prefix.is_empty()
+                    || self.caller.may_on_cluster(Describe)
+                    || state.with_prefix(prefix).any(|version| self.caller.sees_subject(&version.subject))
+            };
+            state.contexts().filter(|(_, prefix)| is_visible(prefix)).map(|(name, _)| name.into()).collect()
+        }))
+    }
+
+    pub(super) fn versions(&self, subject: &str, deleted: Deleted) -> Vec<Arc<Version>> {
+        self.admin.schemas.read(|state| state.versions_of(subject, deleted).cloned().collect())
+    }
+
+    pub(super) fn list_versions(&self, subject: &str) -> Outcome {
+        self.require(Describe, subject)?;
+        self.version(
+            subject,
+            Selector::Latest,
+            if self.deleted() == Deleted::Hidden { Deleted::Hidden } else { Deleted::Included },
+        )?;
+        self.page(
+            self.versions(subject, self.deleted()).iter().map(|version| version.number.into()).collect(),
+        )
+    }
+
+    pub(super) fn latest_with_metadata(&self, subject: &str) -> Result<Arc<Version>, Response> {
+        self.require(Describe, subject)?;
+        self.version(subject, Selector::Latest, self.deleted())?;
+        let matches = |version: &Arc<Version>| {
+            self.query
+                .all("key")
+                .zip(self.query.all("value"))
+                .all(|(key, value)| version.schema.metadata["properties"][key] == value)
+        };
+        Ok(self
+            .versions(subject, self.deleted())
+            .into_iter()
+            .rfind(matches)
+            .ok_or_else(|| Code::SchemaNotFound.because("Schema not found"))?)
+    }
+
+    pub(super) fn referrers(&self, subject: &str, selector: Selector) -> Outcome {
+        let version = self.version(
+            subject,
+            selector,
+            if selector == Selector::Latest { Deleted::Hidden } else { Deleted::Included },
+        )?;
+        let mut ids: Vec<i32> = self
+            .admin
+            .schemas
+            .read(|state| state.referrers_of(&version).filter(|it| self.lists(it)).map(|it| it.id).collect());
+        ids.sort_unstable();
+        self.page(ids.into_iter().map(Value::from).collect())
+    }
+
+    /// Whether a setting is inherited if the scope has none. Every user may read those of contexts.
+    fn inherits(&self, scope: &str) -> Result<bool, Response> {
+        if subject::context_of(scope) != scope {
+            self.require(Describe, scope)?;
+        }
+        Ok(scope == self.context || self.query.flag("defaultToGlobal"))
+    }
+
+    pub(super) fn config(&self, scope: &str) -> Outcome {
+        let inherits = self.inherits(scope)?;
+        let config = self.admin.schemas.read(|state| {
+            if inherits { Some(state.config(scope)) } else { state.own_config(scope).cloned() }
+        });
+        Ok(config
+            .ok_or_else(|| {
+                Code::ConfigNotFound.because(format!("Subject '{scope}' has no config of its own"))
+            })?
+            .into())
+    }
+
+    pub(super) fn mode(&self, scope: &str) -> Outcome {
+        let inherits = self.inherits(scope)?;
+        let mode = self
+            .admin
+            .schemas
+            .read(|state| if inherits { Some(state.mode(scope)) } else { state.own_mode(scope) });
+        Ok(
+            json!({ "mode": mode.ok_or_else(|| Code::ModeNotFound.because(format!("Subject '{scope}' has no mode of its own")))?.name() }),
+        )
+    }
+}

@@ -1,0 +1,153 @@
+//! From a method and a path to a handler.
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use hyper::Method;
+use protocol::records::SchemaId;
+use schemas::registry::{Code, Selector, subject};
+use serde_json::{Value, json};
+
+use super::call::{Call, Outcome};
+use crate::access::Caller;
+use crate::http::{Request, Response};
+use crate::schema_store::Freshness;
+use crate::state::Admin;
+
+/// Bounds the memory of a parsed body.
+const BODY_VALUES_MAX: usize = 100_000;
+
+/// The context's prefix and the rest of a path.
+fn split_context<'a>(path: &'a [&'a str]) -> (String, &'a [&'a str]) {
+    match path {
+        ["contexts", name, rest @ ..] if !rest.is_empty() => (subject::context_prefix(name), rest),
+        _ => (String::new(), path),
+    }
+}
+
+/// Lookups and compatibility checks use POST, but change nothing.
+pub fn is_change(method: &Method, path: &[&str]) -> bool {
+    !matches!(
+        (method.as_str(), split_context(path).1),
+        ("GET", _) | ("POST", ["subjects", _] | ["compatibility", ..])
+    )
+}
+
+/// Answers a request whose path within the registry is `path`.
+pub async fn route(
+    admin: &Admin,
+    caller: &Caller,
+    request: &mut Request,
+    path: &[&str],
+) -> Result<Response, Response> {
+    let body = if matches!(request.method, Method::POST | Method::PUT) {
+        read_body(request).await?
+    } else {
+        Value::Null
+    };
+    let (context, path) = split_context(path);
+    let call = Call { admin, caller, query: &request.query, context: &context };
+    let json = match (request.method.as_str(), path) {
+        ("GET" | "POST", []) => json!({}),
+        ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
+        ("GET", ["v1", "metadata", "id"]) => identity(admin).await,
+        ("GET", ["schemas", kind @ ("ids" | "guids"), id, rest @ ..]) => {
+            let parsed = if *kind == "ids" {
+                id.parse().ok().map(SchemaId::Number)
+            } else {
+                id.parse().ok().map(SchemaId::Guid)
+            };
+            let id = parsed.ok_or_else(|| Code::SchemaNotFound.because(format!("Schema {id} not found")))?;
+            match rest {
+                [] if call.query.get("format").is_none() && !call.query.flag("fetchMaxId") => {
+                    return Ok(Response::new(200, "application/json", call.find(id).await?.to_text() + "\n"));
+                }
+                [] | ["schema"] => call.by_id(id).await?,
+                [list @ ("subjects" | "versions" | "ids")] => call.uses_of(id, list).await?,
+                _ => return Err(not_found()),
+            }
+        }
+        (
+            method,
+            ["schemas" | "subjects" | "contexts" | "compatibility" | "config" | "mode", ..]
+            | ["v1", "import"],
+        ) => {
+            admin.schemas.sync(Freshness::Current).await?;
+            Box::pin(route_current(call, method, path, &body)).await?
+        }
+        _ => return Err(not_found()),
+    };
+    Ok(match path {
+        ["schemas", _, _, "schema"] | ["subjects", _, "versions", _, "schema"] => {
+            Response::new(200, "application/json", json["schema"].as_str().unwrap_or_default().to_owned())
+        }
+        _ if json.is_null() => Response::new(204, "application/json", ""),
+        _ => Response::json(&json),
+    })
+}
+
+async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value) -> Outcome {
+    let scope = || call.qualify(path.get(1).unwrap_or(&""));
+    match (method, path) {
+        ("GET", ["schemas"]) => call.list_schemas(),
+        ("GET", ["subjects"]) => call.list_subjects(),
+        ("GET", ["contexts"]) => call.list_contexts(),
+        ("GET", ["subjects", name, "versions"]) => call.list_versions(&call.subject(name)),
+        ("GET", ["subjects", name, "metadata"]) => {
+            call.show(&*call.latest_with_metadata(&call.subject(name))?).await
+        }
+        (
+            "GET",
+            ["subjects", name, "versions", version] | ["subjects", name, "versions", version, "schema"],
+        ) => call.show(&*call.version(&call.subject(name), Selector::parse(version)?, call.deleted())?).await,
+        ("GET", ["subjects", name, "versions", version, "referencedby"]) => {
+            call.referrers(&call.subject(name), Selector::parse(version)?)
+        }
+        ("POST", ["subjects", name]) => call.show(&*call.look_up(&call.subject(name), body).await?).await,
+        ("POST", ["subjects", name, "versions"]) => {
+            call.show(&*call.register(&call.subject(name), body).await?).await
+        }
+        ("POST", ["compatibility", "subjects", name, "versions", version @ ..]) if version.len() < 2 => {
+            call.check(
+                &call.subject(name),
+                version.first().map(|text| Selector::parse(text)).transpose()?,
+                body,
+            )
+            .await
+        }
+        ("DELETE", ["subjects", name]) => call.delete(&call.subject(name), None).await,
+        ("DELETE", ["subjects", name, "versions", version]) => {
+            call.delete(&call.subject(name), Some(Selector::parse(version)?)).await
+        }
+        ("DELETE", ["contexts", name]) => call.delete_context(&subject::context_prefix(name)).await,
+        ("GET", ["config"] | ["config", _]) => call.config(&scope()),
+        ("PUT", ["config"] | ["config", _]) => call.set_config(&scope(), Some(body)).await,
+        ("DELETE", ["config"] | ["config", _]) => call.set_config(&scope(), None).await,
+        ("GET", ["mode"] | ["mode", _]) => call.mode(&scope()),
+        ("PUT", ["mode"] | ["mode", _]) => call.set_mode(&scope(), Some(body)).await,
+        ("DELETE", ["mode"] | ["mode", _]) => call.set_mode(&scope(), None).await,
+        ("POST", ["v1", "import"]) => call.import(body).await,
+        _ => Err(not_found()),
+    }
+}
+
+/// Serializers probe for newer routes, and continue only after a 404.
+fn not_found() -> Response {
+    Response::coded(404, "HTTP 404 Not Found")
+}
+
+async fn read_body(request: &mut Request) -> Result<Value, Response> {
+    let body = request.body.read_all().await?;
+    if schemas::json::structure(&body).nth(BODY_VALUES_MAX).is_some() {
+        return Err(Code::TooLarge
+            .because(format!("The request has more than {BODY_VALUES_MAX} JSON tokens"))
+            .into());
+    }
+    let parsed = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
+    parsed.map_err(|error| Response::coded(400, &format!("invalid request body: {error}")))
+}
+
+async fn identity(admin: &Admin) -> Value {
+    let id =
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.image().cluster_id())).await;
+    let id = admin.broker.cluster_id_text(id);
+    json!({ "id": id, "scope": { "path": [], "clusters": { "kafka-cluster": id, "schema-registry-cluster": "schema-registry" } } })
+}

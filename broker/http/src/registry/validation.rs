@@ -1,0 +1,171 @@
+//! Checks the schemas of a produced batch.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_engine::data::append::AppendFailure;
+use broker_server::shard::http::BatchCheck;
+use coord::config::SubjectStrategy;
+use protocol::ErrorCode;
+use protocol::records::{
+    BatchView, Part, Record, RecordError, RecordErrors, RecordIter, SchemaId, decompress,
+};
+use schemas::registry::{Code, Error, Version, subject};
+
+use crate::schema_store::{Freshness, Operation, SchemaStore, group_by_id};
+use crate::state::Admin;
+
+/// As for any produced batch.
+const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+const RECORDS_AT_ONCE: usize = 4096;
+
+struct Validator<'a> {
+    store: &'a SchemaStore,
+    check: &'a BatchCheck,
+    /// The syncs that a rejection still has to wait for.
+    syncs: std::array::IntoIter<Freshness, 2>,
+}
+
+pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
+    // The one error after which all clients simply send again.
+    let retriable = |error: Error| AppendFailure::explained(ErrorCode::NOT_ENOUGH_REPLICAS, error);
+    admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;
+    let batch = BatchView::parse(&check.records)?;
+    let payload = decompress(&batch, DECOMPRESSED_BYTES_MAX)?;
+    let mut validator = Validator {
+        store: &admin.schemas,
+        check,
+        syncs: [Freshness::Current, Freshness::Proven].into_iter(),
+    };
+    let (mut records, mut record_errors) = (RecordIter::new(&batch, &payload).peekable(), Vec::new());
+    while records.peek().is_some() && record_errors.len() < RecordErrors::MAX_LISTED {
+        let some: Vec<Record<'_>> = records.by_ref().take(RECORDS_AT_ONCE).collect::<Result<_, _>>()?;
+        let problems = some.iter().zip(validator.problems(&some).await.map_err(retriable)?);
+        record_errors.extend(problems.filter_map(|(record, problem)| {
+            Some(RecordError { batch_index: record.offset as i32, message: problem? })
+        }));
+    }
+    record_errors.truncate(RecordErrors::MAX_LISTED);
+    let Some(first) = record_errors.first() else { return Ok(()) };
+    admin.invalid_batches.fetch_add(1, Ordering::Relaxed);
+    Err(AppendFailure {
+        code: ErrorCode::INVALID_RECORD,
+        message: Some(first.message.clone()),
+        record_errors,
+    })
+}
+
+impl Validator<'_> {
+    /// What is wrong with each record. An error is transient.
+    async fn problems(&mut self, records: &[Record<'_>]) -> Result<Vec<Option<String>>, Error> {
+        let mut problems = vec![None; records.len()];
+        for (part, strategy) in Part::BOTH.into_iter().zip(self.check.validation.strategies) {
+            let Some(strategy) = strategy else { continue };
+            for (id, (indexes, payloads)) in group_by_id(records, part) {
+                let found = match self.payload_problems(part, strategy, id, payloads).await {
+                    Err(error) if !error.code.is_transient() => vec![Some(error.message); indexes.len()],
+                    found => found?,
+                };
+                for (index, problem) in
+                    indexes.into_iter().zip(found).filter_map(|(index, problem)| Some((index, problem?)))
+                {
+                    problems[index] =
+                        Some(format!("Schema validation of the {} failed: {problem}", part.name()));
+                }
+            }
+        }
+        Ok(problems)
+    }
+
+    async fn payload_problems(
+        &mut self,
+        part: Part,
+        strategy: SubjectStrategy,
+        id: Option<SchemaId>,
+        payloads: Vec<Vec<u8>>,
+    ) -> Result<Vec<Option<String>>, Error> {
+        let id = id.ok_or_else(|| Code::SchemaNotFound.because("it has no schema id"))?;
+        let version = loop {
+            match self.live_version(part, strategy, id).await {
+                Ok(version) => break version,
+                Err(error) => self.store.sync(self.syncs.next().ok_or(error)?).await?,
+            }
+        };
+        if !self.check.validation.checks_payload {
+            return Ok(Vec::new());
+        }
+        let outputs = self.store.run_each(Operation::Validate, &version, payloads).await?;
+        Ok(outputs
+            .into_iter()
+            .map(|output| Some(format!("it does not conform to schema {id}: {}", output.err()?)))
+            .collect())
+    }
+
+    async fn live_version(
+        &self,
+        part: Part,
+        strategy: SubjectStrategy,
+        id: SchemaId,
+    ) -> Result<Arc<Version>, Error> {
+        let mut found =
+            self.live_version_in(&self.resolved(&part.subject(&self.check.topic)), part, strategy, id).await;
+        // The subject depends on the schema here, so it cannot tell the context.
+        if found.is_err() && strategy != SubjectStrategy::Topic {
+            for context in
+                self.store.read(|state| Vec::from_iter(state.contexts().map(|(_, prefix)| prefix.to_owned())))
+            {
+                if found.is_err() {
+                    found = self.live_version_in(&context, part, strategy, id).await.or(found);
+                }
+            }
+        }
+        found
+    }
+
+    fn resolved(&self, subject: &str) -> String {
+        self.store.read(|state| state.resolve_alias(subject))
+    }
+
+    /// `scope` selects the context of the id.
+    async fn live_version_in(
+        &self,
+        scope: &str,
+        part: Part,
+        strategy: SubjectStrategy,
+        id: SchemaId,
+    ) -> Result<Arc<Version>, Error> {
+        let (topic, versions) = (&self.check.topic, self.store.versions(id, scope));
+        let any = versions
+            .first()
+            .ok_or_else(|| Code::SchemaNotFound.because(format!("schema {id} does not exist")))?;
+        let (subjects, expected) = match strategy {
+            SubjectStrategy::Topic => {
+                (vec![part.subject(topic)], format!("subject '{}'", part.subject(topic)))
+            }
+            _ => {
+                let prefix =
+                    if strategy == SubjectStrategy::Record { String::new() } else { format!("{topic}-") };
+                let names = self.store.inspect(&self.store.source(any)?, false).await?.record_names;
+                (
+                    names.iter().map(|name| format!("{prefix}{name}")).collect(),
+                    format!("the subject {prefix}RECORD_NAME"),
+                )
+            }
+        };
+        // Another context must not be a way around the subject's compatibility level.
+        let is_shadowed = |name| {
+            self.store
+                .read(|state| state.versions_of(name, schemas::registry::Deleted::Included).next().is_some())
+        };
+        let found = versions.iter().find(|version| {
+            let (_, name) = subject::split(&version.subject);
+            !version.is_deleted
+                && subjects.iter().any(|subject| {
+                    self.resolved(subject) == *version.subject || subject == name && !is_shadowed(subject)
+                })
+        });
+        found.cloned().ok_or_else(|| {
+            Code::SchemaNotFound.because(format!("schema {id} is not a version of {expected}"))
+        })
+    }
+}

@@ -1,0 +1,208 @@
+//! Finds schemas by id, and runs operations with them on the workers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::records::{Part, Record, SchemaId};
+use schemas::registry::{Code, Error, Version};
+use schemas::{Invalid, Source};
+
+use super::job::{self, Inspection, Operation, Output};
+use super::store::{Freshness, SchemaStore};
+use crate::access::Caller;
+
+/// The inputs of one job, unless a single one is larger. It keeps ordinary jobs far from the workers' limits.
+const JOB_BYTES: usize = 256 << 10;
+
+/// A key or value that starts with a schema id.
+#[derive(Clone)]
+pub struct Decoded {
+    pub id: SchemaId,
+    /// JSON text.
+    pub json: Result<String, Error>,
+}
+
+/// A key or value with its schema id in front.
+pub type Encoded = Output;
+
+/// The indexes of records, and their payloads.
+type Payloads = (Vec<usize>, Vec<Vec<u8>>);
+
+/// Groups one part of `records` by its schema id. Nulls are omitted.
+pub fn group_by_id(records: &[Record<'_>], part: Part) -> BTreeMap<Option<SchemaId>, Payloads> {
+    let mut groups: BTreeMap<_, Payloads> = BTreeMap::new();
+    for (index, record) in records.iter().enumerate().filter(|(_, record)| part.of(record).is_some()) {
+        let (id, payload) = SchemaId::of(record, part).unzip();
+        let (indexes, payloads) = groups.entry(id).or_default();
+        indexes.push(index);
+        payloads.push(payload.unwrap_or_default().into_owned());
+    }
+    groups
+}
+
+impl SchemaStore {
+    /// The versions with an id in the copy as it is. `subject` selects the context.
+    pub fn versions(&self, id: SchemaId, subject: &str) -> Vec<Arc<Version>> {
+        self.read(|state| match id {
+            SchemaId::Number(id) => state.with_id(state.context_for(subject, id), id).cloned().collect(),
+            SchemaId::Guid(guid) => state.with_guid(guid).cloned().collect(),
+        })
+    }
+
+    /// Whether the caller may read a version, directly or as a reference.
+    pub fn is_readable(&self, caller: &Caller, version: &Version) -> bool {
+        self.read(|state| state.is_used_by(version, &|subject| caller.sees_subject(subject)))
+    }
+
+    fn readable(&self, caller: &Caller, id: SchemaId, subject: &str) -> Result<Arc<Version>, Error> {
+        let mut versions = self.versions(id, subject);
+        if versions.is_empty() {
+            return Err(Code::SchemaNotFound.because(format!("Schema {id} not found")));
+        }
+        let own = versions.iter().position(|version| *version.subject == *subject);
+        versions.swap(0, own.unwrap_or(0));
+        let found = versions.into_iter().find(|version| self.is_readable(caller, version));
+        found.ok_or_else(|| {
+            Code::Forbidden.because(format!(
+                "Schema {id} needs the permission DESCRIBE on the topic of one of its subjects"
+            ))
+        })
+    }
+
+    /// A version with this id that the caller may read. A stale copy or leader never makes an id unknown.
+    pub async fn find(&self, caller: &Caller, id: SchemaId, subject: &str) -> Result<Arc<Version>, Error> {
+        self.sync(Freshness::Recent).await?;
+        // In another context, a schema that this node lacks may have the same id.
+        let is_meant = |version: &Arc<Version>| {
+            let name = schemas::registry::subject::split(subject).1;
+            name.is_empty() || schemas::registry::subject::split(&version.subject).1 == name
+        };
+        if let Some(version) = self.readable(caller, id, subject).ok().filter(is_meant) {
+            return Ok(version);
+        }
+        let synced = self.sync(Freshness::Current).await;
+        if let Ok(version) = self.readable(caller, id, subject) {
+            return Ok(version);
+        }
+        synced?;
+        self.sync(Freshness::Proven).await?;
+        let found = self.readable(caller, id, subject);
+        if found.as_ref().is_err_and(|error| error.code == Code::Forbidden) {
+            caller.log_denial(&format!("schema {id}"));
+        }
+        found
+    }
+
+    pub fn source(&self, version: &Version) -> Result<Source, Error> {
+        self.read(|state| state.source(version.context(), &version.schema))
+    }
+
+    /// Runs an operation on a schema.
+    pub fn run<'a>(
+        &'a self,
+        operation: Operation,
+        source: &'a Source,
+        input: Vec<u8>,
+    ) -> LocalBoxFuture<'a, Result<String, Error>> {
+        async move {
+            let output = self.schema_workers.run(&operation, source, vec![input]).await?.remove(0)?;
+            Ok(String::from_utf8(output).map_err(Invalid::new)?)
+        }
+        .boxed_local()
+    }
+
+    pub async fn inspect(&self, source: &Source, normalize: bool) -> Result<Inspection, Error> {
+        Ok(serde_json::from_slice(
+            self.run(Operation::Inspect(normalize), source, Vec::new()).await?.as_bytes(),
+        )
+        .map_err(Invalid::new)?)
+    }
+
+    /// Why `reader` cannot read the data of `writer`.
+    pub async fn problems(&self, reader: &Source, writer: &Source) -> Result<Vec<String>, Error> {
+        Ok(serde_json::from_slice(
+            self.run(Operation::CheckReads, reader, job::to_json(writer)).await?.as_bytes(),
+        )
+        .map_err(Invalid::new)?)
+    }
+
+    /// Runs an operation on each of some payloads.
+    pub fn run_each<'a>(
+        &'a self,
+        operation: Operation,
+        version: &'a Version,
+        inputs: Vec<Vec<u8>>,
+    ) -> LocalBoxFuture<'a, Result<Vec<Output>, Error>> {
+        async move {
+            let pool = if matches!(operation, Operation::Decode) {
+                &self.schema_workers
+            } else {
+                &self.record_workers
+            };
+            let (source, mut inputs, mut outputs) =
+                (self.source(version)?, inputs.into_iter().peekable(), Vec::new());
+            let mut output_bytes = 0;
+            while inputs.peek().is_some() {
+                let mut bytes = 0;
+                let some = std::iter::from_fn(|| {
+                    inputs.next_if(|_| bytes < JOB_BYTES).inspect(|input| bytes += input.len() + 32)
+                });
+                let more = pool.run(&operation, &source, some.collect()).await?;
+                output_bytes += more.iter().flatten().map(Vec::len).sum::<usize>();
+                if output_bytes > 4 * schemas::RECORD_BYTES_MAX {
+                    return Err(Code::TooLarge.because("The records together exceed 64 MiB"));
+                }
+                outputs.extend(more);
+            }
+            Ok(outputs)
+        }
+        .boxed_local()
+    }
+
+    /// Encodes JSON texts.
+    pub async fn encode(
+        &self,
+        version: &Version,
+        message: Option<&str>,
+        texts: Vec<Vec<u8>>,
+    ) -> Result<Vec<Encoded>, Error> {
+        let payloads = self.run_each(Operation::Encode(message.map(str::to_owned)), version, texts).await?;
+        Ok(payloads.into_iter().map(|payload| Ok(SchemaId::frame(version.id, &payload?))).collect())
+    }
+
+    /// Decodes the keys and values that have a schema id.
+    pub async fn decode(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        records: &[Record<'_>],
+    ) -> Vec<[Option<Decoded>; 2]> {
+        let (mut decoded, mut synced) = (vec![[None, None]; records.len()], None);
+        for part in Part::BOTH {
+            let subject = part.subject(topic);
+            for (id, (indexes, payloads)) in group_by_id(records, part) {
+                // Small integers start with zeros too.
+                let Some(id) = id.filter(|id| !matches!(id, SchemaId::Number(..1))) else { continue };
+                if synced.is_none() && self.readable(caller, id, &subject).is_err() {
+                    synced = Some(self.sync(Freshness::Current).await);
+                }
+                let outputs = match self.readable(caller, id, &subject) {
+                    Ok(version) => self.run_each(Operation::Decode, &version, payloads).await,
+                    Err(error) => Err(synced.clone().and_then(Result::err).unwrap_or(error)),
+                };
+                for (position, index) in indexes.into_iter().enumerate() {
+                    let json =
+                        outputs.as_ref().map_err(Error::clone).and_then(|outputs| match &outputs[position] {
+                            Ok(json) => Ok(String::from_utf8_lossy(json).into_owned()),
+                            Err(error) => Err(Code::InvalidSchema
+                                .because(format!("Cannot decode with schema {id}: {error}"))),
+                        });
+                    decoded[index][part as usize] = Some(Decoded { id, json });
+                }
+            }
+        }
+        decoded
+    }
+}

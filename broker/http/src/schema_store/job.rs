@@ -1,0 +1,84 @@
+//! The messages between the broker and a worker.
+//!
+//! ```text
+//! message  := count u32 | (length u32 | part)*
+//! request  := parts: operation as JSON, source as JSON, inputs
+//! response := one part for each input: its output and byte 0, or an error message and byte 1
+//! ```
+
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use schemas::Invalid;
+use schemas::registry::Fingerprint;
+use serde::{Deserialize, Serialize};
+
+/// The CPU time after which a worker ends. Unoptimized code needs longer.
+pub const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 6 } else { 3 });
+/// A worker's limit for its heap.
+pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
+
+/// What a worker does with a schema and each input.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Operation {
+    /// Yields an [`Inspection`] as JSON. The argument says whether to normalize the text.
+    Inspect(bool),
+    Serialize,
+    Resolve,
+    /// The input is the writer's source. Yields a JSON array of problems.
+    CheckReads,
+    Decode,
+    Validate,
+    /// With the name of a Protobuf message.
+    Encode(Option<String>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Inspection {
+    pub text: String,
+    /// A hash of the normal form.
+    pub fingerprint: Fingerprint,
+    pub record_names: Vec<String>,
+    pub defect: Option<String>,
+}
+
+pub type Output = Result<Vec<u8>, Invalid>;
+
+pub fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("it has no maps")
+}
+
+pub fn pack(output: Output) -> Vec<u8> {
+    let is_error = output.is_err();
+    let mut part = output.unwrap_or_else(|error| error.to_string().into_bytes());
+    part.push(is_error.into());
+    part
+}
+
+pub fn unpack(mut part: Vec<u8>) -> Output {
+    if part.pop() == Some(0) { Ok(part) } else { Err(Invalid::new(String::from_utf8_lossy(&part))) }
+}
+
+pub fn send(to: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
+    let mut to = io::BufWriter::with_capacity(64 << 10, to);
+    to.write_all(&(parts.len() as u32).to_be_bytes())?;
+    for part in parts {
+        to.write_all(&(part.len() as u32).to_be_bytes())?;
+        to.write_all(part)?;
+    }
+    to.flush()
+}
+
+pub fn receive(from: &mut dyn Read) -> io::Result<Vec<Vec<u8>>> {
+    let number = |from: &mut dyn Read| {
+        let mut bytes = [0; 4];
+        from.read_exact(&mut bytes).map(|()| u32::from_be_bytes(bytes) as usize)
+    };
+    let mut parts = Vec::new();
+    for _ in 0..number(from)? {
+        let mut part = vec![0; number(from)?];
+        from.read_exact(&mut part)?;
+        parts.push(part);
+    }
+    Ok(parts)
+}

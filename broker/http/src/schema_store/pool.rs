@@ -1,0 +1,128 @@
+//! Starts workers on demand and hands them jobs.
+
+use std::io::{self, BufReader};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use schemas::registry::{Code, Error};
+use schemas::{Invalid, Source};
+use tokio::sync::Semaphore;
+
+use super::job::{self, CPU_TIME_MAX, MEMORY_BYTES_MAX, Operation, Output};
+
+const WORKERS: usize = 2;
+const QUEUE_BYTES: usize = 64 << 20;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Worker {
+    process: Child,
+    last_used: Instant,
+}
+
+impl Worker {
+    fn start() -> io::Result<Worker> {
+        // This path still names the running program after an upgrade has replaced its file.
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("broker")
+            .arg("--schema-worker")
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
+        let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        Ok(Worker { process, last_used: Instant::now() })
+    }
+
+    fn exchange(&mut self, request: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
+        self.last_used = Instant::now();
+        job::send(self.process.stdin.as_mut().expect("it is piped"), request)?;
+        job::receive(&mut BufReader::new(self.process.stdout.as_mut().expect("it is piped")))
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        drop(self.process.kill().and_then(|()| self.process.wait()));
+    }
+}
+
+#[derive(Clone)]
+pub struct Pool {
+    idle: Arc<Mutex<Vec<Worker>>>,
+    running: Arc<Semaphore>,
+    queued_bytes: Arc<Semaphore>,
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Code::Storage.because(format!("The schema worker failed: {error}"))
+}
+
+impl Pool {
+    pub fn new() -> Pool {
+        Pool {
+            idle: Arc::default(),
+            running: Semaphore::new(WORKERS).into(),
+            queued_bytes: Semaphore::new(QUEUE_BYTES).into(),
+        }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Worker>> {
+        self.idle.lock().expect("a panic ends the process")
+    }
+
+    /// Ends the workers that have not been used recently.
+    pub fn expire(&self) {
+        self.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
+    }
+
+    /// One output for each input. The outer error is transient.
+    pub async fn run(
+        &self,
+        operation: &Operation,
+        source: &Source,
+        inputs: Vec<Vec<u8>>,
+    ) -> Result<Vec<Output>, Error> {
+        let request: Vec<_> =
+            [job::to_json(operation), job::to_json(source)].into_iter().chain(inputs).collect();
+        let busy = || Code::Overloaded.because("The schema workers are busy; retry later");
+        let bytes = request.iter().map(Vec::len).sum::<usize>().min(QUEUE_BYTES);
+        let _queued = self.queued_bytes.try_acquire_many(bytes as u32).map_err(|_| busy())?;
+        let permit = tokio::time::timeout(QUEUE_TIMEOUT, Arc::clone(&self.running).acquire_owned())
+            .await
+            .map_err(|_| busy())?;
+        let pool = self.clone();
+        let finished = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            pool.run_blocking(&request)
+        });
+        finished.await.map_err(failed)?
+    }
+
+    fn run_blocking(&self, request: &[Vec<u8>]) -> Result<Vec<Output>, Error> {
+        let mut idle = self.idle().pop();
+        loop {
+            let is_new = idle.is_none();
+            let mut worker = idle.take().map_or_else(Worker::start, Ok).map_err(failed)?;
+            if let Ok(parts) = worker.exchange(request) {
+                self.idle().push(worker);
+                return Ok(parts.into_iter().map(job::unpack).collect());
+            }
+            let status = worker.process.wait().map_err(failed)?;
+            let cause = match status.signal() {
+                Some(libc::SIGPROF) => format!("it takes more than {} s of CPU time", CPU_TIME_MAX.as_secs()),
+                // Earlier jobs may have used up its memory.
+                _ if !is_new => continue,
+                Some(libc::SIGABRT | libc::SIGSEGV) => {
+                    format!(
+                        "it is malformed, too deeply nested, or needs more than {} MiB of memory",
+                        MEMORY_BYTES_MAX >> 20
+                    )
+                }
+                _ => return Err(failed(status)),
+            };
+            return Ok(vec![Err(Invalid::new(cause)); request.len() - 2]);
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! This node's copy of the registry. It catches up with the log on demand, and appends by compare-and-set.
+
+use std::sync::{Mutex, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::node::BrokerInfo;
+use broker_runtime::clock::wall_clock_ms;
+use broker_runtime::mesh::Outside;
+use broker_server::api::exchange_schema_log;
+use broker_server::shard::Shard;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::ErrorCode;
+use schemas::registry::{Code, Error, Record, Replica, State};
+use tokio::time::{sleep, timeout};
+
+use super::pool::Pool;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const TURN_BACKOFF: Duration = Duration::from_millis(2);
+const RECENT: Duration = Duration::from_secs(1);
+const RECENT_TIMEOUT: Duration = Duration::from_millis(250);
+/// Limits the writes that lookups of unknown ids cause.
+const PROOF_INTERVAL: Duration = Duration::from_millis(250);
+const MEMORY_BYTES_MAX: u64 = 256 << 20;
+const UNPOISONED: &str = "a panic ends the process";
+
+/// How current the copy must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// A second old, or older while the log has no leader.
+    Recent,
+    /// It has all that the leader has committed.
+    Current,
+    /// A write has also proven that the leader has not been replaced.
+    Proven,
+}
+
+/// When the last successful requests were sent.
+#[derive(Default)]
+struct Progress {
+    current_at: Option<Instant>,
+    proven_at: Option<Instant>,
+}
+
+enum Exchanged {
+    Appended,
+    CaughtUp,
+    Behind,
+    /// The records may be committed all the same.
+    Failed,
+}
+
+pub type Decision<'a> = dyn FnMut(&State) -> Result<Vec<Record>, Error> + 'a;
+
+pub struct SchemaStore {
+    shards: Outside<Shard>,
+    node_id: i32,
+    is_clustered: bool,
+    pub memory_bytes_max: usize,
+    replica: RwLock<Replica>,
+    /// Held during each request to the leader.
+    progress: tokio::sync::Mutex<Progress>,
+    last_error: Mutex<ErrorCode>,
+    refreshed_at: Mutex<Option<Instant>>,
+    /// Separate pools, so that slow schemas or searches do not delay produce requests.
+    pub(super) schema_workers: Pool,
+    pub(super) record_workers: Pool,
+}
+
+impl SchemaStore {
+    pub fn new(broker: &BrokerInfo, shards: Outside<Shard>) -> SchemaStore {
+        SchemaStore {
+            shards,
+            node_id: broker.config.node_id,
+            is_clustered: broker.cluster.is_some(),
+            memory_bytes_max: (broker.shard_memory_bytes * broker.shards() as u64 / 8).min(MEMORY_BYTES_MAX)
+                as usize,
+            replica: RwLock::default(),
+            progress: Default::default(),
+            last_error: Mutex::new(ErrorCode::REQUEST_TIMED_OUT),
+            refreshed_at: Mutex::default(),
+            schema_workers: Pool::new(),
+            record_workers: Pool::new(),
+        }
+    }
+
+    fn replica(&self) -> RwLockReadGuard<'_, Replica> {
+        self.replica.read().expect(UNPOISONED)
+    }
+
+    /// Reads the copy as it is.
+    pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        read(&self.replica().state)
+    }
+
+    /// Ends idle workers.
+    pub fn expire(&self) {
+        self.schema_workers.expire();
+        self.record_workers.expire();
+    }
+
+    pub fn sync(&self, freshness: Freshness) -> LocalBoxFuture<'_, Result<(), Error>> {
+        async move {
+            let is_optional = freshness == Freshness::Recent && self.replica().is_loaded();
+            if is_optional && !self.begin_refresh() {
+                return Ok(());
+            }
+            match timeout(if is_optional { RECENT_TIMEOUT } else { TIMEOUT }, self.catch_up(freshness)).await
+            {
+                _ if is_optional && self.replica().is_loaded() => Ok(()),
+                outcome => outcome.unwrap_or_else(|_| {
+                    Err(self.unavailable(Code::NoLeader, "The schema registry is unavailable"))
+                }),
+            }
+        }
+        .boxed_local()
+    }
+
+    fn begin_refresh(&self) -> bool {
+        let mut refreshed_at = self.refreshed_at.lock().expect(UNPOISONED);
+        let is_due = refreshed_at.is_none_or(|at| at.elapsed() >= RECENT);
+        if is_due {
+            *refreshed_at = Some(Instant::now());
+        }
+        is_due
+    }
+
+    /// Callers that wait together share one request.
+    async fn catch_up(&self, freshness: Freshness) -> Result<(), Error> {
+        let asked_at = Some(Instant::now());
+        if freshness == Freshness::Proven && self.is_clustered {
+            let proven_at = self.progress.lock().await.proven_at;
+            sleep(proven_at.map_or(Duration::ZERO, |at| PROOF_INTERVAL.saturating_sub(at.elapsed()))).await;
+        }
+        let mut progress = self.progress.lock().await;
+        while progress.current_at < asked_at {
+            self.exchange(&mut progress, &[]).await?;
+        }
+        while freshness == Freshness::Proven
+            && self.is_clustered
+            && progress.proven_at < asked_at
+            && self.replica().next_offset() > 0
+        {
+            self.exchange(&mut progress, &[Record::Noop]).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the records of a decision, which is repeated if another node has written first. The copy must be current.
+    pub fn write<'a>(&'a self, decide: &'a mut Decision<'a>) -> LocalBoxFuture<'a, Result<(), Error>> {
+        let timed_out =
+            |_| Err(self.unavailable(Code::Timeout, "The change timed out, and may still take effect"));
+        timeout(TIMEOUT, self.commit(decide))
+            .map(move |outcome| outcome.unwrap_or_else(timed_out))
+            .boxed_local()
+    }
+
+    async fn commit(&self, decide: &mut Decision<'_>) -> Result<(), Error> {
+        let (mut progress, mut is_in_doubt) = (self.progress.lock().await, false);
+        loop {
+            let records = match self
+                .read(|state| decide(state).and_then(|records| self.within_limit(state, records)))
+            {
+                Ok(records) if records.is_empty() => return Ok(()),
+                // A delete whose response was lost.
+                Err(error) if is_in_doubt && error.code.status() == 404 => return Ok(()),
+                decided => decided?,
+            };
+            let mut exchanged = self.exchange(&mut progress, &records).await?;
+            is_in_doubt |= matches!(exchanged, Exchanged::Failed);
+            while matches!(exchanged, Exchanged::Behind | Exchanged::Failed) {
+                exchanged = self.exchange(&mut progress, &[]).await?;
+            }
+            if matches!(exchanged, Exchanged::Appended) {
+                return Ok(());
+            }
+        }
+    }
+
+    fn within_limit(&self, state: &State, records: Vec<Record>) -> Result<Vec<Record>, Error> {
+        match usize::try_from(records.iter().map(|record| state.growth(record)).sum::<isize>()) {
+            Ok(growth @ 1..) if state.memory_bytes() + growth > self.memory_bytes_max => Err(Code::TooLarge.because(format!(
+                "The registry is full at {} MiB (an eighth of the setting memory, at most 256 MiB); delete schemas permanently",
+                self.memory_bytes_max >> 20
+            ))),
+            _ => Ok(records),
+        }
+    }
+
+    async fn exchange(&self, progress: &mut Progress, records: &[Record]) -> Result<Exchanged, Error> {
+        let (sent_at, request) =
+            (Some(Instant::now()), self.replica().request(self.node_id, records, wall_clock_ms().0)?);
+        let response = match self
+            .shards
+            .call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request))
+            .await
+        {
+            Ok(response) => response,
+            Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
+                return Err(Code::TooLarge.because("The change does not fit into one record batch"));
+            }
+            Err(ErrorCode::KAFKA_STORAGE_ERROR) => {
+                return Err(Code::Storage.because(
+                    "The disk of the registry's leader is full or has failed; see 'brokerctl cluster'",
+                ));
+            }
+            Err(ErrorCode::UNSUPPORTED_VERSION) => {
+                return Err(Code::NotPermitted.because(
+                    "The schema registry needs format version 2; run 'brokerctl cluster finalize'",
+                ));
+            }
+            Err(code) => {
+                *self.last_error.lock().expect(UNPOISONED) = code;
+                sleep(RETRY_BACKOFF).await;
+                return Ok(Exchanged::Failed);
+            }
+        };
+        *self.last_error.lock().expect(UNPOISONED) = ErrorCode::REQUEST_TIMED_OUT;
+        let is_at_end = self.replica.write().expect(UNPOISONED).apply(&response)?;
+        if is_at_end {
+            progress.current_at = sent_at;
+        }
+        if response.is_appended {
+            progress.proven_at = sent_at;
+            return Ok(Exchanged::Appended);
+        }
+        // It is another node's turn.
+        if !records.is_empty() && response.batches.is_empty() {
+            sleep(TURN_BACKOFF).await;
+        }
+        Ok(if is_at_end { Exchanged::CaughtUp } else { Exchanged::Behind })
+    }
+
+    fn unavailable(&self, code: Code, text: &str) -> Error {
+        code.because(format!(
+            "{text}: {} on {}",
+            self.last_error.lock().expect(UNPOISONED).name(),
+            coord::metadata::names::SCHEMAS_TOPIC
+        ))
+    }
+}

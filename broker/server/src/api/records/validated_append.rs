@@ -1,0 +1,124 @@
+//! Begins the appends of a produce request on their shard, after schema validation if their topic has it.
+//!
+//! A batch whose ids were accepted recently is appended at once. Any other waits for the registry, and its producer's later batches
+//! for that partition wait behind it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use broker_engine::data::append::{self, AppendFailure, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::transactions::append::{self as transactional, TransactionalClient};
+use broker_runtime::clock::monotonic_ms;
+use coord::config::SchemaValidation;
+use futures::FutureExt;
+use futures::future::{Either, LocalBoxFuture, join_all};
+use protocol::ErrorCode;
+use protocol::records::{BatchView, NO_PRODUCER_ID, SchemaIds};
+use protocol::wire::Few;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::shard::Shard;
+use crate::shard::http::{BatchCheck, RegistryJob};
+
+/// How long a topic still accepts the id of a deleted version.
+const ACCEPTED_MS: i64 = 10_000;
+
+type Results = Few<AppendResult>;
+
+/// What has to keep its order has happened when this returns.
+pub fn append_all(
+    shard: &Rc<Shard>,
+    appends: Few<PartitionAppend>,
+    rules: AppendRules,
+    client: Option<&TransactionalClient>,
+) -> impl Future<Output = Results> + use<> {
+    if shard.schemas.waiting.borrow().is_empty()
+        && appends.iter().all(|append| requirements(shard, append).is_none())
+    {
+        return begin(shard, appends, rules, client);
+    }
+    let each: Vec<_> = appends.into_iter().map(|append| append_one(shard, append, rules, client)).collect();
+    Either::Left(join_all(each).map(|results| results.into_iter().flatten().collect()).boxed_local())
+}
+
+fn begin(
+    shard: &Rc<Shard>,
+    appends: Few<PartitionAppend>,
+    rules: AppendRules,
+    client: Option<&TransactionalClient>,
+) -> Either<LocalBoxFuture<'static, Results>, impl Future<Output = Results> + use<>> {
+    match client {
+        Some(client) => Either::Left(transactional::append_all(shard, client, appends, rules).boxed_local()),
+        None => Either::Right(append::append_all(shard, appends, rules)),
+    }
+}
+
+fn requirements(shard: &Shard, append: &PartitionAppend) -> Option<(SchemaValidation, Arc<str>)> {
+    let image = shard.image();
+    let topic = image.topic_by_id(append.id.topic_id)?;
+    Some((SchemaValidation::of(&topic.configs)?, Arc::clone(&topic.name)))
+}
+
+fn append_one(
+    shard: &Rc<Shard>,
+    mut append: PartitionAppend,
+    rules: AppendRules,
+    client: Option<&TransactionalClient>,
+) -> impl Future<Output = Results> + use<> {
+    let checking = validate(shard, &mut append, rules);
+    let key =
+        (append.id, BatchView::parse(&append.records).map_or(NO_PRODUCER_ID, |batch| batch.producer_id()));
+    if checking.is_none() && !shard.schemas.waiting.borrow().contains_key(&key) {
+        return begin(shard, Few::one(append), rules, client);
+    }
+    let ((turn, next), (sender, begun)) = (oneshot::channel(), oneshot::channel());
+    let previous = shard.schemas.waiting.borrow_mut().insert(key, next);
+    let (shard, client) = (Rc::clone(shard), client.cloned());
+    // A task of its own, because a producer with acks=0 may disconnect meanwhile.
+    broker_runtime::spawn(async move {
+        if let Some(checking) = checking
+            && let Err(failure) = checking.await
+        {
+            append.verdict = Some(Box::new(Err(failure)));
+        }
+        if let Some(previous) = previous {
+            drop(previous.await);
+        }
+        drop(sender.send(begin(&shard, Few::one(append), rules, client.as_ref())));
+        drop(turn);
+        let mut waiting = shard.schemas.waiting.borrow_mut();
+        if waiting.get_mut(&key).is_some_and(|last| last.try_recv() == Err(TryRecvError::Closed)) {
+            waiting.remove(&key);
+        }
+    });
+    Either::Left(async move { begun.await.expect("the task runs to its end").await }.boxed_local())
+}
+
+/// Sets the batch's verdict. Returns the registry's check, if the verdict depends on it.
+fn validate(
+    shard: &Rc<Shard>,
+    append: &mut PartitionAppend,
+    rules: AppendRules,
+) -> Option<impl Future<Output = Result<(), AppendFailure>> + use<>> {
+    let (validation, topic) = requirements(shard, append)?;
+    let mut ids = SchemaIds::new(validation.strategies.map(|strategy| strategy.is_some()));
+    let verdict = append::validate_ahead(&**shard, append, rules, &mut ids);
+    let (topic_id, now_ms, accepted) = (append.id.topic_id, monotonic_ms(), shard.schemas.accepted.borrow());
+    let is_accepted =
+        |id: &_| accepted.get(&(topic_id, validation, *id)).is_some_and(|until_ms| now_ms < *until_ms);
+    if append.verdict.insert(Box::new(verdict)).is_err()
+        || ids.all().is_some_and(|all| all.iter().all(is_accepted))
+    {
+        return None;
+    }
+    let check = BatchCheck { topic, validation, records: append.records.clone() };
+    let (checked, shard) = (shard.http.submit(|result| RegistryJob::Check(check, result)), Rc::clone(shard));
+    Some(async move {
+        checked.await.map_err(|_| AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS))??;
+        for id in ids.all().filter(|_| !validation.checks_payload).unwrap_or_default() {
+            *shard.schemas.accepted.borrow_mut().get_or_default(&(topic_id, validation, *id)) =
+                now_ms + ACCEPTED_MS;
+        }
+        Ok(())
+    })
+}

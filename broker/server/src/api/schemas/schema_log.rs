@@ -1,0 +1,57 @@
+//! SchemaLog (key 20040): the registry's log. Clients may only read it, for an export.
+
+use std::rc::Rc;
+
+use broker_engine::controller::commands::sync_metadata;
+use broker_engine::schemas::{self, Outcome};
+use coord::metadata::names::SCHEMAS_TOPIC;
+use coord::security::Operation;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::ErrorCode;
+use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
+use storage::data_dir::FormatVersion;
+
+use crate::api::call::{Answer, Call};
+use crate::api::coordinators::coordinator_topic::create_schemas_topic;
+use crate::shard::Shard;
+
+/// It shows all subjects, so it needs the permission that could grant access to them.
+pub async fn handle(call: Call) -> Answer {
+    let request: SchemaLogRequest<'_> = call.decode()?;
+    let outcome = match call.check_cluster(Operation::Alter) {
+        Ok(()) if request.batch.is_empty() => exchange(&call.shard, schemas::owned(&request)).await,
+        Ok(()) => Err(ErrorCode::INVALID_REQUEST),
+        Err(code) => Err(code),
+    };
+    call.respond(&schemas::response_of(outcome))
+}
+
+/// Like [`schemas::exchange`], but a missing topic is an empty log, which the first append creates.
+pub fn exchange(shard: &Rc<Shard>, request: SchemaLogRequest<'static>) -> LocalBoxFuture<'static, Outcome> {
+    let shard = Rc::clone(shard);
+    let exchanged = async move {
+        if shard.net.get().is_none() {
+            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        }
+        let is_missing = || shard.image().topic(SCHEMAS_TOPIC).is_none();
+        if is_missing() {
+            sync_metadata(&shard).await.map_err(|error| error.code())?;
+        }
+        if shard.image().restoring().is_some() || shard.is_closing.get() {
+            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        }
+        if is_missing() {
+            if request.batch.is_empty() {
+                return Ok(SchemaLogResponse { starts_over: true, is_at_end: true, ..Default::default() });
+            }
+            // Earlier releases would let clients write to the topic.
+            if shard.image().format_version() < FormatVersion::V2 {
+                return Err(ErrorCode::UNSUPPORTED_VERSION);
+            }
+            create_schemas_topic(&shard).await?;
+        }
+        schemas::exchange(&shard, request).await
+    };
+    exchanged.boxed_local()
+}

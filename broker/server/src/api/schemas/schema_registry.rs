@@ -1,0 +1,26 @@
+//! SchemaRegistry (key 20041): a request to the registry's REST API, with the connection's user. It needs no HTTP port.
+
+use std::sync::Arc;
+
+use protocol::messages::{SchemaRegistryRequest, SchemaRegistryResponse};
+
+use crate::api::call::{Answer, Call, Refusal};
+use crate::shard::http::{RegistryCall, RegistryJob};
+
+/// The registry checks the permissions.
+pub async fn handle(call: Call) -> Answer {
+    let request: SchemaRegistryRequest<'_> = call.decode()?;
+    let forwarded = RegistryCall {
+        session: Arc::clone(&call.session),
+        method: request.method.into_owned(),
+        target: request.target.into_owned(),
+        body: call.share(&request.body),
+    };
+    let outcome = call.shard.http.submit(|result| RegistryJob::Call(forwarded, result)).await;
+    let (status, body) = outcome.map_err(|_| Refusal::new("the schema registry has stopped"))?;
+    call.respond(&SchemaRegistryResponse {
+        status: status as i16,
+        body: body[..].into(),
+        ..Default::default()
+    })
+}
