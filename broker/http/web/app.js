@@ -1,11 +1,14 @@
 // Which page is shown: the part of the address behind the #.
 
 import * as api from "./api.js";
+import * as brokers from "./brokers.js";
 import * as clients from "./clients.js";
-import { h, note } from "./dom.js";
+import { h, name, note } from "./dom.js";
 import * as groups from "./groups.js";
+import { logOut, storedToken } from "./login.js";
 import * as overview from "./overview.js";
 import * as quorum from "./quorum.js";
+import * as schemas from "./schemas.js";
 import * as security from "./security.js";
 import * as topic from "./topic.js";
 import * as topics from "./topics.js";
@@ -13,20 +16,22 @@ import * as transactions from "./transactions.js";
 import * as znodes from "./znodes.js";
 
 const PAGES = [
-  { title: "Overview", path: "", show: overview.show },
+  { title: "Overview", path: "", show: overview.show, needs: "may_describe_cluster" },
+  { title: "Brokers", path: "brokers", show: brokers.show, needs: "may_describe_cluster" },
   { title: "Topics", path: "topics", show: (page) => (page.path.length > 1 ? topic.show(page) : topics.show(page)) },
+  { title: "Schemas", path: "schemas", show: schemas.show },
   { title: "Consumer groups", path: "groups", show: groups.show },
   { title: "Transactions", path: "transactions", show: transactions.show },
-  { title: "Clients", path: "clients", show: clients.show },
-  { title: "Quorum", path: "quorum", show: quorum.show },
-  { title: "Znodes", path: "znodes", show: znodes.show },
-  { title: "Security", path: "users", show: security.show },
+  { title: "Clients", path: "clients", show: clients.show, needs: "may_describe_configs" },
+  { title: "Quorum", path: "quorum", show: quorum.show, needs: "may_describe_cluster" },
+  { title: "Znodes", path: "znodes", show: znodes.show, needs: "is_super_user" },
+  { title: "Security", path: "users", show: security.show, needs: "may_describe_cluster" },
 ];
 
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
 let current = null;
-let cluster = null;
+let session = null;
 
 /** `#/topics/orders?search=x` as a path and a query. */
 function route() {
@@ -46,15 +51,18 @@ async function show() {
   const leaving = new AbortController();
   current = leaving;
   const { path, query } = route();
-  const page = PAGES.find((known) => known.path === path[0]) ?? PAGES[0];
-  nav.replaceChildren(...PAGES.map((known) =>
-    h("a", { href: `#/${known.path}`, "aria-current": known === page ? "page" : null }, known.title)));
-  nav.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
-  document.title = `${path.length > 1 && path[1] ? `${path[1]} · ` : ""}${page.title}`;
   main.replaceChildren(h("p", { class: "quiet" }, "Loading…"));
   try {
-    cluster ??= await api.get(["cluster"], {}, leaving.signal);
-    await page.show({ main, path, query, signal: leaving.signal, isReadOnly: cluster.is_read_only });
+    session ??= await api.get(["session"], {}, leaving.signal);
+    const pages = PAGES.filter((known) => !known.needs || session[known.needs]);
+    const page = PAGES.find((known) => known.path && known.path === path[0]) ?? pages[0];
+    nav.replaceChildren(...pages.map((known) =>
+      h("a", { href: `#/${known.path}`, "aria-current": known === page ? "page" : null }, known.title)),
+    h("span", { class: "user" }, session.principal && name(session.principal.replace(/^User:/, "")),
+      storedToken() && h("button", { class: "link", type: "button", onclick: logOut }, "Log out")));
+    nav.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
+    document.title = `${path.length > 1 && path[1] ? `${path[1]} · ` : ""}${page.title}`;
+    await page.show({ main, path, query, signal: leaving.signal, isReadOnly: session.is_read_only, session });
   } catch (error) {
     if (leaving.signal.aborted) return;
     main.replaceChildren(h("div", { class: "note bad", role: "alert" }, h("p", null, error.message),

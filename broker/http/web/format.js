@@ -15,6 +15,8 @@ export function bytes(value) {
   return `${unit && value < 10 ? value.toFixed(1) : Math.round(value)} ${UNITS[unit]}`;
 }
 
+export const byteRate = (value) => `${bytes(value)}/s`;
+
 /** Few digits: 0.42, 7.3, 58, 1,204, 1.2 M. */
 export function short(value) {
   if (value >= 1e6) return `${(value / 1e6).toFixed(1)} M`;
@@ -40,4 +42,18 @@ export function duration(ms) {
   if (seconds < 90) return `${seconds} s`;
   if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
   return seconds < 172800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86400)} days`;
+}
+
+/** JSON with line ends and indents. Numbers stay as they are written, which JSON.parse would not leave so. */
+export function pretty(text) {
+  JSON.parse(text);
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(depth)}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
+    if (/^\s/.test(token)) return "";
+    if (token === "{" || token === "[") return (depth += 1, token + line());
+    if (token === "}" || token === "]") return (depth -= 1, line() + token);
+    if (token === ",") return token + line();
+    return token === ":" ? ": " : token;
+  });
 }

@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { STAY, ask, facts, field, h, name, note, table } from "./dom.js";
 import { count, number, short } from "./format.js";
-import { calmly, link, pager, repeat, replace, silent } from "./page.js";
+import { calmly, link, pager, permissions, repeat, replace, silent } from "./page.js";
 import * as queue from "./queue.js";
 
 const LIMIT = 50;
@@ -17,6 +17,17 @@ export function show(page) {
   return page.query.has("id") ? group(page, page.query.get("id")) : list(page);
 }
 
+/** A page of groups. */
+export function groupTable(found) {
+  return [silent(found.silent_brokers), table([
+    { title: "Group", cell: (row) => h("a", { href: link(["groups"], { id: row.id }) }, row.id ? name(row.id) : "(empty group ID)") },
+    { title: "State", cell: (row) => state(row.state) },
+    { title: "Protocol", cell: (row) => [row.type, row.protocol_type && !["consumer", row.type].includes(row.protocol_type) ? [" (", name(row.protocol_type), ")"] : null] },
+    { title: "Coordinator", number: true, cell: (row) => String(row.coordinator) },
+    { title: "Lag", number: true, cell: (row) => number(row.lag) },
+  ], found.items, "No groups found.")];
+}
+
 async function list({ main, query, signal }) {
   const wanted = { search: query.get("search") ?? "", state: query.get("state") ?? "", from: Number(query.get("from") ?? 0) };
   const rows = h("div", { class: "card" });
@@ -24,13 +35,7 @@ async function list({ main, query, signal }) {
     Object.assign(wanted, { from: 0 }, change);
     replace(["groups"], { ...wanted, from: wanted.from || null });
     const found = await api.get(["groups"], { ...wanted, limit: LIMIT }, signal);
-    rows.replaceChildren(...[silent(found.silent_brokers), table([
-      { title: "Group", cell: (row) => h("a", { href: link(["groups"], { id: row.id }) }, row.id ? name(row.id) : "(empty group ID)") },
-      { title: "State", cell: (row) => state(row.state) },
-      { title: "Protocol", cell: (row) => [row.type, row.protocol_type && !["consumer", row.type].includes(row.protocol_type) ? [" (", name(row.protocol_type), ")"] : null] },
-      { title: "Coordinator", number: true, cell: (row) => String(row.coordinator) },
-      { title: "Lag", number: true, cell: (row) => number(row.lag) },
-    ], found.items, "No groups found."), pager(found, LIMIT, (from) => load({ from }))].filter(Boolean));
+    rows.replaceChildren(...[...groupTable(found), pager(found, LIMIT, (from) => load({ from }))].filter(Boolean));
   };
   const states = ["", "Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"];
   main.replaceChildren(
@@ -48,6 +53,7 @@ const state = (text) => h("span", { class: text === "Stable" ? "good" : text ===
 
 async function group(page, id) {
   const { main, signal, isReadOnly } = page;
+  const may = await permissions(page, { group: id });
   const actions = h("div", { class: "row" });
   const configs = h("div", { class: "stack" });
   const content = h("div", { class: "stack" });
@@ -56,7 +62,7 @@ async function group(page, id) {
   let isPaused = null;
   const loadAll = async () => {
     await load();
-    if (isShare) configs.replaceChildren(...await queue.configs(page, id, load));
+    if (isShare && may("DESCRIBE_CONFIGS")) configs.replaceChildren(...await queue.configs({ ...page, isReadOnly: !may("ALTER_CONFIGS") }, id, load));
   };
   const load = async () => {
     const found = await api.get(["group"], { id, from, limit: OFFSETS }, signal);
@@ -64,10 +70,11 @@ async function group(page, id) {
     // Replacing the buttons takes their focus.
     if (isPaused !== found.is_paused) {
       isPaused = found.is_paused;
-      actions.replaceChildren(
-        ...isShare ? [queue.pauseButton(found, loadAll)] : [],
-        h("button", { type: "button", onclick: () => reset(id, isShare, load) }, "Reset offsets"),
-        h("button", { class: "danger", type: "button", onclick: () => drop(id, isShare) }, "Delete"));
+      actions.replaceChildren(...[
+        isShare && may("ALTER_CONFIGS") && queue.pauseButton(found, loadAll),
+        may("READ") && h("button", { type: "button", onclick: () => reset(id, isShare, load) }, "Reset offsets"),
+        may("DELETE") && h("button", { class: "danger", type: "button", onclick: () => drop(id, isShare) }, "Delete"),
+      ].filter(Boolean));
     }
     const go = (to) => {
       from = to;
@@ -79,7 +86,7 @@ async function group(page, id) {
         ["Protocol", [found.type, found.assignor ? [", ", name(found.assignor)] : null], "small"], ["Coordinator", `broker ${found.coordinator}`, "small"],
         ...isShare ? queue.facts(found) : [],
       ])),
-      chart("Lag", found.history, [{ title: "records", of: (point) => point.lag }], short, GAP_MS),
+      found.history && chart("Lag", found.history, [{ title: "records", of: (point) => point.lag }], short, GAP_MS),
       silent(found.offsets.silent_brokers),
       h("section", { class: "card" }, h("h2", null, "Members"), table([
         { title: "Client ID", cell: (row) => name(row.client_id) },
@@ -99,6 +106,9 @@ async function group(page, id) {
         isShare
           ? { title: "Members", number: true, cell: (row) => number(row.member_count) }
           : { title: "Client ID", cell: (row) => (row.client_id === null ? "" : name(row.client_id)) },
+        { title: "", cell: (row) => !isReadOnly && may("READ") && h("button", {
+          class: "link", type: "button", "aria-label": `Reset partition ${row.partition} of ${row.topic}`, onclick: () => reset(id, isShare, load, row),
+        }, "Reset") },
       ], found.offsets.items, isShare ? "No start offsets." : "No committed offsets."), pager(found.offsets, OFFSETS, go)),
     ].filter(Boolean));
   };
@@ -155,7 +165,7 @@ const TARGETS = {
 };
 
 /** First what would be, then exactly that. */
-function reset(id, isShare, then) {
+function reset(id, isShare, then, { topic, partition } = {}) {
   const isChange = (row) => row.new !== null && (isShare || row.new !== row.committed);
   const preview = h("div", { class: "scroll" });
   const value = h("input", { name: "value" });
@@ -180,7 +190,8 @@ function reset(id, isShare, then) {
     fields: [
       isShare ? h("p", null, "All records from the new start offset on are delivered again, including acknowledged ones.") : null,
       field("Reset to", to), line,
-      field("Topic (leave empty for all topics of the group)", h("input", { name: "topic", autocomplete: "off", oninput: forget })),
+      field("Topic (leave empty for all topics of the group)", h("input", { name: "topic", value: topic, autocomplete: "off", oninput: forget })),
+      field("Partition (leave empty for all partitions)", h("input", { name: "partition", type: "number", min: 0, value: partition, oninput: forget })),
       preview,
     ],
     act: async (form) => {
@@ -193,7 +204,8 @@ function reset(id, isShare, then) {
       }
       const given = form.get("value");
       const found = await api.get(["group", "offsets"], {
-        id, to: form.get("to"), topic: form.get("topic").trim(), value: form.get("to") === "time" ? new Date(given).getTime() : given,
+        id, to: form.get("to"), topic: form.get("topic").trim(), partition: form.get("partition"),
+        value: form.get("to") === "time" ? new Date(given).getTime() : given,
       });
       const changes = found.offsets.filter(isChange).length;
       preview.replaceChildren(table([

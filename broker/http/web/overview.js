@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { facts, h, name, table } from "./dom.js";
-import { bytes, number, short } from "./format.js";
+import { byteRate, number, short } from "./format.js";
 import { link, problems, repeat, silent } from "./page.js";
 
 const PAUSE_MS = 5000;
@@ -34,7 +34,7 @@ export async function show({ main, signal }) {
     }
     await figuresOf();
     brokers.replaceChildren(h("h2", null, "Brokers"), table([
-      { title: "Broker", cell: (broker) => [String(broker.id), broker.id === cluster.active_controller ? [" ", h("span", { class: "badge quiet" }, "active controller")] : null] },
+      { title: "Broker", cell: (broker) => [h("a", { href: link(["brokers", broker.id]) }, String(broker.id)), broker.id === cluster.active_controller ? [" ", h("span", { class: "badge quiet" }, "active controller")] : null] },
       { title: "State", cell: (broker) => [broker.is_up ? h("span", { class: "good" }, "up") : h("span", { class: "bad" }, "down"), cordon(broker)] },
       { title: "Address", cell: (broker) => (broker.host ? name(`${broker.host}:${broker.port}`) : "–") },
       { title: "Rack", cell: (broker) => (broker.rack ? name(broker.rack) : "") },
@@ -47,11 +47,10 @@ export async function show({ main, signal }) {
 function lines({ points, interval_ms: interval }) {
   const gap = interval * 2.5;
   const ms = (value) => `${short(value)} ms`;
-  const rate = (value) => `${bytes(value)}/s`;
   return [
     chart("Throughput", points, [
       { title: "in", of: (point) => point.bytes_in }, { title: "out", of: (point) => point.bytes_out },
-    ], rate, gap),
+    ], byteRate, gap),
     chart("Records in", points, [{ title: "records/s", of: (point) => point.records_in }], short, gap),
     chart("Produce latency, p99", points, [
       { title: "total", of: (point) => point.produce.p99_ms }, { title: "journal write and fsync", of: (point) => point.commit.p99_ms },

@@ -1,6 +1,6 @@
 // What several pages need.
 
-import { address } from "./api.js";
+import { address, get } from "./api.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
 
@@ -56,4 +56,14 @@ export function problems(row) {
     row.under_min_isr ? h("span", { class: "badge bad" }, `${number(row.under_min_isr)} under min ISR`) : null,
     row.under_replicated ? h("span", { class: "badge warn" }, `${number(row.under_replicated)} under-replicated`) : null,
   ].filter(Boolean).flatMap((badge) => [badge, " "]);
+}
+
+/**
+ * Returns a test for the user's permissions on a topic, subject or group.
+ * @param {{ signal: AbortSignal, isReadOnly: boolean }} page
+ * @param {{ topic?: string, subject?: string, group?: string }} resource
+ */
+export async function permissions({ signal, isReadOnly }, resource) {
+  const allowed = await get(["permissions"], resource, signal);
+  return (/** @type {string} */ operation) => allowed.includes(operation) && (!isReadOnly || /^(READ|DESCRIBE)/.test(operation));
 }

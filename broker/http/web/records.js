@@ -2,14 +2,19 @@
 
 import * as api from "./api.js";
 import { ask, field, h, note, seen } from "./dom.js";
-import { bytes, count, number, time } from "./format.js";
-import { calmly, repeat, replace } from "./page.js";
+import { bytes, count, number, pretty, time } from "./format.js";
+import { calmly, link, repeat, replace } from "./page.js";
 
 const LIMIT = 50;
 /** More are not kept on the page. */
 const KEPT = 1000;
 const FOLLOW_MS = 1000;
 const FORMS = { text: "Text", json: "JSON", hex: "Hex" };
+const OUTCOMES = {
+  committed: "Its transaction is committed.",
+  aborted: "Its transaction was aborted, so read_committed consumers skip it.",
+  pending: "It is beyond the last stable offset, so read_committed consumers cannot read it yet.",
+};
 
 export async function show({ signal, query }, topic, content) {
   const wanted = {
@@ -18,12 +23,13 @@ export async function show({ signal, query }, topic, content) {
     partition: query.get("partition") ?? "",
     key: query.get("key") ?? "",
     text: query.get("text") ?? "",
+    field: query.get("field") ?? "",
   };
   let form = localStorage.getItem("form") ?? "text";
   let search = new AbortController();
   let following = null;
   let after = null;
-  const list = h("div", { class: "card", "aria-busy": "true" });
+  const list = h("div", { "aria-busy": "true" });
   const state = h("p", { class: "quiet", role: "status" });
   const more = h("div", { class: "pager" });
   const records = [];
@@ -46,7 +52,7 @@ export async function show({ signal, query }, topic, content) {
     more.replaceChildren();
     list.setAttribute("aria-busy", "true");
     let next = start;
-    const filter = { partition: wanted.partition, key: wanted.key, text: wanted.text };
+    const filter = { partition: wanted.partition, key: wanted.key, text: wanted.text, field: wanted.field };
     try {
       do {
         answer = await api.get(["topics", topic, "records"], { ...next, ...filter, limit: goal - records.length }, mine);
@@ -103,7 +109,7 @@ export async function show({ signal, query }, topic, content) {
     follow.textContent = "Stop following";
     follow.setAttribute("aria-pressed", "true");
     await repeat(mine, FOLLOW_MS, async () => {
-      const filter = { partition: wanted.partition, key: wanted.key, text: wanted.text };
+      const filter = { partition: wanted.partition, key: wanted.key, text: wanted.text, field: wanted.field };
       const answer = await api.get(["topics", topic, "records"], { after, ...filter, limit: 200 }, mine);
       after = answer.after;
       if (!answer.records.length) return;
@@ -145,13 +151,16 @@ export async function show({ signal, query }, topic, content) {
       text("Partition", "partition", "all", "few"),
       text("Key contains", "key", "any"),
       text("Key, value or headers contain", "text", "any", "grow"),
+      text("Field equals", "field", "customer.id=42"),
       field("Format", h("select", { onchange: (event) => {
         form = event.target.value;
         localStorage.setItem("form", form);
         redraw();
       } }, Object.entries(FORMS).map(([value, title]) => h("option", { value, selected: value === form }, title)))),
       follow),
-    state, list, more);
+    state,
+    h("div", { class: "card" }, h("div", { class: "titles" }, ["Partition : offset, time", "Key", "Value"].map((title) => h("span", null, title))), list),
+    more);
   choose(wanted.from);
   if (["offset", "time"].includes(wanted.from)) at.value = wanted.at;
   await load(start());
@@ -159,8 +168,10 @@ export async function show({ signal, query }, topic, content) {
 
 function record_row(topic, record, form, isNew) {
   const open = h("button", { class: "link", type: "button", "aria-label": `Details of offset ${record.offset} in partition ${record.partition}` }, `${record.partition} : ${number(record.offset)}`);
-  const element = h("article", { class: isNew ? "record new" : "record" },
-    h("div", { class: "place" }, h("div", null, open, " · ", size(record)), h("div", { class: "nowrap" }, time(record.timestamp))),
+  const element = h("article", { class: ["record", isNew && "new", record.transaction].filter(Boolean).join(" ") },
+    h("div", { class: "place" }, h("div", null, open, " · ", size(record)), h("div", { class: "nowrap" }, time(record.timestamp)),
+      record.transaction === "aborted" && h("span", { class: "badge bad" }, "aborted"),
+      record.transaction === "pending" && h("span", { class: "badge warn" }, "pending")),
     h("p", { class: "part mono" }, part(record.key, form, "no key")),
     h("p", { class: "part mono" }, part(record.value, form, "null")));
   open.addEventListener("click", async () => {
@@ -182,12 +193,13 @@ function details(topic, record, form) {
   const whole = (title, key) => {
     const content = record[key];
     const save = () => api.download(["topics", topic, "records", String(record.partition), String(record.offset)], { part: key }, `${topic}-${record.partition}-${record.offset}-${key}.bin`);
+    const schema = content?.decoded && content.schema_id && [" · ", h("a", { href: link(["schemas", `${topic}-${key}`], { id: content.schema_id }) }, `schema ${content.schema_id}`)];
     return h("section", null,
-      h("div", { class: "head" }, h("strong", null, title), content ? h("button", { class: "link", type: "button", onclick: save }, `Download ${bytes(content.bytes)}`) : null),
-      h("pre", { class: form === "hex" || content?.base64 !== undefined ? "whole hex" : "whole", tabindex: 0 }, part(content, form, "null", true)));
+      h("div", { class: "head" }, h("span", null, h("strong", null, title), schema), content ? h("button", { class: "link", type: "button", onclick: save }, `Download ${bytes(content.bytes)}`) : null),
+      h("pre", { class: form === "hex" || (content?.base64 !== undefined && !content.decoded) ? "whole hex" : "whole", tabindex: 0 }, part(content, form, "null", true)));
   };
   return [
-    record.is_transactional ? h("p", { class: "quiet" }, `Transactional record from producer ID ${record.producer_id}.`) : null,
+    record.is_transactional ? h("p", { class: "quiet" }, `Transactional record from producer ID ${record.producer_id}. ${OUTCOMES[record.transaction]}`) : null,
     whole("Key", "key"), whole("Value", "value"),
     record.headers.length ? h("section", null, h("strong", null, "Headers"),
       h("dl", { class: "headers mono" }, record.headers.map((header) => [h("dt", null, seen(header.name, true)), h("dd", null, part(header.value, form, "null"))]))) : null,
@@ -200,6 +212,12 @@ const SHOWN = 200000;
 /** Key, value or a header's value as somebody wants to see it. */
 function part(content, form, none, isWhole = false) {
   if (!content) return h("span", { class: "quiet" }, none);
+  if (form !== "hex") {
+    if (content.decoded) return part(content.decoded, "json", none, isWhole);
+    const reason = content.decode_error && h("span", { class: "warn" }, `${content.decode_error}\n`);
+    if (content.integer) return [isWhole && reason, content.integer, h("span", { class: "quiet" }, ` (int${content.bytes * 8})`)];
+    if (reason) return [reason, part(content, "hex", none, isWhole)];
+  }
   if (content.bytes === 0) return h("span", { class: "quiet" }, "empty");
   const rest = content.is_cut ? h("span", { class: "quiet" }, " …") : null;
   if (form === "hex" || content.base64 !== undefined) return [hex(raw(content), isWhole), rest];
@@ -213,20 +231,6 @@ function part(content, form, none, isWhole = false) {
   }
   const tooLong = text.length > SHOWN ? h("span", { class: "quiet" }, ` … ${bytes(content.bytes)} in total. Download it to see the rest.`) : null;
   return [seen(text.slice(0, SHOWN)), tooLong ?? rest];
-}
-
-/** JSON with line ends and indents. Numbers stay as they are written, which JSON.parse would not leave so. */
-function pretty(text) {
-  JSON.parse(text);
-  let depth = 0;
-  const line = () => `\n${"  ".repeat(depth)}`;
-  return text.replace(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
-    if (/^\s/.test(token)) return "";
-    if (token === "{" || token === "[") return (depth += 1, token + line());
-    if (token === "}" || token === "]") return (depth -= 1, line() + token);
-    if (token === ",") return token + line();
-    return token === ":" ? ": " : token;
-  });
 }
 
 const raw = (content) => (content.base64 === undefined
@@ -257,6 +261,7 @@ export function send(topic) {
       field("Key (leave empty for a null key)", h("input", { name: "key", autocomplete: "off" })),
       field("Value", h("textarea", { name: "value", spellcheck: "false" })),
       h("label", { class: "check" }, h("input", { type: "checkbox", name: "null" }), "Null value (a tombstone, which deletes the key in a compacted topic)"),
+      ["key", "value"].map((key) => h("label", { class: "check" }, h("input", { type: "checkbox", name: `encode-${key}` }), `The ${key} is JSON; encode it with the latest schema`)),
       field("Headers (one per line, such as trace=42)", h("textarea", { name: "headers", class: "low", spellcheck: "false" })),
       field("Partition (leave empty to partition by key)", h("input", { name: "partition", type: "number", min: 0 })),
     ],
@@ -265,9 +270,10 @@ export function send(topic) {
         const at = line.indexOf("=");
         return at < 0 ? { name: line, value: null } : { name: line.slice(0, at), value: line.slice(at + 1) };
       });
+      const data = (key) => (form.get(`encode-${key}`) ? { json: form.get(key) } : form.get(key));
       const sent = await api.post(["topics", topic, "records"], {
-        key: form.get("key") || null,
-        value: form.get("null") ? null : form.get("value"),
+        key: form.get("key") ? data("key") : null,
+        value: form.get("null") ? null : data("value"),
         headers,
         partition: form.get("partition") ? Number(form.get("partition")) : null,
       });

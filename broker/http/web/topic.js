@@ -4,26 +4,32 @@ import * as api from "./api.js";
 import { configTable } from "./configs.js";
 import { ask, facts, field, h, name, note, table } from "./dom.js";
 import { bytes, number } from "./format.js";
-import { link, pager, silent } from "./page.js";
+import { groupTable } from "./groups.js";
+import { link, pager, permissions, silent } from "./page.js";
 import * as records from "./records.js";
 
 const LIMIT = 100;
-const TABS = { "": "Records", partitions: "Partitions", configs: "Configs" };
+const TABS = { "": "Records", partitions: "Partitions", groups: "Consumer groups", configs: "Configs" };
+const NEEDS = { "": "READ", configs: "DESCRIBE_CONFIGS" };
 
 export async function show(page) {
-  const { main, path: [, topic, tab = ""], isReadOnly } = page;
+  const { main, path: [, topic] } = page;
+  const may = await permissions(page, { topic });
+  const tabs = Object.entries(TABS).filter(([key]) => !NEEDS[key] || may(NEEDS[key]));
+  const tab = page.path[2] ?? tabs[0][0];
   const content = h("div", { class: "stack" });
-  const buttons = isReadOnly ? null : h("div", { class: "row" },
-    h("button", { type: "button", onclick: () => records.send(topic) }, "Produce record"),
-    h("button", { class: "danger", type: "button", onclick: () => drop(topic) }, "Delete"));
+  const buttons = h("div", { class: "row" },
+    may("WRITE") && h("button", { type: "button", onclick: () => records.send(topic) }, "Produce record"),
+    may("DELETE") && h("button", { class: "danger", type: "button", onclick: () => drop(topic) }, "Delete"));
   main.replaceChildren(
     h("div", null, h("a", { class: "crumb", href: link(["topics"]) }, "Topics"),
       h("div", { class: "head" }, h("h1", null, name(topic)), buttons)),
-    h("div", { class: "tabs", role: "navigation", "aria-label": "Topic sections" }, Object.entries(TABS).map(([key, title]) =>
+    h("div", { class: "tabs", role: "navigation", "aria-label": "Topic sections" }, tabs.map(([key, title]) =>
       h("a", { href: link(key ? ["topics", topic, key] : ["topics", topic]), "aria-current": key === tab ? "page" : null }, title))),
     content);
-  if (tab === "partitions") await partitions(page, topic, content);
-  else if (tab === "configs") await configs(page, topic, content);
+  if (tab === "partitions") await partitions({ ...page, isReadOnly: !may("ALTER") }, topic, content);
+  else if (tab === "groups") await groups(page, topic, content);
+  else if (tab === "configs") await configs({ ...page, isReadOnly: !may("ALTER_CONFIGS") }, topic, content);
   else await records.show(page, topic, content);
 }
 
@@ -59,6 +65,11 @@ async function partitions({ signal, isReadOnly }, topic, content) {
     ].filter(Boolean));
   };
   await load();
+}
+
+async function groups(page, topic, content, from = 0) {
+  const found = await api.get(["topics", topic, "groups"], { from, limit: LIMIT }, page.signal);
+  content.replaceChildren(h("div", { class: "card" }, groupTable(found), pager(found, LIMIT, (next) => groups(page, topic, content, next))));
 }
 
 function grow(topic, count, then) {

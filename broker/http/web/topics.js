@@ -7,7 +7,7 @@ import { calmly, link, pager, problems, replace, silent } from "./page.js";
 
 const LIMIT = 50;
 
-export async function show({ main, query, signal, isReadOnly }) {
+export async function show({ main, query, signal, isReadOnly, session }) {
   const wanted = {
     search: query.get("search") ?? "",
     internal: query.has("internal"),
@@ -25,7 +25,7 @@ export async function show({ main, query, signal, isReadOnly }) {
   const check = (title, key) => field(title, h("input", { type: "checkbox", checked: wanted[key], onchange: (event) => load({ [key]: event.target.checked }) }), "check");
   main.replaceChildren(
     h("div", { class: "head" }, h("h1", null, "Topics"),
-      isReadOnly ? null : h("button", { class: "main", type: "button", onclick: create }, "Create topic")),
+      isReadOnly || !session.may_create_topics ? null : h("button", { class: "main", type: "button", onclick: create }, "Create topic")),
     h("div", { class: "row" },
       field("Search", h("input", { type: "search", value: wanted.search, placeholder: "Topic name", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
       field("Sort by", h("select", { onchange: (event) => load({ sort: event.target.value }) },

@@ -8,7 +8,7 @@ import { calmly, pager, replace, silent } from "./page.js";
 const LIMIT = 50;
 const STATES = ["", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "Empty"];
 
-export async function show({ main, query, signal, isReadOnly }) {
+export async function show({ main, query, signal, isReadOnly, session }) {
   const wanted = { search: query.get("search") ?? "", state: query.get("state") ?? "", from: Number(query.get("from") ?? 0) };
   const rows = h("div", { class: "card" });
   const load = async (change = {}) => {
@@ -32,7 +32,7 @@ export async function show({ main, query, signal, isReadOnly }) {
       field("State", h("select", { onchange: (event) => load({ state: event.target.value }) },
         STATES.map((one) => h("option", { value: one, selected: one === wanted.state }, one || "All"))))),
     rows,
-    hanging(signal, isReadOnly));
+    session.is_super_user ? hanging(signal, isReadOnly) : "");
   await load({ from: wanted.from });
 }
 
