@@ -5,6 +5,7 @@
 //! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`, `unsecured`: its SASL settings;
 //! - `jvm`: the settings in `KAFKA_OPTS`;
 //! - [`connector`]: the settings that all connections of a program share;
+//! - [`rest`]: requests to another schema registry;
 //! - [`tls`]: the TLS client configuration.
 
 pub mod args;
@@ -14,6 +15,7 @@ mod https;
 mod jvm;
 mod oauth;
 pub mod profiles;
+pub mod rest;
 pub mod settings;
 pub mod tls;
 mod unsecured;

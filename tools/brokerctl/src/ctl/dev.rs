@@ -67,6 +67,12 @@ pub struct StartArgs {
     /// Client port of the first broker; the others use the following ports [default: 9092]
     #[arg(long, short, value_parser = clap::value_parser!(u16).range(1024..=55_000))]
     port: Option<u16>,
+    /// Serve the schema registry on the first broker
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8081")]
+    schema_registry: Option<u16>,
+    /// Produce and consume over HTTP on the first broker
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8082")]
+    http_proxy: Option<u16>,
     /// Memory budget of each broker
     #[arg(long, default_value = "512M")]
     memory: String,
@@ -226,7 +232,7 @@ impl Dev {
         let program = program(args.broker.as_deref())?;
         let stopped: Vec<u16> = self.nodes().filter(|node| self.pid(*node).is_none()).collect();
         for node in &stopped {
-            self.launch(*node, &program, &args.memory)?;
+            self.launch(*node, &program, args)?;
         }
         for node in stopped {
             let deadline = Instant::now() + PATIENCE;
@@ -245,7 +251,7 @@ impl Dev {
         Ok(())
     }
 
-    fn launch(&self, node: u16, program: &Path, memory: &str) -> Result<(), CtlError> {
+    fn launch(&self, node: u16, program: &Path, args: &StartArgs) -> Result<(), CtlError> {
         let home = self.home(node);
         fs::create_dir_all(&home).map_err(failed(&home))?;
         let _ = fs::remove_file(home.join("ready.json"));
@@ -254,7 +260,10 @@ impl Dev {
         let mut command = Command::new(program);
         command.arg("--node-id").arg(node.to_string());
         command.arg("--data-dir").arg(home.join("data")).arg("--ready-file").arg(home.join("ready.json"));
-        command.arg("--memory").arg(memory);
+        command.arg("--memory").arg(&args.memory);
+        for (flag, port) in [("--schema-registry", args.schema_registry), ("--http-proxy", args.http_proxy)] {
+            command.args(port.filter(|_| node == 1).map(|port| format!("{flag}=127.0.0.1:{port}")));
+        }
         command.arg("--listen").arg(format!("127.0.0.1:{port}"));
         command.arg("--admin").arg(format!("127.0.0.1:{}", port + ADMIN_PORTS));
         if self.shape.nodes > 1 {

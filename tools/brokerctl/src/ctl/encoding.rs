@@ -21,6 +21,8 @@ pub enum Encoding {
     Int32,
     /// 8-byte big-endian integer, as written by Kafka's LongSerializer
     Int64,
+    /// Records only: JSON, stored as Avro, Protobuf or JSON with a schema id
+    Schema,
 }
 
 impl Encoding {
@@ -29,7 +31,7 @@ impl Encoding {
         match self {
             Encoding::String => Ok(bytes.into()),
             Encoding::Hex => Ok(HEXLOWER.encode(bytes).into_bytes().into()),
-            Encoding::Json => Ok(parse_json(bytes)?.compact().into_bytes().into()),
+            Encoding::Json | Encoding::Schema => Ok(parse_json(bytes)?.compact().into_bytes().into()),
             Encoding::Int32 => Ok(fixed(bytes).map(i32::from_be_bytes)?.to_string().into_bytes().into()),
             Encoding::Int64 => Ok(fixed(bytes).map(i64::from_be_bytes)?.to_string().into_bytes().into()),
         }
@@ -38,7 +40,7 @@ impl Encoding {
     /// A record's bytes as JSON text on one line. Numbers keep their digits and objects the order of their keys.
     pub fn to_json_text(self, bytes: Option<&[u8]>) -> Result<String, String> {
         match (self, bytes) {
-            (Encoding::Json, Some(bytes)) => Ok(parse_json(bytes)?.compact()),
+            (Encoding::Json | Encoding::Schema, Some(bytes)) => Ok(parse_json(bytes)?.compact()),
             _ => Ok(self.to_json(bytes)?.to_string()),
         }
     }
@@ -49,7 +51,7 @@ impl Encoding {
             return Ok(Value::Null);
         };
         match self {
-            Encoding::String | Encoding::Json => Ok(match std::str::from_utf8(bytes) {
+            Encoding::String | Encoding::Json | Encoding::Schema => Ok(match std::str::from_utf8(bytes) {
                 Ok(text) => Value::from(text),
                 Err(_) => json!({ "hex": HEXLOWER.encode(bytes) }),
             }),
@@ -64,7 +66,7 @@ impl Encoding {
         match self {
             Encoding::String => Ok(text.into()),
             Encoding::Hex => Ok(unhex(text)?.into()),
-            Encoding::Json => {
+            Encoding::Json | Encoding::Schema => {
                 parse_json(text)?;
                 Ok(text.into())
             }
@@ -78,7 +80,7 @@ impl Encoding {
         if value.is_null() {
             return Ok(None);
         }
-        if self == Encoding::Json {
+        if matches!(self, Encoding::Json | Encoding::Schema) {
             return Ok(Some(value.compact().into_bytes()));
         }
         if let Some(digits) = hex_object(value) {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `topic/`, `group/`, `txn/`, `partition/`, `broker/`, `cluster/`, `quorum`, `disk`, `config`, `records` | the subcommands of these names |
 //! | `security/` | `user`, `acl` and `quota` |
+//! | `schema/` | the schema registry, and records with schemas |
 //! | `profile` | connections that are written down |
 //! | `produce/` | lines to records |
 //! | `consume/` | records to lines, alone or in a group |
@@ -46,6 +47,7 @@ mod progress;
 mod quorum;
 mod raw_json;
 mod records;
+mod schema;
 mod security;
 mod signals;
 mod table;
@@ -152,6 +154,9 @@ enum Command {
     /// Show the data directories of the broker on this machine, and retry or replace a failed one
     #[command(subcommand)]
     Disk(disk::DiskCommand),
+    /// Manage the schema registry: subjects, compatibility, import and export
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// Manage SCRAM users
     #[command(subcommand)]
     User(security::user::UserCommand),
@@ -264,6 +269,7 @@ pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resul
         Command::Disk(command) => disk::run(command, &cli.global, out),
         Command::Quorum(command) => quorum::run(command, &cli.global, out),
         Command::User(command) => security::user::run(command, &cli.global, input, out),
+        Command::Schema(command) => schema::run(command, &cli.global, input, out),
         Command::Acl(command) => security::acl::run(command, &cli.global, out),
         Command::Quota(command) => security::quota::run(command, &cli.global, out),
         Command::Profile(command) => profile::run(command, &cli.global, out),

@@ -139,7 +139,7 @@ pub fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     for name in &args.topics {
         topics.insert(name.clone(), client.topic(name, false)?);
     }
-    let printer = Printer::new(args, global.json, global.is_for_terminal);
+    let printer = Printer::new(args, global)?;
     if let Some(group) = &args.share {
         return share::read(args, group, &topics, printer, &mut client, out);
     }

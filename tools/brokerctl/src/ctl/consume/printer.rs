@@ -1,27 +1,63 @@
 //! One record as a line of output.
 
+use std::cell::RefCell;
 use std::io::Write;
 
-use protocol::records::Record;
+use protocol::client::text::printable;
+use protocol::records::{Part, Record};
 use serde_json::{Value, json};
 
 use super::ConsumeArgs;
 use crate::client::TopicPartition;
-use crate::ctl::CtlError;
 use crate::ctl::encoding::Encoding;
 use crate::ctl::format::Shown;
+use crate::ctl::schema::Decoder;
+use crate::ctl::{CtlError, GlobalArgs};
 
 /// Writes records as the command line asks for.
 pub struct Printer<'a> {
     args: &'a ConsumeArgs,
     json: bool,
     is_for_terminal: bool,
+    decoder: Option<RefCell<Decoder>>,
 }
 
 impl<'a> Printer<'a> {
     /// A printer for these options. A program gets the records' own bytes; on a terminal they cannot do more than be read.
-    pub fn new(args: &'a ConsumeArgs, json: bool, is_for_terminal: bool) -> Printer<'a> {
-        Printer { args, json, is_for_terminal }
+    pub fn new(args: &'a ConsumeArgs, global: &GlobalArgs) -> Result<Printer<'a>, CtlError> {
+        let client = [args.key_type, args.value_type]
+            .contains(&Encoding::Schema)
+            .then(|| global.client())
+            .transpose()?;
+        let decoder = client.map(|client| Decoder::new(client).into());
+        Ok(Printer { args, json: global.json, is_for_terminal: global.is_for_terminal, decoder })
+    }
+
+    /// The JSON of a part with a schema, and the encoding to print it in. What cannot be decoded is printed as hex.
+    fn decode(
+        &self,
+        partition: &TopicPartition,
+        record: &Record<'_>,
+        part: Part,
+    ) -> Result<(Option<Vec<u8>>, Encoding), CtlError> {
+        let encoding = [self.args.key_type, self.args.value_type][part as usize];
+        let Some(decoder) =
+            self.decoder.as_ref().filter(|_| encoding == Encoding::Schema && part.of(record).is_some())
+        else {
+            return Ok((None, encoding));
+        };
+        Ok(match decoder.borrow_mut().decode(&partition.topic, record, part)? {
+            Ok(json) => (Some(json.into()), encoding),
+            Err(reason) => {
+                eprintln!(
+                    "brokerctl: cannot decode the {} of {partition} at offset {}: {}",
+                    part.name(),
+                    record.offset,
+                    printable(&reason)
+                );
+                (None, Encoding::Hex)
+            }
+        })
     }
 
     /// Writes one record. Only those of a share group have a delivery count.
@@ -38,10 +74,12 @@ impl<'a> Printer<'a> {
                 record.offset
             ))
         };
-        let (keys, values) = (self.args.key_type, self.args.value_type);
+        let (key, keys) = self.decode(partition, record, Part::Key)?;
+        let (value, values) = self.decode(partition, record, Part::Value)?;
+        let (key, value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
         if self.json {
-            let key = keys.to_json_text(record.key).map_err(|reason| unreadable("key", reason))?;
-            let value = values.to_json_text(record.value).map_err(|reason| unreadable("value", reason))?;
+            let key = keys.to_json_text(key).map_err(|reason| unreadable("key", reason))?;
+            let value = values.to_json_text(value).map_err(|reason| unreadable("value", reason))?;
             return write_json(partition, record, delivery_count, &key, &value, out)
                 .map_err(CtlError::stdout);
         }
@@ -49,13 +87,8 @@ impl<'a> Printer<'a> {
             topic: &partition.topic,
             partition: partition.partition,
             record,
-            key: record
-                .key
-                .map(|key| keys.show(key))
-                .transpose()
-                .map_err(|reason| unreadable("key", reason))?,
-            value: record
-                .value
+            key: key.map(|key| keys.show(key)).transpose().map_err(|reason| unreadable("key", reason))?,
+            value: value
                 .map(|value| values.show(value))
                 .transpose()
                 .map_err(|reason| unreadable("value", reason))?,

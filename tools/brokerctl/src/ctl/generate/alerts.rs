@@ -188,6 +188,12 @@ pub static OF_BROKERS: &[Alert] = &[
         "a restore would lose more than 15 minutes; look for offline partitions, and in the log of the active controller",
     ),
     alert(
+        "SchemaRegistryNearlyFull",
+        "broker_schema_memory_ratio > 0.9",
+        "5m",
+        "new schemas will soon be rejected; delete some permanently, or raise `memory`",
+    ),
+    alert(
         "ClockDoubted",
         "broker_clock_doubted_seconds != 0",
         "1h",

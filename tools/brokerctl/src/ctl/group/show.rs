@@ -111,12 +111,7 @@ impl Report {
             configs => configs.transpose()?,
         };
         let stored = committed.keys().chain(share_offsets.iter().flat_map(|offsets| offsets.0.keys()));
-        let assigned = group.members.iter().flat_map(|member| {
-            member.assignment.iter().flat_map(|(topic, partitions)| {
-                partitions.iter().map(|partition| TopicPartition::new(topic.as_str(), *partition))
-            })
-        });
-        let partitions: BTreeSet<TopicPartition> = stored.cloned().chain(assigned).collect();
+        let partitions: BTreeSet<TopicPartition> = stored.cloned().chain(group.assigned()).collect();
         let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
         let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;

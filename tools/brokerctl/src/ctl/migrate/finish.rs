@@ -16,6 +16,7 @@ use super::migration::Migration;
 use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
 use super::{PrepareArgs, access, failed, names_text, skipped, source_changes};
 use crate::ctl::CtlError;
+use crate::ctl::schema;
 use crate::ctl::table::count_text;
 
 const LOOK: Duration = Duration::from_millis(100);
@@ -34,6 +35,9 @@ pub struct FinishArgs {
     /// Do not wait for consumers; offsets that they later commit in the source cluster are not copied
     #[arg(long)]
     ignore_consumers: bool,
+    /// Copy the topic _schemas, but do not import it into the schema registry
+    #[arg(long)]
+    no_schemas: bool,
 }
 
 /// Switches the selected topics, and records in `cutover` how far it got.
@@ -80,8 +84,21 @@ pub fn run(
     access.require_complete()?;
     migration.copy_while(|migration| {
         let quiet_since = wait_until_still(migration, args, cutover, &mut telling)?;
-        switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)
+        let with_schemas = if args.no_schemas { &[] } else { &names[..] };
+        import_schemas(migration, with_schemas, schema::Stage::BeforeSwitch, &mut telling)?;
+        switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)?;
+        import_schemas(migration, with_schemas, schema::Stage::AfterSwitch, &mut telling)
     })
+}
+
+fn import_schemas(
+    migration: &mut Migration<'_>,
+    copied: &[&str],
+    stage: schema::Stage,
+    telling: &mut Telling<'_>,
+) -> Result<(), CtlError> {
+    let remark = schema::migrate(&mut migration.old, &mut migration.new, copied, stage)?;
+    remark.map_or(Ok(()), |remark| telling.event(&remark, "remark", json!({ "text": remark })))
 }
 
 /// Waits until the originals do not change any more, their copies have everything and nobody reads them. Answers since when they stand still.

@@ -17,6 +17,7 @@ use super::plan::{self, Planned, TopicState};
 use super::{PrepareArgs, RunArgs, access, failed, skipped};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
+use crate::ctl::schema;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
 
 /// Between two looks at the board.
@@ -225,6 +226,15 @@ pub fn run(
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     access.require_protected()?;
+    let checked = schema::migrate(
+        &mut migration.old,
+        &mut migration.new,
+        &copied_names(&planned, &args.prepare),
+        schema::Stage::Start,
+    );
+    if let Some(remark) = checked.unwrap_or_else(|error| Some(format!("warning: 'migrate finish' {error}"))) {
+        telling.event(&remark, "remark", json!({ "text": remark }))?;
+    }
     let partitions = migration.board.partitions().len();
     if partitions == 0 {
         return Err(CtlError::NotFound(

@@ -33,7 +33,8 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
 pub fn is_nothing(args: &ProduceArgs, text: &[u8]) -> bool {
     let separators = [&args.key_separator, &args.header_separator];
     let mut separators = separators.into_iter().flatten().peekable();
-    (args.json_input || (separators.peek().is_some() && !args.binary))
+    let needs_json = args.value_type == crate::ctl::encoding::Encoding::Schema && !args.null_empty;
+    (args.json_input || needs_json || (separators.peek().is_some() && !args.binary))
         && text.trim_ascii().is_empty()
         && !separators.any(|separator| split(text, separator).is_some())
 }

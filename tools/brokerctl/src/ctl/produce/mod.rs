@@ -23,6 +23,7 @@ use protocol::client::parse_acks;
 use protocol::client::text::printable;
 use protocol::compression::Compression;
 use protocol::error::ErrorCode;
+use protocol::records::Part;
 use serde_json::json;
 
 use self::pieces::{Piece, Pieces};
@@ -30,6 +31,7 @@ use self::writer::Writer;
 use super::encoding::Encoding;
 use super::format::{one_byte, unescape};
 use super::progress::Progress;
+use super::schema::{Encoder, EncoderArgs};
 use super::table::count_text;
 use super::topic::parse_entry;
 use super::{CtlError, GlobalArgs};
@@ -85,6 +87,8 @@ pub struct ProduceArgs {
     /// Encoding of values
     #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     value_type: Encoding,
+    #[command(flatten)]
+    schemas: EncoderArgs,
     /// Target partition [default: by key hash, as in Kafka's producer; round-robin for batches without keys]
     #[arg(long, short)]
     partition: Option<i32>,
@@ -136,13 +140,15 @@ pub fn run(
         }
     };
     let mut client = global.client()?;
+    let has_schema = [args.key_type, args.value_type].map(|encoding| encoding == Encoding::Schema);
+    let encoder = Encoder::new(&mut client, &args.topic, &args.schemas, has_schema)?;
     let (topic, is_new) = topic(&mut client, args)?;
     let mut writer = Writer::new(args, client, topic)?;
     // Whoever types sees what they type.
     let progress = Progress::new(args.file.is_some() || !std::io::stdin().is_terminal());
     let mut pieces = Pieces::new(args, input);
     let is_typed = global.is_conversation && args.file.is_none() && !global.json;
-    let outcome = read(args, &mut writer, &mut pieces, size, progress, is_typed);
+    let outcome = read(args, &encoder, &mut writer, &mut pieces, size, progress, is_typed);
     // What stands before a line that cannot be read is good.
     let outcome = writer.flush().and(outcome);
     if is_typed {
@@ -187,6 +193,7 @@ fn creation_text(topic: &Topic, nearest: Option<&str>) -> String {
 
 fn read(
     args: &ProduceArgs,
+    encoder: &Encoder<'_>,
     writer: &mut Writer<'_>,
     pieces: &mut Pieces<'_>,
     size: Option<u64>,
@@ -205,7 +212,10 @@ fn read(
             records += 1;
             let line = if number == records { String::new() } else { format!(" (line {number})") };
             let wrong = |reason| CtlError::Data(format!("record {records} of the input{line}: {reason}"));
-            writer.add(input::parse(args, text).map_err(wrong)?)?;
+            let mut record = input::parse(args, text).map_err(wrong)?;
+            encoder.encode(Part::Key, &mut record.key, &mut record.headers).map_err(wrong)?;
+            encoder.encode(Part::Value, &mut record.value, &mut record.headers).map_err(wrong)?;
+            writer.add(record)?;
             progress.add(1, read);
         }
         consumed += read;

@@ -1,0 +1,146 @@
+//! Encodes and decodes keys and values with the schemas of the registry.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use protocol::records::{self, Part, SchemaId};
+use schemas::Parsed;
+use schemas::registry::{Deleted, Record, Selector, State, Version};
+
+use super::api::{Registry, escaped};
+use crate::client::Client;
+use crate::ctl::CtlError;
+
+const CACHED_MAX: usize = 10_000;
+
+fn parse(client: &mut Client, version: &Version) -> Result<Parsed, CtlError> {
+    let (mut known, mut wanted): (_, Vec<_>) = (State::default(), version.targets().collect());
+    while let Some((subject, number)) = wanted.pop() {
+        if known.version(&subject, Selector::Number(number), Deleted::Included).is_err() {
+            let target = Version {
+                subject: subject.as_str().into(),
+                ..client.version(&subject, &number.to_string(), true)?
+            };
+            wanted.extend(target.targets());
+            known.replay(Record::Schema(target.into()));
+        }
+    }
+    Parsed::new(&known.source(version.context(), &version.schema)?)
+        .map_err(|error| CtlError::Data(format!("schema {}: {error}", version.id)))
+}
+
+fn by_id(client: &mut Client, id: SchemaId, subject: &str) -> Result<Version, CtlError> {
+    let kind = if matches!(id, SchemaId::Number(_)) { "ids" } else { "guids" };
+    Ok(Version::from_json(&client.get(&format!("/schemas/{kind}/{id}?subject={}", escaped(subject)))?)?)
+}
+
+/// Decodes by the schema id in each record.
+pub struct Decoder {
+    client: Client,
+    schemas: BTreeMap<(String, SchemaId), Result<Parsed, String>>,
+}
+
+impl Decoder {
+    pub fn new(client: Client) -> Decoder {
+        Decoder { client, schemas: BTreeMap::new() }
+    }
+
+    /// JSON text, or why this record has none. The outer error concerns the registry.
+    pub fn decode(
+        &mut self,
+        topic: &str,
+        record: &records::Record<'_>,
+        part: Part,
+    ) -> Result<Result<String, String>, CtlError> {
+        let Some((id, payload)) = SchemaId::of(record, part) else {
+            return Ok(Err("it has no schema id".to_owned()));
+        };
+        if self.schemas.len() >= CACHED_MAX {
+            self.schemas.clear();
+        }
+        let schema = match self.schemas.entry((part.subject(topic), id)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(slot) => match by_id(&mut self.client, id, &slot.key().0)
+                .and_then(|version| parse(&mut self.client, &version))
+            {
+                Err(CtlError::NotFound(reason) | CtlError::Data(reason) | CtlError::Refused(reason)) => {
+                    slot.insert(Err(reason))
+                }
+                parsed => slot.insert(Ok(parsed?)),
+            },
+        };
+        Ok(schema
+            .as_ref()
+            .map_err(String::clone)
+            .and_then(|schema| schema.decode(&payload).map_err(|error| format!("schema {id}: {error}"))))
+    }
+}
+
+/// Which schemas `produce` uses.
+#[derive(Debug, clap::Args)]
+pub struct EncoderArgs {
+    /// Subject or schema id for --key-type schema [default: TOPIC-key]
+    #[arg(long, value_name = "SUBJECT|ID")]
+    key_schema: Option<String>,
+    /// Subject or schema id for --value-type schema [default: TOPIC-value]
+    #[arg(long, value_name = "SUBJECT|ID")]
+    value_schema: Option<String>,
+    /// Protobuf message of the values [default: the first]
+    #[arg(long, value_name = "NAME")]
+    message: Option<String>,
+}
+
+/// Encodes keys and values with one schema each.
+pub struct Encoder<'a> {
+    schemas: [Option<(i32, Parsed)>; 2],
+    message: Option<&'a str>,
+}
+
+impl<'a> Encoder<'a> {
+    /// `has_schema` is for keys and for values.
+    pub fn new(
+        client: &mut Client,
+        topic: &str,
+        args: &'a EncoderArgs,
+        has_schema: [bool; 2],
+    ) -> Result<Encoder<'a>, CtlError> {
+        let mut schemas = [None, None];
+        for (part, given) in [(Part::Key, &args.key_schema), (Part::Value, &args.value_schema)] {
+            let subject = part.subject(topic);
+            let version = match (has_schema[part as usize], given.as_ref().map(|text| text.parse())) {
+                (false, None) => continue,
+                (false, _) => {
+                    return Err(CtlError::Usage(format!(
+                        "--{0}-schema requires --{0}-type schema",
+                        part.name()
+                    )));
+                }
+                (true, Some(Ok(id))) => by_id(client, SchemaId::Number(id), &subject)?,
+                (true, _) => client.version(given.as_ref().unwrap_or(&subject), "latest", false)?,
+            };
+            schemas[part as usize] = Some((version.id, parse(client, &version)?));
+        }
+        Ok(Encoder { schemas, message: args.message.as_deref() })
+    }
+
+    /// Replaces JSON text with its encoding, if this part has a schema.
+    pub fn encode(
+        &self,
+        part: Part,
+        bytes: &mut Option<Vec<u8>>,
+        headers: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    ) -> Result<(), String> {
+        let Some(((id, schema), bytes)) = self.schemas[part as usize].as_ref().zip(bytes.as_mut()) else {
+            return Ok(());
+        };
+        let payload = schema.encode(bytes, self.message.filter(|_| part == Part::Value));
+        *bytes = SchemaId::frame(
+            *id,
+            &payload
+                .map_err(|error| format!("the {} does not conform to schema {id}: {error}", part.name()))?,
+        );
+        // A copied header would override the new id.
+        headers.retain(|(name, _)| name != part.header());
+        Ok(())
+    }
+}

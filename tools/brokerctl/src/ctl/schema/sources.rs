@@ -1,0 +1,146 @@
+//! Reads the whole state of a registry.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use kafka_client::{Consumer, ConsumerConfig, ConsumerEvent, LogPosition, OffsetSpec, check};
+use schemas::registry::{Record, Replica, State, Version, subject};
+use serde_json::{Value, json};
+
+use super::api::{Registry, escaped, setting_path};
+use crate::client::Client;
+use crate::ctl::CtlError;
+
+/// A registry's state, and how many records were not part of it.
+#[derive(Default)]
+pub struct Loaded {
+    pub state: State,
+    pub ignored: usize,
+}
+
+impl Loaded {
+    fn replay(&mut self, record: Option<Record>) {
+        match record {
+            Some(record) => self.state.replay(record),
+            None => self.ignored += 1,
+        }
+    }
+}
+
+/// This cluster's registry.
+pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
+    let mut replica = Replica::default();
+    while !replica.is_loaded() {
+        let request = replica.request(-1, &[], 0)?;
+        let replica = std::cell::RefCell::new(&mut replica);
+        client.retry(async |client| {
+            let mut connection = client.any().await?;
+            let response = connection.call(&request).await?;
+            check(|| "reading the schema registry".to_owned(), response.error_code, None)?;
+            Ok(replica.borrow_mut().apply(&response))
+        })??;
+    }
+    Ok(replica.state)
+}
+
+/// The topic of Confluent's registry, Karapace or Redpanda.
+pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
+    let (topic, mut loaded) = (client.topic(name, false)?, Loaded::default());
+    let config = ConsumerConfig {
+        from: LogPosition::Spec(OffsetSpec::Earliest),
+        until: None,
+        follow: false,
+        max_records: None,
+        read_committed: true,
+        reset_out_of_range: false,
+        assign_new_partitions: false,
+    };
+    let mut consumer = Consumer::new([(name.to_owned(), topic.clone())].into(), config);
+    topic.topic_partitions().for_each(|partition| consumer.assign(partition, None));
+    while !consumer.is_finished() {
+        client.poll(&mut consumer, |event| {
+            let ConsumerEvent::Record(_, record) = event else { return Ok(()) };
+            let key: Value = serde_json::from_slice(record.key.unwrap_or_default()).unwrap_or_default();
+            // Redpanda ignores a write that has lost a race for its offset.
+            let is_lost = record.value.is_some()
+                && key["seq"].as_i64().is_some_and(|expected| expected != record.offset);
+            let decoded = if is_lost || !key["keytype"].is_string() {
+                Ok(None)
+            } else {
+                Record::decode(record.key, record.value)
+            };
+            decoded
+                .map(|decoded| loaded.replay(decoded))
+                .map_err(|error| CtlError::Data(format!("{name} at offset {}: {error}", record.offset)))
+        })?;
+    }
+    Ok(loaded)
+}
+
+pub fn read_text(path: &Path) -> Result<String, CtlError> {
+    let bytes = std::fs::read(if path == "-" { Path::new("/dev/stdin") } else { path });
+    let bytes =
+        bytes.map_err(|source| CtlError::Io { what: format!("cannot read {}", path.display()), source })?;
+    protocol::client::text::decode(&bytes)
+        .map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
+}
+
+/// An export.
+pub fn of_file(path: &Path) -> Result<Loaded, CtlError> {
+    let mut loaded = Loaded::default();
+    for (line, number) in serde_json::Deserializer::from_str(&read_text(path)?).into_iter::<Value>().zip(1..)
+    {
+        let invalid = |error: &dyn std::fmt::Display| {
+            CtlError::Data(format!("{}, record {number}: {error}", path.display()))
+        };
+        let line = line.map_err(|error| invalid(&error))?;
+        loaded.replay(Record::from_json(&line["key"], &line["value"]).map_err(|error| invalid(&error))?);
+    }
+    Ok(loaded)
+}
+
+fn texts(json: &Value) -> impl Iterator<Item = &str> {
+    json.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+/// Another registry, through its REST API.
+pub fn of_registry(registry: &mut dyn Registry) -> Result<Loaded, CtlError> {
+    let (mut loaded, mut subjects) = (Loaded::default(), BTreeSet::new());
+    // Some registries limit the length of the list, and some ignore the offset.
+    loop {
+        let known = subjects.len();
+        subjects.extend(
+            texts(&registry.get(&format!("/subjects?deleted=true&offset={known}"))?).map(str::to_owned),
+        );
+        if subjects.len() == known {
+            break;
+        }
+    }
+    for name in &subjects {
+        let path = format!("/subjects/{}/versions", escaped(name));
+        let (all, live) = (registry.get(&format!("{path}?deleted=true"))?, registry.get_optional(&path)?);
+        for number in all.as_array().into_iter().flatten() {
+            let is_deleted = !live.as_array().is_some_and(|live| live.contains(number));
+            let version = Version { is_deleted, ..registry.version(name, &number.to_string(), true)? };
+            if loaded.state.max_id(version.context()) == 0 {
+                let found = registry.get_optional(&format!(
+                    "/schemas/ids/{}?fetchMaxId=true&subject={}",
+                    version.id,
+                    escaped(name)
+                ))?;
+                let max_id = found["maxId"].as_i64().and_then(|id| id.try_into().ok()).unwrap_or(version.id);
+                loaded.state.replay(Record::MaxId(version.context().to_owned(), max_id));
+            }
+            loaded.state.replay(Record::Schema(version.into()));
+        }
+    }
+    let contexts: BTreeSet<&str> =
+        subjects.iter().map(|name| subject::context_of(name)).chain([""]).collect();
+    for scope in subjects.iter().map(String::as_str).chain(contexts) {
+        for setting in ["config", "mode"] {
+            let key = json!({ "keytype": setting.to_uppercase(), "subject": scope });
+            loaded.replay(Record::from_json(&key, &registry.get_optional(&setting_path(setting, scope))?)?);
+        }
+    }
+    Ok(loaded)
+}

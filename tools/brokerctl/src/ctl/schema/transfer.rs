@@ -1,0 +1,212 @@
+//! Import and export. Both keep ids, can be repeated, and compare the result.
+
+use std::collections::BTreeSet;
+
+use coord::metadata::names::FOREIGN_SCHEMAS_TOPIC;
+use schemas::registry::{Compatibility, Deleted, Mode, Record, Selector, State, Version};
+use serde_json::{Value, json};
+
+use super::api::{Registry, escaped, setting_path};
+use super::sources;
+use crate::client::Client;
+use crate::ctl::CtlError;
+use crate::ctl::table::count_text;
+
+const REQUEST_BYTES: usize = 256 << 10;
+const PROBLEMS_LISTED: usize = 20;
+
+fn fail_on(what: &str, problems: Vec<String>) -> Result<(), CtlError> {
+    match problems.len() {
+        0 => Ok(()),
+        count => Err(CtlError::Data(format!(
+            "{what} ({count}): {}",
+            problems[..count.min(PROBLEMS_LISTED)].join("; ")
+        ))),
+    }
+}
+
+fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
+    let conflicts = source
+        .with_prefix("")
+        .filter_map(|version| source.conflict(version).or_else(|| target.conflict(version)));
+    fail_on("nothing was copied, because of conflicts", conflicts.collect())
+}
+
+fn verify(source: &State, has: impl Fn(&std::sync::Arc<Version>) -> bool) -> Result<(), CtlError> {
+    let different = source.with_prefix("").filter(|version| !has(version));
+    fail_on(
+        "versions differ after copying",
+        different.map(|it| format!("'{}' version {}", it.subject, it.number)).collect(),
+    )
+}
+
+/// Returns how many versions were added or changed. `is_final` allows registrations beside a former registry's topic.
+pub fn import(
+    client: &mut Client,
+    source: &State,
+    is_final: bool,
+    is_dry_run: bool,
+) -> Result<usize, CtlError> {
+    let target = sources::of_cluster(client)?;
+    check_conflicts(source, &target)?;
+    let records =
+        target.import(&source.export().chain(is_final.then_some(Record::Imported)).collect::<Vec<_>>())?;
+    if !is_dry_run {
+        let mut lines = records.iter().map(Record::to_line).peekable();
+        while lines.peek().is_some() {
+            let mut bytes = 0;
+            let some: Vec<String> = std::iter::from_fn(|| {
+                lines.next_if(|_| bytes < REQUEST_BYTES).inspect(|line| bytes += line.len())
+            })
+            .collect();
+            client.send("POST", "/v1/import", &format!("[{}]", some.join(",")))?;
+        }
+        let result = sources::of_cluster(client)?;
+        verify(source, |version| result.contains(&Record::Schema(version.clone())))?;
+    }
+    Ok(records.iter().filter(|record| matches!(record, Record::Schema(_))).count())
+}
+
+/// When `migrate` turns to the schemas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It only checks, because the source can still delete schemas.
+    Start,
+    /// It imports: producers need the schemas as soon as the topics are switched.
+    BeforeSwitch,
+    /// It allows new ids.
+    AfterSwitch,
+}
+
+/// The step of `migrate`, and its remark.
+pub fn migrate(
+    old: &mut Client,
+    new: &mut Client,
+    copied: &[&str],
+    stage: Stage,
+) -> Result<Option<String>, CtlError> {
+    let Some(topic) = copied.iter().find(|name| **name == FOREIGN_SCHEMAS_TOPIC) else { return Ok(None) };
+    let failed = |error| {
+        CtlError::Data(format!(
+            "cannot import {topic} into the schema registry: {error}; to keep your own registry, use --no-schemas"
+        ))
+    };
+    let state = sources::of_topic(old, topic).map_err(failed)?.state;
+    import(new, &state, stage == Stage::AfterSwitch, stage == Stage::Start).map_err(failed)?;
+    let verb = if stage == Stage::Start { "will get" } else { "has" };
+    let remark = || {
+        format!(
+            "{topic}: the schema registry {verb} its {}{}",
+            count_text(state.version_count(), "version"),
+            notes(&state)
+        )
+    };
+    Ok((stage != Stage::BeforeSwitch).then(remark))
+}
+
+/// What the user must know about imported schemas.
+pub fn notes(state: &State) -> String {
+    let unusable = state.with_prefix("").filter_map(|version| {
+        let error = state
+            .source(version.context(), &version.schema)
+            .and_then(|source| Ok(schemas::Parsed::new(&source)?))
+            .err()?;
+        Some(format!("'{}' version {}: {error}", version.subject, version.number))
+    });
+    let warning = fail_on("; warning: some versions can only be served as text", unusable.collect()).err();
+    mode_note(state) + &warning.map(|text| text.to_string()).unwrap_or_default()
+}
+
+fn mode_note(state: &State) -> String {
+    match state.mode("") {
+        Mode::ReadWrite => String::new(),
+        mode => format!(
+            "; the mode is {}, as in the source, until 'brokerctl schema mode --set READWRITE'",
+            mode.name()
+        ),
+    }
+}
+
+/// Each version follows those that it references.
+fn in_dependency_order(state: &State) -> Vec<&Version> {
+    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    for root in state.with_prefix("") {
+        let mut pending = vec![(&**root, false)];
+        while let Some((version, is_ready)) = pending.pop() {
+            if is_ready {
+                ordered.push(version);
+            } else if seen.insert((&version.subject, version.number)) {
+                pending.push((version, true));
+                let targets = version.targets().filter_map(|(name, number)| {
+                    state.version(&name, Selector::Number(number), Deleted::Included).ok()
+                });
+                pending.extend(targets.map(|target| (&**target, false)));
+            }
+        }
+    }
+    ordered
+}
+
+/// Copies to another registry, with each subject in IMPORT mode meanwhile.
+pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
+    let (ordered, before) = (in_dependency_order(state), sources::of_registry(registry)?.state);
+    // The other registry may have reprinted what an earlier run has copied.
+    let copy_in = |other: &State, it: &Version| {
+        other
+            .version(&it.subject, Selector::Number(it.number), Deleted::Included)
+            .ok()
+            .filter(|copy| copy.id == it.id)
+            .map(|copy| copy.is_deleted)
+    };
+    let is_same = |it: &Version| {
+        copy_in(&before, it).is_some()
+            && normal_form(state, it).is_some_and(|ours| Some(ours) == normal_form(&before, it))
+    };
+    fail_on(
+        "nothing was copied, because of conflicts",
+        ordered.iter().filter_map(|it| before.conflict(it).filter(|_| !is_same(it))).collect(),
+    )?;
+    let subjects: BTreeSet<&str> = ordered.iter().map(|version| &*version.subject).collect();
+    let set_mode = |registry: &mut dyn Registry, scope: &str, mode: Mode| {
+        registry
+            .send(
+                "PUT",
+                &(setting_path("mode", scope) + "?force=true"),
+                &json!({ "mode": mode.name() }).to_string(),
+            )
+            .map(drop)
+    };
+    subjects.iter().try_for_each(|subject| set_mode(registry, subject, Mode::Import))?;
+    let path = |version: &Version| format!("/subjects/{}/versions", escaped(&version.subject));
+    for version in ordered.iter().filter(|version| copy_in(&before, version).is_none()) {
+        let mut json = version.schema.to_json();
+        (json["id"], json["version"]) = (version.id.into(), version.number.into());
+        registry.send("POST", &path(version), &json.to_string())?;
+    }
+    for version in
+        ordered.iter().rev().filter(|version| version.is_deleted && copy_in(&before, version) != Some(true))
+    {
+        registry.send("DELETE", &format!("{}/{}", path(version), version.number), "")?;
+    }
+    for record in state.export().filter(|record| !before.contains(record)) {
+        if let Record::Config(scope, Some(mut config)) = record {
+            config.remove(Compatibility::KEY).map(|level| config.insert("compatibility".to_owned(), level));
+            registry.send("PUT", &setting_path("config", &scope), &Value::from(config).to_string())?;
+        }
+    }
+    for subject in subjects {
+        match state.own_mode(subject) {
+            Some(mode) => set_mode(registry, subject, mode)?,
+            // Deleting a subject's last version may have removed its mode.
+            None if registry.get_optional(&setting_path("mode", subject))?.is_null() => {}
+            None => drop(registry.send("DELETE", &setting_path("mode", subject), "")?),
+        }
+    }
+    let after = sources::of_registry(registry)?.state;
+    verify(state, |version| copy_in(&after, version) == Some(version.is_deleted))
+}
+
+fn normal_form(state: &State, version: &Version) -> Option<String> {
+    let own = state.with_id(version.context(), version.id).next()?;
+    schemas::Parsed::new(&state.source(own.context(), &own.schema).ok()?).ok()?.resolved(true).ok()
+}
