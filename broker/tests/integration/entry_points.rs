@@ -7,6 +7,7 @@ mod actions;
 mod clients;
 mod deployment;
 mod reserve;
+mod routes;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

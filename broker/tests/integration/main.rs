@@ -42,6 +42,7 @@ mod records;
 mod repair;
 mod replication;
 mod resilience;
+mod schemas;
 mod security;
 mod shards;
 mod streams_groups;

@@ -135,12 +135,14 @@ macro_rules! cases {
 }
 
 /// Requests that leave out what may not be seen, and have no errors for it; and those about tokens, which only who has logged in may send.
-const OTHERS: [ApiKey; 5] = [
+const OTHERS: [ApiKey; 6] = [
     ApiKey::ListGroups,
     ApiKey::ListTransactions,
     ApiKey::DescribeCluster,
     ApiKey::CreateDelegationToken,
     ApiKey::DescribeDelegationToken,
+    // See `entry_points::routes`.
+    ApiKey::SchemaRegistry,
 ];
 
 fn cases() -> Vec<Case> {
@@ -490,6 +492,7 @@ fn cases() -> Vec<Case> {
         ListRestorePoints 0 [Cluster Describe "kafka-cluster"] list_restore_points::ListRestorePointsRequest::default();
         RestoreCluster 0 [Cluster Alter "kafka-cluster"] restore_cluster::RestoreClusterRequest::default();
         DescribeTieredLogs 0 [Cluster Describe "kafka-cluster"] describe_tiered_logs::DescribeTieredLogsRequest::default();
+        SchemaLog 0 [Cluster Alter "kafka-cluster"] schema_log::SchemaLogRequest::default();
         CloneTopic 0 [Topic Read "t", Topic DescribeConfigs "t", Topic Create "copy", Topic Write "copy"] clone_topic::CloneTopicRequest {
             source: "t".into(),
             name: "copy".into(),

@@ -402,6 +402,28 @@ fn a_restore_keeps_the_old_default_retention_and_the_offsets_of_records_that_wer
 }
 
 #[test]
+fn a_restore_keeps_schemas_and_skips_the_ids_that_may_have_been_issued_since() {
+    let register = |broker: &RunningBroker, schema: &str| {
+        crate::harness::http::post(
+            broker,
+            "/v1/registry/subjects/a/versions",
+            &serde_json::json!({ "schema": schema }),
+        )
+        .1["id"]
+            .clone()
+    };
+    let bucket = Bucket::new();
+    let old = RunningBroker::start(&bucket.flags(&[]));
+    run(&old, &format!("topic create t {TIERED}"));
+    assert_eq!(register(&old, r#""int""#), 1);
+    await_point(&old, true);
+    drop(old);
+    let new = RunningBroker::start(&bucket.flags(&[]));
+    bucket.restore(&new, "--force").unwrap();
+    assert_eq!([r#""long""#, r#""int""#].map(|schema| register(&new, schema)), [100_002, 1]);
+}
+
+#[test]
 fn points_go_on_after_the_disk_is_restored_from_an_older_copy() {
     let (bucket, copy) = (Bucket::new(), tempfile::tempdir().unwrap());
     let broker = RunningBroker::start(&bucket.flags(&[]));

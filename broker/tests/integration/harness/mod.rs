@@ -3,6 +3,7 @@
 pub mod brokerctl;
 pub mod cluster;
 pub mod http;
+pub mod service;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,0 +1,105 @@
+//! Requests to any HTTP port, and tables of them.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use protocol::sasl::scram::to_base64;
+use serde_json::Value;
+
+use super::{DEADLINE, RunningBroker};
+
+/// Settings that open the registry and the proxy.
+pub const HTTP_PORTS: [&str; 2] = ["schema_registry_listen=127.0.0.1:0", "http_proxy_listen=127.0.0.1:0"];
+
+/// A port, and the headers of all requests to it.
+#[derive(Clone)]
+pub struct Service {
+    pub address: SocketAddr,
+    headers: String,
+}
+
+impl Service {
+    /// `port` is a key of the ready file.
+    pub fn of(broker: &RunningBroker, port: &str) -> Service {
+        let ready: Value =
+            std::fs::read_to_string(&broker.ready_file).expect("readable").parse().expect("JSON");
+        let address = ready[port].as_str().expect("the port is open").parse().expect("an address");
+        Service { address, headers: "Content-Type: application/json\r\n".to_owned() }
+    }
+
+    /// The header takes precedence over earlier ones.
+    pub fn with(&self, header: &str) -> Service {
+        Service { address: self.address, headers: format!("{header}\r\n{}", self.headers) }
+    }
+
+    pub fn as_user(&self, user: &str, password: &str) -> Service {
+        self.with(&format!("Authorization: Basic {}", to_base64(format!("{user}:{password}").as_bytes())))
+    }
+
+    /// Sends `METHOD PATH [BODY]`, and returns the status and the unread body. HTTP/1.0 avoids chunks.
+    pub fn open(&self, request: &str) -> (u16, BufReader<TcpStream>) {
+        let mut parts = request.trim_start().splitn(3, ' ');
+        let [method, path, body] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        let mut stream = TcpStream::connect(self.address).expect("connected");
+        stream.set_read_timeout(Some(DEADLINE)).expect("set");
+        let request = format!(
+            "{method} {path} HTTP/1.0\r\n{}Content-Length: {}\r\n\r\n{body}",
+            self.headers,
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).expect("sent");
+        let mut stream = BufReader::new(stream);
+        let head: Vec<String> =
+            (&mut stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        (head[0][9..12].parse().expect("a status"), stream)
+    }
+
+    /// The status and the body, which is a string unless it is JSON.
+    pub fn send(&self, request: &str) -> (u16, Value) {
+        let ((status, mut stream), mut body) = (self.open(request), String::new());
+        stream.read_to_string(&mut body).expect("text");
+        (status, body.parse().unwrap_or(body.into()))
+    }
+
+    #[track_caller]
+    pub fn ok(&self, request: &str) -> Value {
+        let (status, body) = self.send(request);
+        assert!(status < 300, "{request}: {status} {body}");
+        body
+    }
+
+    /// Each line is `REQUEST => JSON`, whose objects may omit fields, or `REQUEST => !CODE [TEXT]` for an error.
+    #[track_caller]
+    pub fn expect(&self, table: &str) {
+        let mut wrong = Vec::new();
+        for line in table.trim().lines() {
+            let (request, expected) = line.rsplit_once(" => ").expect("an arrow");
+            let (status, body) = self.send(request);
+            let is_right =
+                match expected.strip_prefix('!').map(|error| error.split_once(' ').unwrap_or((error, ""))) {
+                    Some((code, text)) => {
+                        code[..3].parse() == Ok(status)
+                            && (code.len() == 3 || body["error_code"].as_u64() == code.parse().ok())
+                            && body.to_string().contains(text)
+                    }
+                    None => status < 300 && includes(&body, &expected.parse().expect("JSON")),
+                };
+            wrong.extend(
+                (!is_right).then(|| format!("{request:.200} => {expected}, but got {status} {body}")),
+            );
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+}
+
+fn includes(whole: &Value, part: &Value) -> bool {
+    match (whole, part) {
+        (Value::Object(_), Value::Object(fields)) => {
+            fields.iter().all(|(key, value)| includes(&whole[key], value))
+        }
+        (Value::Array(all), Value::Array(parts)) => {
+            all.len() == parts.len() && all.iter().zip(parts).all(|(a, b)| includes(a, b))
+        }
+        _ => whole == part,
+    }
+}

@@ -1,0 +1,71 @@
+//! The registry on three nodes.
+
+use super::*;
+use crate::harness::cluster::RunningCluster;
+use crate::harness::wait_until;
+
+#[test]
+fn concurrent_registrations_get_distinct_ids_that_outlive_any_node() {
+    let mut cluster = RunningCluster::start(3, &HTTP_PORTS);
+    let writers = [1, 2, 3].map(|node| {
+        let registry = registry(cluster.node(node));
+        std::thread::spawn(move || {
+            let register = |number| {
+                let request = registration("a", "JSON", &format!(r#"{{"title":"{node}-{number}"}}"#));
+                wait_until(|| registry.send(&request).0 < 500);
+                registry.ok(&request)
+            };
+            (0..10).map(register).collect::<Vec<_>>()
+        })
+    });
+    let mut versions = writers.map(|writer| writer.join().unwrap()).concat();
+    versions.sort_by_key(|version| version["id"].as_i64());
+    assert!(
+        versions
+            .iter()
+            .zip(1..)
+            .all(|(version, number)| version["id"] == number && version["version"] == number)
+    );
+    for node in 1..=3 {
+        cluster.kill(node);
+        let survivor = registry(cluster.node(node % 3 + 1));
+        wait_until(|| survivor.send("GET /schemas").0 < 500);
+        assert_eq!(survivor.ok("GET /schemas"), json!(versions));
+        cluster.restart(node);
+    }
+    wait_until(|| registry(cluster.node(3)).send("GET /schemas").0 < 500);
+    cluster.kill(1);
+    cluster.kill(2);
+    assert_eq!(registry(cluster.node(3)).ok("GET /schemas/ids/30"), versions[29]);
+    registry(cluster.node(3)).expect("GET /schemas/ids/31 => !500");
+}
+
+#[test]
+fn an_offline_partition_does_not_block_reading_the_others() {
+    let mut cluster = RunningCluster::start(3, &HTTP_PORTS);
+    crate::harness::brokerctl::brokerctl(
+        cluster.node(1),
+        "topic create t --partitions 3 --replication-factor 1",
+        "",
+    );
+    let proxy = proxy(cluster.node(1));
+    for partition in 0..3 {
+        proxy.ok(&format!("POST /v1/topics/t/records?partition={partition} v"));
+    }
+    let mut cursor = "earliest".to_owned();
+    let mut read = |expected: usize| {
+        let mut count = 0;
+        wait_until(|| {
+            if let (200, page) = proxy.send(&format!("GET /v1/topics/t/records?from={cursor}")) {
+                page["cursor"].as_str().unwrap().clone_into(&mut cursor);
+                count += page["records"].as_array().unwrap().len();
+            }
+            count >= expected
+        });
+        assert_eq!(count, expected);
+    };
+    cluster.kill(3);
+    read(2);
+    cluster.restart(3);
+    read(1);
+}

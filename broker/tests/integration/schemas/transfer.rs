@@ -1,0 +1,101 @@
+//! Import and export.
+
+use super::*;
+use crate::harness::brokerctl::{brokerctl, try_brokerctl};
+
+#[test]
+fn files_and_urls_keep_ids_and_deleted_versions() {
+    let source = RunningBroker::start(&FLAGS);
+    registry(&source).ok(&registration("z", "AVRO", ORDER));
+    registry(&source).expect(r#"
+        POST /subjects/b/versions {"schema":"[\"Order\"]","references":[{"name":"Order","subject":"z","version":1}]} => {"id":2}
+        POST /subjects/:.eu:p/versions {"schemaType":"PROTOBUF","schema":"message M {}"} => {"id":1}
+        PUT /config/z {"compatibility":"FULL"} => {}
+        DELETE /subjects/b => [1]
+    "#);
+    let url = |broker: &RunningBroker| format!("--url http://{}", registry(broker).address);
+    let import =
+        format!("schema import {}", file(&source, "export", brokerctl(&source, "schema export", "")));
+    for way in 0..3 {
+        let target = RunningBroker::start(&FLAGS);
+        for _repeated in 0..2 {
+            match way {
+                0 => brokerctl(&target, &import, ""),
+                1 => brokerctl(&target, &format!("schema import {}", url(&source)), ""),
+                _ => brokerctl(&source, &format!("schema export {}", url(&target)), ""),
+            };
+        }
+        for request in ["GET /schemas?deleted=true&subjectPrefix=:*:", "GET /config/z"] {
+            assert_eq!(registry(&target).ok(request), registry(&source).ok(request), "{way}");
+        }
+        assert_eq!(registry(&target).ok(&registration("b", "JSON", "{}"))["id"], 3);
+    }
+    let used = RunningBroker::start(&FLAGS);
+    registry(&used).ok(&registration("own", "JSON", "{}"));
+    assert!(try_brokerctl(&used, &import, "").unwrap_err().1.contains("id 1 stands for different schemas"));
+    registry(&used).expect(r#"GET /subjects?deleted=true => ["own"]"#);
+}
+
+/// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, and a write that lost a race.
+fn write_foreign_topic(broker: &RunningBroker) {
+    brokerctl(broker, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
+    let version = |number: i32| {
+        json!({ "subject": "a", "version": number, "id": 40 + number, "schema": format!("{{ \"type\":\"int\", \"n\":{number} }}") }).to_string()
+    };
+    for (key, value) in [
+        (r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#, Some(version(1))),
+        (r#"{"subject":"a","version":2,"magic":0,"keytype":"SCHEMA"}"#, Some(version(2))),
+        (r#"{"keytype":"SCHEMA","subject":"a","version":2,"magic":1}"#, None),
+        (r#"{"keytype":"SCHEMA","subject":"a","version":3,"magic":1,"seq":1}"#, Some(version(3))),
+    ] {
+        Service::of(broker, "admin")
+            .ok(&format!("POST /v1/topics/_schemas/records {}", json!({ "key": key, "value": value })));
+    }
+}
+
+const IMPORTED: &str = r#"
+    GET /schemas?deleted=true => [{"id":41,"schema":"{ \"type\":\"int\", \"n\":1 }"}]
+    POST /subjects/a/versions {"schema":"\"long\""} => {"id":43}
+"#;
+
+#[test]
+fn the_topic_of_another_registry_blocks_registrations_until_it_is_imported() {
+    let broker = RunningBroker::start(&FLAGS);
+    write_foreign_topic(&broker);
+    registry(&broker).expect(&(registration("b", "AVRO", ORDER) + " => !42205 brokerctl schema import"));
+    assert!(brokerctl(&broker, "schema import --topic _schemas", "").contains("ignored 1"));
+    registry(&broker).expect(IMPORTED);
+}
+
+#[test]
+fn a_migration_switches_only_after_it_has_imported_the_schemas() {
+    let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
+    write_foreign_topic(&old);
+    registry(&new).ok(&registration("a", "JSON", "{}"));
+    assert!(
+        brokerctl(&new, &format!("migrate --from {} --once", old.kafka), "")
+            .contains("cannot import _schemas")
+    );
+    let finish = format!("migrate finish --quiet 0 --from {}", old.kafka);
+    assert!(try_brokerctl(&new, &finish, "").unwrap_err().1.contains("has id 1, not 41"));
+    registry(&new).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
+    brokerctl(&new, &finish, "");
+    registry(&new).expect(IMPORTED);
+}
+
+#[test]
+fn imported_defects_are_tolerated_or_reported() {
+    let broker = RunningBroker::start(&FLAGS);
+    let odd = ORDER.replace("Order", "my-server.Order");
+    let line = |id: i32, schema: &str| json!({ "key": { "keytype": "SCHEMA" }, "value": { "subject": id.to_string(), "version": 1, "id": id, "schema": schema } });
+    let report = brokerctl(
+        &broker,
+        &format!("schema import {}", file(&broker, "export", format!("{}{}", line(1, &odd), line(2, "{")))),
+        "",
+    );
+    assert!(report.contains("served as text (1): '2' version 1"), "{report}");
+    registry(&broker).ok(&registration("1", "AVRO", &odd.replace("long", "double")));
+    registry(&broker).expect(&(registration("new", "AVRO", &odd) + " => !42201 my-server"));
+    registry(&broker).ok(r#"PUT /config {"validateNewSchemas":false}"#);
+    registry(&broker).ok(&registration("new", "AVRO", &odd));
+}
