@@ -88,14 +88,25 @@ compile_java() {
   ) 9>"$WORK/$name-classes.lock"
 }
 
-# compile_go NAME: the program of that folder, which may use lib/go, as $WORK/NAME.
+# need_node NAME: the packages of that folder's package-lock.json.
+need_node() {
+  need node; need npm
+  (
+    flock 9
+    stamped "$1-node" "$COMPAT/$1/package-lock.json" && [ -d "$COMPAT/$1/node_modules" ] && exit 0
+    online npm ci --prefix "$COMPAT/$1" --ignore-scripts --no-fund --no-audit --loglevel=error
+    stamp "$1-node" "$COMPAT/$1/package-lock.json"
+  ) 9>"$WORK/$1-node.lock"
+}
+
+# compile_go NAME: the program of that folder, which may use lib/go, as $WORK/NAME with any slash replaced by a dash.
 compile_go() {
   need go
-  local name=$1 sources=("$COMPAT/$1"/{go.mod,go.sum,*.go} "$COMPAT"/lib/go/*)
+  local name=${1//\//-} sources=("$COMPAT/$1"/{go.mod,go.sum,*.go} "$COMPAT"/lib/go/*)
   (
     flock 9
     stamped "$name" "${sources[@]}" && [ -x "$WORK/$name" ] && exit 0
-    (cd "$COMPAT/$name" && online go vet . compat/connection && go build -o "$WORK/$name" .)
+    (cd "$COMPAT/$1" && online go vet . compat/connection && go build -o "$WORK/$name" .)
     stamp "$name" "${sources[@]}"
   ) 9>"$WORK/$name.lock"
 }

@@ -30,6 +30,7 @@ FIRING: dict[str, dict[str, str]] = {
     "BrokerDown": {"up": ZERO},
     "TieringFails": {"broker_remote_failing": ONE},
     "UploadsBehind": {"broker_remote_upload_lag_bytes": f"0+120000000x{MINUTES}"},
+    "SchemaRegistryNearlyFull": {"broker_schema_memory_ratio": ONE},
     "RestorePointOld": {"broker_restore_point_timestamp_seconds": ONE},
     "NodeExcluded": {"broker_node_excluded": ONE},
     "PartitionsDamaged": {'broker_log_offline_partitions{shard="0"}': ONE},

@@ -20,6 +20,7 @@ step "the service runs, and tools see it" typed 'brokerctl cluster --wait 30'
 step "records are written" typed 'seq 1 10 | brokerctl produce greetings'
 step "and read" typed '[ "$(brokerctl consume greetings --from beginning --count 10 | wc -l)" = 10 ]'
 step "topics are listed" typed 'brokerctl topic list | grep greetings'
+step "schema workers run in the service's sandbox" typed 'echo {} | brokerctl schema register greetings-value - --type json'
 step "all that within a minute" test $((SECONDS - begun)) -lt 60
 
 step "it is enabled, as Debian does it" same "$(systemctl is-enabled broker)" enabled
