@@ -22,6 +22,7 @@ from kafka import Kafka
 from machine import Discard, Machine, finished, settle
 from perf_test import perf_test
 from queues import queues
+from schemas import schemas
 from shards import shards
 from small import small
 from tiering import tiering
@@ -372,9 +373,9 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, queues, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, queues, schemas, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
-USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "queues", "tiering", "zookeeper")]
+USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "queues", "schemas", "tiering", "zookeeper")]
 
 
 def main():
@@ -384,7 +385,7 @@ def main():
     parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
     parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
     parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, perf_test, queues, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, perf_test, queues, schemas, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
     parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the kafka section")
     parser.add_argument("--perf-test-jars", help="directory with the jars of Kafka's tools, for the perf_test section")
     parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
