@@ -399,27 +399,35 @@ impl<D: Disk> LogInner<D> {
             self.with_index(segment, is_active, |i| i.position_floor(segment.base_offset, to)).await?;
         let file = self.open_segment(segment).await?;
         for from in [floor, 0] {
-            let mut is_amid = false;
-            let scanned = scan_batches(&*file, from, segment.size, |_, batch| {
-                if batch.last_offset() < to.0 {
-                    return ControlFlow::Continue(());
+            let (mut found, mut is_amid, mut is_corrupt) = (None, false, false);
+            let scanned = scan_batches(&*file, from, segment.size, |position, batch| {
+                if found.is_some() {
+                    // No checksum covers a base offset, but the next batch contradicts one that is too high.
+                    is_corrupt |= batch.base_offset() <= to.0;
+                    return ControlFlow::Break(());
                 }
-                is_amid = batch.base_offset() < to.0;
-                ControlFlow::Break(())
+                if batch.last_offset() >= to.0 {
+                    (found, is_amid) = (Some(position), batch.base_offset() < to.0);
+                    is_corrupt = is_amid && batch.check_crc().is_err();
+                }
+                ControlFlow::Continue(())
             })
             .await?;
-            match scanned.end {
-                ScanEnd::Stopped if is_amid => {
+            match (found, scanned.end) {
+                (Some(position), _) if is_corrupt => {
+                    return Err(self.damaged(segment, position, "a batch has wrong offsets").into());
+                }
+                (Some(position), _) if is_amid => {
                     let what = format!("cannot truncate to offset {to}, which is inside a batch");
                     // The directory, because this says nothing about the segment's integrity.
-                    let (path, position) = (self.directory(), scanned.position);
+                    let path = self.directory();
                     return Err(
                         StorageError::Corrupt { path, position, what, partitions: vec![self.id] }.into()
                     );
                 }
-                ScanEnd::Stopped | ScanEnd::Complete => return Ok(scanned.position),
                 // The index is wrong: from the start.
-                ScanEnd::NotABatch(_) => {}
+                (None, ScanEnd::NotABatch(_)) => {}
+                _ => return Ok(found.unwrap_or(scanned.position)),
             }
         }
         Err(self.damaged(segment, 0, "not a record batch").into())

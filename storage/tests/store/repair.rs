@@ -676,3 +676,22 @@ fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap(
     }
     assert!(restored > 0, "the journal restored some of the lost segments");
 }
+
+#[test]
+fn a_truncation_is_not_misled_by_corrupt_offsets() {
+    let (intact, peer) = stopped();
+    let size = peer.content.len() / BATCHES as usize;
+    // The low bytes of the base offset and of the last offset delta, in the batch at offset 7.
+    for byte in [7, 26] {
+        let disk = intact.crash(Survival::Everything, 1);
+        disk.corrupt(&segments(&disk)[1], byte, 16);
+        let (mut run, log) = open(&disk);
+        assert!(
+            run.pool.run_until(run.store.truncate_to(&log.id(), Offset(8))).is_err() && log.is_damaged(),
+            "{byte}"
+        );
+        run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+        run.pool.run_until(run.store.truncate_to(&log.id(), Offset(8))).unwrap();
+        assert!(run.read_all(&log, Offset::ZERO, 1 << 20) == peer.content[..8 * size], "{byte}");
+    }
+}
