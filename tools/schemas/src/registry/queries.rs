@@ -103,10 +103,10 @@ impl State {
         found.ok_or_else(|| Code::VersionNotFound.because(format!("Version {number} not found.")))
     }
 
-    fn indexed<'a, T: Ord + Clone>(
-        index: &'a super::state::Index<T>,
+    fn indexed<T: Ord + Clone>(
+        index: &super::state::Index<T>,
         wanted: T,
-    ) -> impl Iterator<Item = &'a Arc<Version>> {
+    ) -> impl Iterator<Item = &Arc<Version>> {
         let entries = index
             .range((wanted.clone(), Key::default())..)
             .take_while(move |((found, _), _)| *found == wanted);
