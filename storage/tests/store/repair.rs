@@ -679,13 +679,20 @@ fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap(
 
 #[test]
 fn a_truncation_is_not_misled_by_corrupt_offsets() {
-    let (intact, peer) = stopped();
+    // Without index entries, the search starts at the segment's first batch.
+    let sparse =
+        [spec(0, &Rc::new(storage::LogConfig { index_interval_bytes: 1 << 20, ..small_log_config() }))];
+    let intact = SimDisk::new(1);
+    let (mut run, log) = Run::open_cold(&intact, &small_store_config(0, 1), &sparse, BATCHES as u64);
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    run.shutdown();
     let size = peer.content.len() / BATCHES as usize;
     // The low bytes of the base offset and of the last offset delta, in the batch at offset 7.
     for byte in [7, 26] {
         let disk = intact.crash(Survival::Everything, 1);
         disk.corrupt(&segments(&disk)[1], byte, 16);
-        let (mut run, log) = open(&disk);
+        let mut run = Run::open(&disk, small_store_config(0, 1), sparse.to_vec()).unwrap();
+        let log = run.log(&sparse[0]);
         assert!(
             run.pool.run_until(run.store.truncate_to(&log.id(), Offset(8))).is_err() && log.is_damaged(),
             "{byte}"
