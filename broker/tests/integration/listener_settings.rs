@@ -128,7 +128,8 @@ fn the_listen_flag_moves_a_sasl_listener_and_clients_still_have_to_authenticate(
         let (broker, printed, _) = sources.start(dir.path());
         let request = encode_request(1, None, &MetadataRequest::default(), 9).expect("encodable").concat();
         assert_eq!(Client::new(&broker).call_raw(&request), None, "{sources:?}");
-        assert!(printed.contains(&format!("{}  none        {SCRAM}  yes", broker.kafka)), "{printed}");
+        let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains(&format!("{} none {SCRAM} yes", broker.kafka)), "{printed}");
         assert_eq!(row(&printed, "admin HTTP")[0], broker.admin.to_string());
     }
 }
