@@ -13,6 +13,7 @@ from avro_pairs import Generator
 
 import ports
 from broker import Broker, Report
+from patience import wait_until
 
 # Records are compared for one pair in this many.
 RECORD_INTERVAL = 20
@@ -51,11 +52,13 @@ def main() -> int:
     broker = Broker("--schema-registry", addresses[0], "--http-proxy", addresses[1])
     broker.start()
     registry, proxy = (http.client.HTTPConnection(address, timeout=60) for address in addresses)
+    wait_until("the node is ready", lambda: call(registry, "/") == {}, 60)
     compared: dict[str, list[tuple[object, object]]] = collections.defaultdict(list)
     for number, ((reader, writer), (verdict, text, datum, payload)) in enumerate(zip(pairs, expected, strict=True)):
         stored = call(registry, f"/subjects/{number}/versions", {"schema": writer})
         compared["texts"].append((stored.get("schema", stored), text))
         checked = call(registry, f"/compatibility/subjects/{number}/versions/1?verbose=true", {"schema": reader})
+        assert "id" in stored and checked.get("error_code") in (None, 42201), f"pair {number}: {stored} {checked}"
         ours = "INVALID" if checked.get("error_code") == 42201 else "COMPATIBLE" if checked["is_compatible"] else "INCOMPATIBLE"
         compared["verdicts"].append(((ours, reader, writer), (verdict, reader, writer)))
         if number % RECORD_INTERVAL == 0:
