@@ -438,3 +438,23 @@ fn a_dynamic_default_applies_to_groups_within_the_brokers_limit() {
     set(12_345).unwrap();
     assert!(brokerctl(&broker, "config get group g share.assignment.interval.ms", "").contains("12345"));
 }
+
+#[test]
+fn the_assignor_offload_default_can_be_set_on_a_broker() {
+    let broker = start(1, &[]);
+    for kind in ["consumer", "share", "streams"] {
+        let set = |value| {
+            try_brokerctl(
+                &broker,
+                &format!("config set broker 1 group.{kind}.assignor.offload.enable={value}"),
+                "",
+            )
+        };
+        assert!(set("maybe").unwrap_err().1.contains("true or false"));
+        set("FALSE").unwrap();
+        for name in [format!("broker 1 group.{kind}"), format!("group g {kind}")] {
+            let shown = brokerctl(&broker, &format!("config get {name}.assignor.offload.enable"), "");
+            assert!(shown.contains("false"), "{name}: {shown}");
+        }
+    }
+}

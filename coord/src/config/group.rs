@@ -228,7 +228,7 @@ const fn row(
     ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
 }
 
-const fn offload(name: &'static str) -> ConfigDefinition {
+pub(super) const fn offload(name: &'static str) -> ConfigDefinition {
     row(
         name,
         ConfigType::Boolean,
@@ -245,12 +245,17 @@ pub fn group_config(name: &str) -> Option<&'static ConfigDefinition> {
 }
 
 /// The value that a group has which does not set the config itself: the broker's, where it has a setting for it.
-pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig) -> String {
+/// Otherwise it is `dynamic`, the value of the dynamic broker config `group.NAME`, if that is set.
+pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: Option<&str>) -> String {
     match definition.name {
         "consumer.heartbeat.interval.ms" => broker.group_consumer_heartbeat_interval_ms.to_string(),
         "consumer.session.timeout.ms" => broker.group_consumer_session_timeout_ms.to_string(),
-        name => bounded::position(name)
-            .map_or_else(|| definition.default.to_owned(), |at| broker.bounded[at].default.to_string()),
+        name => match bounded::position(name) {
+            Some(at) => broker.bounded[at].default.to_string(),
+            None => {
+                dynamic.map_or_else(|| definition.default.to_owned(), |value| definition.normalize(value))
+            }
+        },
     }
 }
 
@@ -398,7 +403,7 @@ mod tests {
         assert!(GROUP_CONFIGS.windows(2).all(|pair| pair[0].name < pair[1].name));
         for definition in GROUP_CONFIGS {
             definition.check(definition.default).unwrap();
-            assert_eq!(default_of(definition, &GroupConfig::default()), definition.default);
+            assert_eq!(default_of(definition, &GroupConfig::default(), None), definition.default);
         }
     }
 }

@@ -233,28 +233,24 @@ impl Known<'_> {
         let describe = |definition: &'static ConfigDefinition| {
             let (value, source) = match set.get(definition.name) {
                 Some(value) => (definition.normalize(value), ConfigSource::Group),
-                None => (
-                    group::default_of(definition, &self.group),
-                    self.source_of(&format!("group.{}", definition.name)),
-                ),
+                None => self.group_default(definition),
             };
             config_result(definition, value, source, wanted)
         };
         Ok(definitions.map(describe).collect())
     }
 
-    /// Where the default of a group config comes from.
-    fn source_of(&self, broker_config: &str) -> ConfigSource {
-        let sets = |broker: &str| {
-            self.image
-                .resource_configs(coord::config::ConfigResourceType::Broker, broker)
-                .contains_key(broker_config)
+    /// The default of a group config, and where it comes from.
+    fn group_default(&self, definition: &ConfigDefinition) -> (String, ConfigSource) {
+        let name = format!("group.{}", definition.name);
+        let dynamic = |broker: &str, source| {
+            let configs = self.image.resource_configs(coord::config::ConfigResourceType::Broker, broker);
+            Some((configs.get(&name)?.as_str(), source))
         };
-        match (sets(&self.node_id.to_string()), sets("")) {
-            (true, _) => ConfigSource::DynamicBroker,
-            (_, true) => ConfigSource::DynamicDefaultBroker,
-            _ => ConfigSource::Default,
-        }
+        let found = dynamic(&self.node_id.to_string(), ConfigSource::DynamicBroker)
+            .or_else(|| dynamic("", ConfigSource::DynamicDefaultBroker));
+        let value = group::default_of(definition, &self.group, found.map(|(value, _)| value));
+        (value, found.map_or(ConfigSource::Default, |(_, source)| source))
     }
 }
 
