@@ -83,20 +83,6 @@ impl SchemaId {
             _ => None,
         }
     }
-
-    /// Passes over `length` bytes, and returns the id that they start with.
-    #[inline(always)]
-    pub(super) fn read(input: &mut impl Input, length: usize) -> Result<Option<SchemaId>, Stop> {
-        let (id, read) = match length {
-            ..5 => (None, 0),
-            _ => match input.byte()? {
-                0 => (Some(SchemaId::Number(i32::from_be_bytes(input.array()?))), 5),
-                1 if length >= 17 => (Some(SchemaId::Guid(Uuid::from_bytes(input.array()?))), 17),
-                _ => (None, 1),
-            },
-        };
-        input.skip(length - read).map(|()| id)
-    }
 }
 
 impl fmt::Display for SchemaId {
@@ -111,8 +97,10 @@ impl fmt::Display for SchemaId {
 /// What a walk over records reports ids to.
 pub(super) trait IdSink {
     fn wants(&self, part: Part) -> bool;
-    /// Called for each wanted part that is not null.
-    fn note(&mut self, part: Part, id: Option<SchemaId>);
+    /// Passes over `length` bytes that should start with an id. Returns false if the sink has that id already.
+    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, Stop>;
+    /// Adds the id of the last `read` that returned true. A header overrides a prefix, so this waits for the end of the record.
+    fn keep(&mut self, part: Part);
 }
 
 impl IdSink for () {
@@ -121,7 +109,11 @@ impl IdSink for () {
         false
     }
 
-    fn note(&mut self, _: Part, _: Option<SchemaId>) {}
+    fn read(&mut self, input: &mut impl Input, _: Part, length: usize) -> Result<bool, Stop> {
+        input.skip(length).map(|()| false)
+    }
+
+    fn keep(&mut self, _: Part) {}
 }
 
 /// The distinct schema ids of a batch.
@@ -130,8 +122,10 @@ pub struct SchemaIds {
     wanted: [bool; 2],
     found: Vec<(Part, SchemaId)>,
     is_complete: bool,
-    /// Of each part. Most records repeat it.
-    last: [Option<i32>; 2],
+    /// Of each part, the number that was kept last, or -1. Most records repeat it.
+    last_number: [i64; 2],
+    /// Of each part, what `keep` would add.
+    candidates: [Option<SchemaId>; 2],
 }
 
 impl SchemaIds {
@@ -139,18 +133,12 @@ impl SchemaIds {
 
     /// Collects those of keys, of values, or of both.
     pub fn new(wanted: [bool; 2]) -> SchemaIds {
-        SchemaIds { wanted, found: Vec::new(), is_complete: true, last: [None; 2] }
-    }
-
-    #[cold]
-    fn add(&mut self, part: Part, id: Option<SchemaId>) {
-        if let Some(SchemaId::Number(number)) = id {
-            self.last[part as usize] = Some(number);
-        }
-        match id {
-            Some(id) if self.found.contains(&(part, id)) => {}
-            Some(id) if self.found.len() < Self::DISTINCT_MAX => self.found.push((part, id)),
-            _ => self.is_complete = false,
+        SchemaIds {
+            wanted,
+            found: Vec::new(),
+            is_complete: true,
+            last_number: [-1; 2],
+            candidates: [None; 2],
         }
     }
 
@@ -167,10 +155,35 @@ impl IdSink for SchemaIds {
     }
 
     #[inline(always)]
-    fn note(&mut self, part: Part, id: Option<SchemaId>) {
+    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, Stop> {
+        let (id, read) = match length {
+            ..5 => (None, 0),
+            _ => match input.byte()? {
+                0 => {
+                    let number = u32::from_be_bytes(input.array()?);
+                    if i64::from(number) == self.last_number[part as usize] {
+                        return input.skip(length - 5).map(|()| false);
+                    }
+                    (Some(SchemaId::Number(number.cast_signed())), 5)
+                }
+                1 if length >= 17 => (Some(SchemaId::Guid(Uuid::from_bytes(input.array()?))), 17),
+                _ => (None, 1),
+            },
+        };
+        self.candidates[part as usize] = id;
+        input.skip(length - read).map(|()| true)
+    }
+
+    #[cold]
+    fn keep(&mut self, part: Part) {
+        let id = self.candidates[part as usize];
+        if let Some(SchemaId::Number(number)) = id {
+            self.last_number[part as usize] = number.cast_unsigned().into();
+        }
         match id {
-            Some(SchemaId::Number(number)) if self.last[part as usize] == Some(number) => {}
-            _ => self.add(part, id),
+            Some(id) if self.found.contains(&(part, id)) => {}
+            Some(id) if self.found.len() < Self::DISTINCT_MAX => self.found.push((part, id)),
+            _ => self.is_complete = false,
         }
     }
 }

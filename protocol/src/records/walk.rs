@@ -5,7 +5,7 @@
 //! header = key (never null), value          key, value = length varint (-1: null), bytes
 //! ```
 
-use super::schema_id::{IdSink, Part, SchemaId};
+use super::schema_id::{IdSink, Part};
 use super::{
     error::RecordFault,
     input::{Input, Stop},
@@ -29,33 +29,33 @@ pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Res
     input.byte()?;
     let timestamp_delta = input.varlong()?;
     let offset_delta = input.varint()?;
-    let mut ids = [None; 2];
-    let has_key = skip_nullable(input, end, sink.wants(Part::Key).then_some(&mut ids[0]))?;
-    let has_value = skip_nullable(input, end, sink.wants(Part::Value).then_some(&mut ids[1]))?;
-    let headers = input.varint()?;
-    if headers != 0 {
-        ids = walk_headers(input, headers, end, sink, ids)?;
-    }
+    let (has_key, is_new_key) = skip_nullable(input, end, sink, Some(Part::Key))?;
+    let (has_value, is_new_value) = skip_nullable(input, end, sink, Some(Part::Value))?;
+    let [is_new_key, is_new_value] = match input.varint()? {
+        0 => [is_new_key, is_new_value],
+        count => walk_headers(input, count, end, sink, [is_new_key, is_new_value])?,
+    };
     if input.position() != end {
         return Err(RecordFault::Size.into());
     }
-    if has_key && sink.wants(Part::Key) {
-        sink.note(Part::Key, ids[0]);
+    if has_key && is_new_key {
+        sink.keep(Part::Key);
     }
-    if has_value && sink.wants(Part::Value) {
-        sink.note(Part::Value, ids[1]);
+    if has_value && is_new_value {
+        sink.keep(Part::Value);
     }
     Ok(Outline { size: length as u32, timestamp_delta, offset_delta, has_key })
 }
 
+/// `is_new` says for each part whether its schema id is new to the sink. Returns the same after the headers.
 #[inline(always)]
 fn walk_headers(
     input: &mut impl Input,
     count: i32,
     end: u64,
-    sink: &impl IdSink,
-    mut ids: [Option<SchemaId>; 2],
-) -> Result<[Option<SchemaId>; 2], Stop> {
+    sink: &mut impl IdSink,
+    mut is_new: [bool; 2],
+) -> Result<[bool; 2], Stop> {
     // A header takes at least two bytes.
     let room = end.saturating_sub(input.position()) / 2;
     if count < 0 || count as u64 > room {
@@ -76,23 +76,32 @@ fn walk_headers(
                 }
             }
         }
-        skip_nullable(input, end, part.map(|part| &mut ids[part as usize]))?;
+        let (is_present, is_new_id) = skip_nullable(input, end, sink, part)?;
+        if let Some(part) = part {
+            // A null header has no id, like an empty one.
+            is_new[part as usize] = if is_present { is_new_id } else { sink.read(input, part, 0)? };
+        }
     }
-    Ok(ids)
+    Ok(is_new)
 }
 
-/// Passes over a length and that many bytes; false for null. Sets `id` to the schema id that they start with.
+/// Passes over a length and that many bytes, which may hold the schema id of `part`. Returns whether they are not null, and whether
+/// that id is new to the sink.
 #[inline(always)]
-fn skip_nullable(input: &mut impl Input, end: u64, id: Option<&mut Option<SchemaId>>) -> Result<bool, Stop> {
-    match (input.varint()?, id) {
-        (-1, id) => {
-            id.map(Option::take);
-            return Ok(false);
-        }
-        (length, None) => input.skip(within(input, length, end)?)?,
-        (length, Some(id)) => *id = SchemaId::read(input, within(input, length, end)?)?,
+fn skip_nullable(
+    input: &mut impl Input,
+    end: u64,
+    sink: &mut impl IdSink,
+    part: Option<Part>,
+) -> Result<(bool, bool), Stop> {
+    let length = match input.varint()? {
+        -1 => return Ok((false, false)),
+        length => within(input, length, end)?,
+    };
+    match part.filter(|part| sink.wants(*part)) {
+        Some(part) => Ok((true, sink.read(input, part, length)?)),
+        None => input.skip(length).map(|()| (true, false)),
     }
-    Ok(true)
 }
 
 /// Checks that `length` bytes fit into the record.
