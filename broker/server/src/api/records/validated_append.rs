@@ -3,6 +3,7 @@
 //! A batch whose ids were accepted recently is appended at once. Any other waits for the registry, and its producer's later batches
 //! for that partition wait behind it.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -24,20 +25,27 @@ use crate::shard::http::{BatchCheck, RegistryJob};
 const ACCEPTED_MS: i64 = 10_000;
 
 type Results = Few<AppendResult>;
+type Check = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 
 /// What has to keep its order has happened when this returns.
 pub fn append_all(
     shard: &Rc<Shard>,
-    appends: Few<PartitionAppend>,
+    mut appends: Few<PartitionAppend>,
     rules: AppendRules,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
-    if shard.schemas.waiting.borrow().is_empty()
-        && appends.iter().all(|append| requirements(shard, append).is_none())
-    {
+    let mut checks = BTreeMap::new();
+    for (index, append) in appends.iter_mut().enumerate() {
+        if let Some(check) = validate(shard, append, rules) {
+            checks.insert(index, check);
+        }
+    }
+    if checks.is_empty() && shard.schemas.waiting.borrow().is_empty() {
         return begin(shard, appends, rules, client);
     }
-    let each: Vec<_> = appends.into_iter().map(|append| append_one(shard, append, rules, client)).collect();
+    let each = appends.into_iter().enumerate();
+    let each: Vec<_> =
+        each.map(|(index, append)| append_one(shard, append, checks.remove(&index), rules, client)).collect();
     Either::Left(join_all(each).map(|results| results.into_iter().flatten().collect()).boxed_local())
 }
 
@@ -53,19 +61,14 @@ fn begin(
     }
 }
 
-fn requirements(shard: &Shard, append: &PartitionAppend) -> Option<(SchemaValidation, Arc<str>)> {
-    let image = shard.image();
-    let topic = image.topic_by_id(append.id.topic_id)?;
-    Some((SchemaValidation::of(&topic.configs)?, Arc::clone(&topic.name)))
-}
-
+/// Appends after `checking`, and after the earlier batches of the same producer and partition.
 fn append_one(
     shard: &Rc<Shard>,
     mut append: PartitionAppend,
+    checking: Option<Check>,
     rules: AppendRules,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
-    let checking = validate(shard, &mut append, rules);
     let key =
         (append.id, BatchView::parse(&append.records).map_or(NO_PRODUCER_ID, |batch| batch.producer_id()));
     if checking.is_none() && !shard.schemas.waiting.borrow().contains_key(&key) {
@@ -95,12 +98,10 @@ fn append_one(
 }
 
 /// Sets the batch's verdict. Returns the registry's check, if the verdict depends on it.
-fn validate(
-    shard: &Rc<Shard>,
-    append: &mut PartitionAppend,
-    rules: AppendRules,
-) -> Option<impl Future<Output = Result<(), AppendFailure>> + use<>> {
-    let (validation, topic) = requirements(shard, append)?;
+fn validate(shard: &Rc<Shard>, append: &mut PartitionAppend, rules: AppendRules) -> Option<Check> {
+    let image = shard.image();
+    let topic = image.topic_by_id(append.id.topic_id)?;
+    let validation = SchemaValidation::of(&topic.configs)?;
     let mut ids = SchemaIds::new(validation.strategies.map(|strategy| strategy.is_some()));
     let verdict = append::validate_ahead(&**shard, append, rules, &mut ids);
     let (topic_id, now_ms, accepted) = (append.id.topic_id, monotonic_ms(), shard.schemas.accepted.borrow());
@@ -111,14 +112,14 @@ fn validate(
     {
         return None;
     }
-    let check = BatchCheck { topic, validation, records: append.records.clone() };
+    let check = BatchCheck { topic: Arc::clone(&topic.name), validation, records: append.records.clone() };
     let (checked, shard) = (shard.http.submit(|result| RegistryJob::Check(check, result)), Rc::clone(shard));
-    Some(async move {
+    Some(Box::pin(async move {
         checked.await.map_err(|_| AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS))??;
         for id in ids.all().filter(|_| !validation.checks_payload).unwrap_or_default() {
             *shard.schemas.accepted.borrow_mut().get_or_default(&(topic_id, validation, *id)) =
                 now_ms + ACCEPTED_MS;
         }
         Ok(())
-    })
+    }))
 }
