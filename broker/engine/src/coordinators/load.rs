@@ -14,6 +14,7 @@ use super::decide::decide;
 use super::host::CoordinatorHost;
 use super::hosted::{Partition, PartitionState};
 use super::marker;
+use crate::data::append::DECOMPRESSED_BATCH_MAX;
 use crate::data::append_queue::AppendQueue;
 use crate::replication::Host;
 
@@ -21,8 +22,6 @@ const LOGGER: &str = "broker::coordinators::load";
 
 /// Read at once.
 const READ_BYTES: usize = 1 << 20;
-/// Most bytes that one compressed batch may come to.
-const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
 /// After so many bytes of records others get their turn.
 const SLICE_BYTES: usize = 128 << 10;
 

@@ -17,7 +17,7 @@ use crate::data::host::AppendHost;
 use crate::data::led_log::{Appended, Awaited, LedLog, NotAcknowledged};
 
 /// Most bytes that the records of one compressed batch may come to.
-pub(crate) const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
+pub const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
 
 /// What a producer wants appended to one partition.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use broker_engine::data::append::DECOMPRESSED_BATCH_MAX;
 use coord::metadata::TopicImage;
 use coord::security::Operation;
 use futures::StreamExt;
@@ -27,7 +28,6 @@ use crate::schema_store::Decoded;
 const DEFAULT_LIMIT: usize = 500;
 /// A page ends with the record that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// How long the other leaders may take after the first has responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -223,7 +223,7 @@ impl Reader {
                 break;
             }
             if !data.aborted.has(&batch) && !batch.is_control() {
-                let (payload, from) = (decompress(&batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?, *next);
+                let (payload, from) = (decompress(&batch, DECOMPRESSED_BATCH_MAX).map_err(corrupt)?, *next);
                 let mut unread = RecordIter::new(&batch, &payload)
                     .filter(|it| !it.as_ref().is_ok_and(|record| record.offset < from))
                     .peekable();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker_engine::data::append::AppendFailure;
+use broker_engine::data::append::{AppendFailure, DECOMPRESSED_BATCH_MAX};
 use broker_server::shard::http::BatchCheck;
 use coord::config::SubjectStrategy;
 use protocol::ErrorCode;
@@ -15,8 +15,6 @@ use schemas::registry::{Code, Error, Version, subject};
 use crate::schema_store::{Freshness, Operation, SchemaStore, group_by_id};
 use crate::state::Admin;
 
-/// As for any produced batch.
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 const RECORDS_AT_ONCE: usize = 4096;
 
 struct Validator<'a> {
@@ -31,7 +29,7 @@ pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailur
     let retriable = |error: Error| AppendFailure::explained(ErrorCode::NOT_ENOUGH_REPLICAS, error);
     admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;
     let batch = BatchView::parse(&check.records)?;
-    let payload = decompress(&batch, DECOMPRESSED_BYTES_MAX)?;
+    let payload = decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
     let mut validator = Validator {
         store: &admin.schemas,
         check,
@@ -107,19 +105,12 @@ impl Validator<'_> {
         strategy: SubjectStrategy,
         id: SchemaId,
     ) -> Result<Arc<Version>, Error> {
-        let mut found =
-            self.live_version_in(&self.resolved(&part.subject(&self.check.topic)), part, strategy, id).await;
+        let mut scopes = vec![self.resolved(&part.subject(&self.check.topic))];
         // The subject depends on the schema here, so it cannot tell the context.
-        if found.is_err() && strategy != SubjectStrategy::Topic {
-            for context in
-                self.store.read(|state| Vec::from_iter(state.contexts().map(|(_, prefix)| prefix.to_owned())))
-            {
-                if found.is_err() {
-                    found = self.live_version_in(&context, part, strategy, id).await.or(found);
-                }
-            }
+        if strategy != SubjectStrategy::Topic {
+            self.store.read(|state| scopes.extend(state.contexts().map(|(_, prefix)| prefix.to_owned())));
         }
-        found
+        first_found(&scopes, async |scope| self.live_version_in(scope, part, strategy, id).await).await
     }
 
     fn resolved(&self, subject: &str) -> String {
@@ -167,5 +158,42 @@ impl Validator<'_> {
         found.cloned().ok_or_else(|| {
             Code::SchemaNotFound.because(format!("schema {id} is not a version of {expected}"))
         })
+    }
+}
+
+/// The result of the first scope that has one. Otherwise a transient error, which leaves that open, or the error of the first scope.
+async fn first_found<T>(scopes: &[String], find: impl AsyncFn(&str) -> Result<T, Error>) -> Result<T, Error> {
+    let mut failure = None;
+    for scope in scopes {
+        match find(scope).await {
+            Ok(found) => return Ok(found),
+            Err(error) if failure.is_none() || error.code.is_transient() => failure = Some(error),
+            Err(_) => {}
+        }
+    }
+    Err(failure.expect("there is at least one scope"))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn an_id_is_rejected_only_if_every_context_is_known_to_lack_it() {
+        let outcome = |scopes: &[&str]| {
+            let scopes: Vec<_> = scopes.iter().map(|scope| scope.to_string()).collect();
+            let find = async |scope: &str| match scope {
+                "found" => Ok(()),
+                "busy" => Err(Code::Overloaded.because(scope)),
+                _ => Err(Code::SchemaNotFound.because(scope)),
+            };
+            first_found(&scopes, find).now_or_never().unwrap().map_err(|error| error.message)
+        };
+        assert_eq!(outcome(&["a", "b"]), Err("a".to_owned()));
+        assert_eq!(outcome(&["a", "busy", "b"]), Err("busy".to_owned()));
+        assert_eq!(outcome(&["busy", "a"]), Err("busy".to_owned()));
+        assert_eq!(outcome(&["a", "busy", "found"]), Ok(()));
     }
 }
