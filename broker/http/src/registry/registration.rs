@@ -12,6 +12,7 @@ use schemas::registry::{
 };
 use schemas::{Format, Invalid, SCHEMA_BYTES_MAX, Source};
 use serde_json::{Value, json};
+use tokio::sync::OnceCell;
 
 use super::call::{Call, Outcome};
 use crate::http::Response;
@@ -23,24 +24,30 @@ const ATTEMPTS: usize = 100;
 /// All of the state that the checks of a registration depend on.
 struct Basis {
     live: Vec<Arc<Version>>,
+    /// The highest version number, which may be soft-deleted; 0 if there is none.
+    last_number: i32,
     config: Config,
     mode: Mode,
     source: Source,
+    /// The result of parsing `source`, once it is needed.
+    inspection: OnceCell<Inspection>,
 }
 
 impl Basis {
     fn of(state: &State, subject: &str, schema: &Schema) -> Result<Basis, Error> {
         Ok(Basis {
             live: state.versions_of(subject, Deleted::Hidden).cloned().collect(),
+            last_number: state.last_number(subject),
             config: state.config(subject),
             mode: state.mode(subject),
             source: state.source(subject::context_of(subject), schema)?,
+            inspection: OnceCell::new(),
         })
     }
 
     fn is_same(&self, other: &Basis) -> bool {
         self.live.iter().map(Arc::as_ptr).eq(other.live.iter().map(Arc::as_ptr))
-            && (&self.config, self.mode) == (&other.config, other.mode)
+            && (self.last_number, &self.config, self.mode) == (other.last_number, &other.config, other.mode)
             && self.source.references == other.source.references
     }
 
@@ -50,7 +57,7 @@ impl Basis {
         if schema.metadata.is_null()
             && let Some(number) = completed.metadata.pointer_mut("/properties/confluent:version")
         {
-            *number = self.live.last().map_or(1, |latest| i64::from(latest.number) + 1).to_string().into();
+            *number = (i64::from(self.last_number) + 1).to_string().into();
         }
         completed
     }
@@ -95,27 +102,27 @@ impl Call<'_> {
         Ok((schema, basis))
     }
 
-    async fn inspect(&self, basis: &Basis) -> Result<Inspection, Error> {
+    async fn inspect<'b>(&self, basis: &'b Basis) -> Result<&'b Inspection, Error> {
         let normalize =
             self.query.flag("normalize") || basis.config.get("normalize") == Some(&Value::Bool(true));
-        self.admin.schemas.inspect(&basis.source, normalize).await
+        basis.inspection.get_or_try_init(|| self.admin.schemas.inspect(&basis.source, normalize)).await
     }
 
     /// The text to store. A subject that was imported with a defect may keep it.
     async fn valid_text(&self, basis: &Basis) -> Result<String, Error> {
         let (Inspection { text, defect, .. }, store) = (self.inspect(basis).await?, &self.admin.schemas);
         let Some(defect) =
-            defect.filter(|_| basis.config.get("validateNewSchemas") != Some(&Value::Bool(false)))
+            defect.as_ref().filter(|_| basis.config.get("validateNewSchemas") != Some(&Value::Bool(false)))
         else {
-            return Ok(text);
+            return Ok(text.clone());
         };
         match basis.live.last() {
             Some(latest)
-                if store.inspect(&store.source(latest)?, false).await?.defect.as_ref() == Some(&defect) =>
+                if store.inspect(&store.source(latest)?, false).await?.defect.as_ref() == Some(defect) =>
             {
-                Ok(text)
+                Ok(text.clone())
             }
-            _ => Err(Invalid::new(defect).into()),
+            _ => Err(Invalid::new(defect.clone()).into()),
         }
     }
 
@@ -327,7 +334,7 @@ impl Call<'_> {
     /// Keeps the text, unless it is a descriptor.
     async fn imported(&self, schema: Schema, basis: &Basis) -> Result<Schema, Response> {
         self.caller.require_on_cluster(Operation::AlterConfigs)?;
-        let text = self.inspect(basis).await?.text;
+        let text = self.inspect(basis).await?.text.clone();
         Ok(if schema.format == Format::Protobuf && !schema.text.contains([';', '{']) {
             Schema { text, ..schema }
         } else {

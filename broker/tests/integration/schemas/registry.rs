@@ -38,6 +38,18 @@ fn equal_schemas_share_an_id() {
 }
 
 #[test]
+fn an_inherited_version_property_counts_soft_deleted_versions() {
+    expect(
+        r#"
+        POST /subjects/a/versions {"schema":"\"int\"","metadata":{"properties":{"confluent:version":"1"}}} => {"version":1}
+        POST /subjects/a/versions {"schema":"\"long\""} => {"version":2,"metadata":{"properties":{"confluent:version":"2"}}}
+        DELETE /subjects/a/versions/2 => 2
+        POST /subjects/a/versions {"schema":"\"double\""} => {"version":3,"metadata":{"properties":{"confluent:version":"3"}}}
+    "#,
+    );
+}
+
+#[test]
 fn each_level_checks_its_versions_and_directions() {
     let broker = RunningBroker::start(&FLAGS);
     let registry = registry(&broker);

@@ -75,11 +75,7 @@ impl State {
         }
         let shared = self.with_guid(guid).find(|known| known.context() == context && known.schema == *schema);
         let id = wanted.id.or(shared.map(|known| known.id)).or(self.last_used_id(context).checked_add(1));
-        let next = self
-            .versions_of(subject, Deleted::Included)
-            .next_back()
-            .map_or(0, |last| last.number)
-            .checked_add(1);
+        let next = self.last_number(subject).checked_add(1);
         let Some((id, number)) = id.zip(wanted.version.or(next)) else {
             return not_permitted(format!(
                 "The ids or versions of subject '{subject}' have reached {}",
@@ -122,6 +118,11 @@ impl State {
         }
         records.push(Record::Schema(version.clone()));
         Ok((version, records))
+    }
+
+    /// The highest version number of a subject, soft-deleted versions included; 0 if it has none.
+    pub fn last_number(&self, subject: &str) -> i32 {
+        self.versions_of(subject, Deleted::Included).next_back().map_or(0, |last| last.number)
     }
 
     /// The highest id that this cluster, or one that it was restored from, may have issued.
