@@ -28,6 +28,11 @@ pub struct PointId {
 wire_struct!(PointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
 
 impl PointId {
+    /// How many restores have led to `owner`, up to the number of ranges that offsets and ids have.
+    pub fn restores_of(owner: u64) -> i32 {
+        (owner >> 32).min(1 << 10) as i32
+    }
+
     /// How many restores lie between it and `owner`, including that one's. Each takes its own range of ids and epochs.
     pub fn restores_until(&self, owner: u64) -> i32 {
         (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
@@ -35,7 +40,7 @@ impl PointId {
 
     /// An offset that no log of this owner or of an earlier one has reached.
     pub(super) fn unused_offset(&self) -> crate::Offset {
-        crate::Offset(((self.owner >> 32).min(1 << 10) as i64 + 1) << 44)
+        crate::Offset((i64::from(Self::restores_of(self.owner)) + 1) << 44)
     }
 
     /// The last component of its name.

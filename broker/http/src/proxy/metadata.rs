@@ -17,14 +17,6 @@ pub fn partition_number(text: &str) -> Result<i32, Response> {
     text.parse().map_err(|_| Response::coded(40402, "a partition must be an integer"))
 }
 
-pub async fn cluster_id(context: &Context) -> String {
-    let admin = context.proxy.admin;
-    let id = admin.shards.call(broker_engine::controller::CONTROLLER_SHARD, |shard| {
-        std::future::ready(shard.image().cluster_id())
-    });
-    admin.broker.cluster_id_text(id.await)
-}
-
 /// Answers a GET request. The cluster id in `path` has been checked.
 pub async fn describe(context: &Context, path: &[&str]) -> Result<Value, Response> {
     let cluster = |id: &str| json!({ "kind": "KafkaCluster", "cluster_id": id });
@@ -41,7 +33,7 @@ pub async fn describe(context: &Context, path: &[&str]) -> Result<Value, Respons
             topic_v2(context, &*context.topic(Operation::Describe, name).await?, rest).await?
         }
         ["v3", "clusters"] => {
-            json!({ "kind": "KafkaClusterList", "data": [cluster(&cluster_id(context).await)] })
+            json!({ "kind": "KafkaClusterList", "data": [cluster(&context.proxy.admin.cluster_id().await)] })
         }
         ["v3", "clusters", id] => cluster(id),
         ["v3", "clusters", id, "topics"] => {

@@ -41,7 +41,7 @@ async fn route(context: &Context, mut request: Request, path: &[&str]) -> Result
         return Err(Response::error(415, "Content-Encoding is not supported"));
     }
     if let ["v3", "clusters", id, ..] = path
-        && metadata::cluster_id(context).await != *id
+        && context.proxy.admin.cluster_id().await != *id
     {
         return Err(Response::error(404, "unknown cluster id; GET /v3/clusters returns it"));
     }

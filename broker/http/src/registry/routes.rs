@@ -1,6 +1,5 @@
 //! From a method and a path to a handler.
 
-use broker_engine::controller::CONTROLLER_SHARD;
 use hyper::Method;
 use protocol::records::SchemaId;
 use schemas::registry::{Code, Selector, subject};
@@ -146,8 +145,6 @@ async fn read_body(request: &mut Request) -> Result<Value, Response> {
 }
 
 async fn identity(admin: &Admin) -> Value {
-    let id =
-        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.image().cluster_id())).await;
-    let id = admin.broker.cluster_id_text(id);
+    let id = admin.cluster_id().await;
     json!({ "id": id, "scope": { "path": [], "clusters": { "kafka-cluster": id, "schema-registry-cluster": "schema-registry" } } })
 }

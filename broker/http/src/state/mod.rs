@@ -87,6 +87,12 @@ impl Admin {
             .inspect(|topic| self.recent_topics.insert(version, topic))
     }
 
+    /// The cluster id as clients see it.
+    pub(crate) async fn cluster_id(&self) -> String {
+        let find = |shard: &std::rc::Rc<Shard>| std::future::ready(shard.image().cluster_id());
+        self.broker.cluster_id_text(self.shards.call(broker_engine::controller::CONTROLLER_SHARD, find).await)
+    }
+
     /// Sets whether the node is serving clients, which `/health/ready` reports.
     pub fn set_ready(&self, ready: bool) {
         self.is_ready.store(ready, Ordering::Relaxed);

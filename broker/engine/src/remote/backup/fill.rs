@@ -15,7 +15,7 @@ use futures::{StreamExt, stream};
 use protocol::records::{
     BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
 };
-use storage::remote::{Archive, PackId, Piece, Point, SavedLog, Seed};
+use storage::remote::{Archive, PackId, Piece, Point, PointId, SavedLog, Seed};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::steps::reach;
@@ -198,19 +198,19 @@ impl<H: RemoteHost> Target<'_, H> {
 
 /// The record that makes schema ids jump ahead, in the format of `schemas::registry::Record`.
 fn schemas_restored(point: &Point, owner: u64) -> Option<Bytes> {
-    let (key, value) = (
-        r#"{"keytype":"RESTORED","subject":null,"magic":0}"#,
-        format!(r#"{{"restores":{}}}"#, (owner >> 32).clamp(1, 1 << 10)),
-    );
-    let mut batch = BatchBuilder::new(BatchOptions::default());
-    batch.append(point.id.time_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
-    batch.build().ok()
+    let key = br#"{"keytype":"RESTORED","subject":null,"magic":0}"#;
+    let value = format!(r#"{{"restores":{}}}"#, PointId::restores_of(owner).max(1));
+    batch_of(point.id.time_ms, key, Some(value.as_bytes()))
 }
 
 fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
     let (key, value) =
         ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
+    batch_of(restoring.point.time_ms, &key, value.as_deref())
+}
+
+fn batch_of(time_ms: i64, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
-    batch.append(restoring.point.time_ms, Some(&key), value.as_deref(), &[]);
+    batch.append(time_ms, Some(key), value, &[]);
     batch.build().ok()
 }
