@@ -153,15 +153,6 @@ fn float(text: String) -> String {
 }
 
 fn binary(own: &Type, bytes: &[u8]) -> String {
-    let Some((_, scale)) = own.decimal().filter(|_| (1..=16).contains(&bytes.len())) else {
-        return quoted(&bytes.iter().copied().map(char::from).collect::<String>());
-    };
-    let unscaled =
-        bytes[1..].iter().fold(i128::from(bytes[0] as i8), |sum, byte| sum << 8 | i128::from(*byte));
-    let digits = unscaled.unsigned_abs().to_string();
-    let mut digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
-    if scale > 0 {
-        digits.insert(digits.len() - scale, '.');
-    }
-    if unscaled < 0 { format!("-{digits}") } else { digits }
+    let number = own.decimal().and_then(|(_, scale)| super::decimal::to_number(scale, bytes));
+    number.unwrap_or_else(|| quoted(&bytes.iter().copied().map(char::from).collect::<String>()))
 }

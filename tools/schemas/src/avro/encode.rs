@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::decimal;
 use super::decode::read_long;
 use super::model::{Avro, Field, Kind, Type, TypeId};
 use crate::error::{Invalid, invalid};
@@ -119,9 +120,9 @@ impl Encoder<'_> {
             (Kind::Enum { symbols, .. }, Json::String(text)) => {
                 self.count(symbols.iter().position(|symbol| symbol == text)?)
             }
-            // Read as bytes, a quoted amount would become another number.
             (_, Json::String(text))
-                if !self.is_default && own.decimal().is_some() && text.parse::<f64>().is_ok() =>
+                if let Some((precision, _)) = own.decimal().filter(|_| !self.is_default)
+                    && !decimal::is_unambiguous(precision, text, &latin1(text)?) =>
             {
                 return None;
             }
@@ -129,9 +130,11 @@ impl Encoder<'_> {
             (Kind::Fixed(size), Json::String(text)) => {
                 self.output.extend(latin1(text).filter(|bytes| bytes.len() == *size)?)
             }
-            (Kind::Bytes, Json::Number(digits)) if !self.is_default => self.bytes(&decimal(own, digits)?),
+            (Kind::Bytes, Json::Number(digits)) if !self.is_default => {
+                self.bytes(&decimal::to_bytes(own.decimal()?, digits)?)
+            }
             (Kind::Fixed(size @ ..RECORD_BYTES_MAX), Json::Number(digits)) if !self.is_default => {
-                let bytes = decimal(own, digits)?;
+                let bytes = decimal::to_bytes(own.decimal()?, digits)?;
                 let sign = if bytes[0] < 0x80 { 0 } else { 0xff };
                 self.output.extend(std::iter::repeat_n(sign, size.checked_sub(bytes.len())?).chain(bytes));
             }
@@ -209,16 +212,4 @@ fn mismatch(expected: &str, json: &Json) -> Invalid {
 
 fn latin1(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|character| u8::try_from(character).ok()).collect()
-}
-
-/// The shortest two's complement of the unscaled value; none if that would lose digits.
-fn decimal(own: &Type, digits: &str) -> Option<Vec<u8>> {
-    let (precision, scale) = own.decimal()?;
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let fraction = fraction.trim_end_matches('0');
-    let unscaled: i128 =
-        [whole, fraction, &"0".repeat(scale.checked_sub(fraction.len())?)].concat().parse().ok()?;
-    let sign_bits = unscaled.leading_zeros().max(unscaled.leading_ones()) as usize;
-    (unscaled.unsigned_abs().to_string().len() <= precision)
-        .then(|| unscaled.to_be_bytes()[(sign_bits - 1) / 8..].to_vec())
 }

@@ -4,6 +4,7 @@
 //! would be of use.
 
 mod compatibility;
+mod decimal;
 mod decode;
 mod encode;
 mod model;

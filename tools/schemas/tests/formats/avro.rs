@@ -67,8 +67,43 @@ fn records_have_the_encoding_of_the_specification() {
         assert_eq!(parse(Avro, schema).encode(json.as_bytes(), None).unwrap(), payload);
         assert_eq!(parse(Avro, schema).decode(payload).unwrap(), json);
     }
-    assert!(parse(Avro, decimal).encode(b"1.291", None).is_err(), "a digit would be lost");
-    assert!(parse(Avro, decimal).encode(br#""1.29""#, None).is_err(), "as bytes, it is another number");
+}
+
+#[test]
+fn a_decimal_keeps_its_amount_or_is_rejected() {
+    let decimal = |precision: u32, scale: u32| {
+        parse(
+            Avro,
+            &format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#),
+        )
+    };
+    let (small, big) = (decimal(10, 2), decimal(77, 38));
+    let stored = |json: &str| small.decode(&small.encode(json.as_bytes(), None).ok()?).ok();
+    for (json, amount) in [
+        ("1e2", "100.00"),
+        ("-1.5E+1", "-15.00"),
+        ("1200e-4", "0.12"),
+        ("-0.000", "0.00"),
+        (r#""\u0001\u0030""#, "3.04"),
+    ] {
+        assert_eq!(stored(json).as_deref(), Some(amount), "{json}");
+    }
+    for json in [
+        "1.291",
+        "1e8",
+        "1e-3",
+        "1e2147483647",
+        r#""1.29""#,
+        r#""12,50""#,
+        r#""$5""#,
+        r#"" 5""#,
+        r#""""#,
+        r#""twelve""#,
+    ] {
+        assert_eq!(stored(json), None, "{json}");
+    }
+    let amount = format!("-{}.{}", "9".repeat(39), "7".repeat(38));
+    assert_eq!(big.decode(&big.encode(amount.as_bytes(), None).unwrap()).unwrap(), amount);
 }
 
 #[test]
