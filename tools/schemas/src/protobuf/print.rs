@@ -36,10 +36,10 @@ pub fn print(schema: &Protobuf, normalize: bool) -> String {
     printer.section(imports.collect());
     printer.options(&file.options());
     printer.blank();
-    let groups = group_types(file.extensions());
-    file.messages().filter(|message| !groups.contains(message)).for_each(|message| printer.message(&message));
+    let extensions: Vec<_> = file.extensions().collect();
+    file.messages().for_each(|message| printer.declaration(&message, &extensions));
     file.enums().for_each(|enumeration| printer.enumeration(&enumeration));
-    file.extensions().for_each(|extension| printer.extension(&extension));
+    extensions.iter().filter(|it| !it.is_group()).for_each(|extension| printer.extension(extension));
     file.services().for_each(|service| printer.service(&service));
     printer.text
 }
@@ -47,13 +47,6 @@ pub fn print(schema: &Protobuf, normalize: bool) -> String {
 /// The oneof of a field, unless it only marks the field as optional.
 pub fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
-}
-
-fn group_types(extensions: impl Iterator<Item = ExtensionDescriptor>) -> Vec<MessageDescriptor> {
-    extensions
-        .filter(ExtensionDescriptor::is_group)
-        .filter_map(|group| group.kind().as_message().cloned())
-        .collect()
 }
 
 impl Printer<'_> {
@@ -92,9 +85,15 @@ impl Printer<'_> {
         self.blank();
     }
 
-    fn message(&mut self, message: &MessageDescriptor) {
-        self.open(&format!("message {}", message.name()));
-        self.body(message);
+    /// Prints a message, or the one of its sibling `extensions` that declares it as a group.
+    fn declaration(&mut self, message: &MessageDescriptor, extensions: &[ExtensionDescriptor]) {
+        match extensions.iter().find(|it| it.is_group() && it.kind().as_message() == Some(message)) {
+            Some(extension) => self.extension(extension),
+            None => {
+                self.open(&format!("message {}", message.name()));
+                self.body(message);
+            }
+        }
     }
 
     fn body(&mut self, message: &MessageDescriptor) {
@@ -117,16 +116,16 @@ impl Printer<'_> {
             .map(Kind::Message)
             .collect();
         let declares = |field: &&FieldDescriptor| maps.contains(&field.kind()) || field.is_group();
-        let mut implicit = group_types(message.child_extensions());
-        implicit
-            .extend(fields.iter().filter(declares).filter_map(|field| field.kind().as_message().cloned()));
+        let implicit: Vec<_> =
+            fields.iter().filter(declares).filter_map(|field| field.kind().as_message().cloned()).collect();
+        let extensions: Vec<_> = message.child_extensions().collect();
         let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
         let mut printed = Vec::new();
         for field in &fields {
             while let Some(earlier) =
                 nested.pop_front_if(|_| declares(&field)).filter(|next| !implicit.contains(next))
             {
-                self.message(&earlier);
+                self.declaration(&earlier, &extensions);
             }
             match declared_oneof(field) {
                 None => self.field(
@@ -143,9 +142,12 @@ impl Printer<'_> {
             }
         }
         self.blank();
-        nested.iter().filter(|child| !implicit.contains(child)).for_each(|child| self.message(child));
+        nested
+            .iter()
+            .filter(|child| !implicit.contains(child))
+            .for_each(|child| self.declaration(child, &extensions));
         message.child_enums().for_each(|enumeration| self.enumeration(&enumeration));
-        message.child_extensions().for_each(|extension| self.extension(&extension));
+        extensions.iter().filter(|it| !it.is_group()).for_each(|extension| self.extension(extension));
         self.close();
     }
 

@@ -97,6 +97,19 @@ fn a_record_starts_with_the_position_of_its_message() {
 }
 
 #[test]
+fn a_group_in_an_extension_keeps_its_position() {
+    let messages = "message M { extensions 10 to 20; } extend M { optional group X = 10 {} } message L { optional int32 a = 1; }";
+    for (text, name) in [(messages.to_owned(), "L"), (format!("message O {{ {messages} }}"), "O.L")] {
+        let written = parse(Protobuf, &text);
+        let payload = written.encode(br#"{"a":1}"#, Some(name)).unwrap();
+        for normalize in [false, true] {
+            let stored = parse(Protobuf, &written.text(normalize).unwrap());
+            assert_eq!(stored.decode(&payload).unwrap(), r#"{"a":1}"#);
+        }
+    }
+}
+
+#[test]
 fn a_message_after_a_map_is_never_taken_for_another() {
     let with = |map: &str| {
         parse(
