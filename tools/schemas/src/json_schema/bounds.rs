@@ -66,7 +66,17 @@ pub fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static
         "object" => &["maxProperties", "minProperties"],
         _ => &[],
     };
-    let keyword = keywords.iter().find(|keyword| !is_implied(keyword, &reader[keyword], &writer[keyword]))?;
+    let holds = |keyword: &str| {
+        let implied_by = |theirs: &Value| is_implied(keyword, &reader[keyword], theirs);
+        implied_by(&writer[keyword])
+            || match keyword {
+                "maximum" => implied_by(&writer["exclusiveMaximum"]),
+                "minimum" => implied_by(&writer["exclusiveMinimum"]),
+                "minLength" | "minItems" | "minProperties" => reader[keyword] == 0,
+                _ => false,
+            }
+    };
+    let keyword = keywords.iter().find(|keyword| !holds(keyword))?;
     let theirs = writer.get(keyword).map_or_else(|| "none".to_owned(), Value::to_string);
     Some((
         "CONSTRAINT_NARROWED",

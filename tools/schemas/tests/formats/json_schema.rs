@@ -14,6 +14,8 @@ fn a_reader_may_only_be_looser() {
         "type":"string","maxLength":5 >> "type":"string","maxLength":4
         "type":"string" >> "type":"string","pattern":"^a"
         "type":"number","minimum":1 >> "type":"number","minimum":2
+        "type":"number","minimum":0 >> "type":"number","exclusiveMinimum":0
+        "type":"string","minLength":0 == "type":"string"
         "type":"number","multipleOf":2 >> "type":"number","multipleOf":4
         "enum":[1,2] >> "enum":[2]
         "type":"array","items":{"type":"number"} >> "type":"array","items":{"type":"integer"}
