@@ -1,5 +1,6 @@
 //! [`PartitionLog`]: the handle through which the broker appends to, reads from and asks about one partition; what can be told without a read is here.
 
+use super::producer_state::SequenceCheck;
 use crate::{
     data_dir::FormatVersion,
     disk::Disk,
@@ -16,7 +17,7 @@ use crate::{
     types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition},
     wake::WakeSignal,
 };
-use protocol::records::NO_SEQUENCE;
+use protocol::records::{BatchView, NO_SEQUENCE};
 use std::{
     cell::{Cell, RefCell},
     fmt,
@@ -207,6 +208,19 @@ impl<D: Disk> PartitionLog<D> {
     /// The producer's newest epoch, if the log remembers the producer.
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<i16> {
         self.inner.state.borrow().producers.get(producer_id).map(|entry| entry.producer_epoch)
+    }
+
+    /// Whether appending `batch` would only return the offsets that it got before.
+    pub fn is_duplicate(&self, batch: &BatchView<'_>) -> bool {
+        let (id, epoch) = (ProducerId(batch.producer_id()), batch.producer_epoch());
+        let (sequence, count) = (batch.base_sequence(), batch.record_count());
+        // The header may not have been validated.
+        sequence >= 0
+            && count > 0
+            && matches!(
+                self.inner.state.borrow().producers.check(id, epoch, sequence, count),
+                SequenceCheck::Duplicate(_)
+            )
     }
 
     /// The producer's transaction, if it has an open one here.

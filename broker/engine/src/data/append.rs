@@ -187,9 +187,11 @@ fn append_one<H: AppendHost>(
     let log = LedLog::of(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
     let config = log.log().config();
     let limits = validation_limits(&config, rules);
-    let validated = match &append.verdict {
-        None => records::validate(&append.records, &limits, now_ms.0)?,
-        Some(verdict) => (**verdict).clone()?,
+    // The retry of a stored batch succeeds, even if its schema has been deleted since.
+    let is_stored = || BatchView::parse(&append.records).is_ok_and(|batch| log.log().is_duplicate(&batch));
+    let validated = match append.verdict.as_deref() {
+        Some(verdict) if verdict.is_ok() || !is_stored() => verdict.clone()?,
+        _ => records::validate(&append.records, &limits, now_ms.0)?,
     };
     let append_validated = |batch: &[u8], validated: &ValidatedBatch| {
         let context = AppendContext {

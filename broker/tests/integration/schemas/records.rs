@@ -1,6 +1,10 @@
 //! Validation, and decoded records in brokerctl and the console.
 
+use protocol::ErrorCode;
+use protocol::records::{BatchBuilder, BatchOptions};
+
 use super::*;
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 
 #[test]
@@ -51,6 +55,27 @@ fn a_validated_topic_accepts_only_ids_of_its_subject() {
         produce("\0\0\0\0\x01\x02\n").unwrap();
         assert!(produce("\0\0\0\0\x02\x02\n").unwrap_err().1.contains("not a version"));
     }
+}
+
+#[test]
+fn the_retry_of_a_stored_batch_succeeds_after_its_schema_is_deleted() {
+    let produce = |broker: &RunningBroker, base_sequence| {
+        let options =
+            BatchOptions { producer_id: 7, producer_epoch: 0, base_sequence, ..BatchOptions::default() };
+        let mut batch = BatchBuilder::new(options);
+        batch.append(1_000, None, Some(b"\0\0\0\0\x01\x02"), &[]);
+        crate::resilience::produce(&mut Client::new(broker), "t", 1, &batch.build().unwrap())[0]
+    };
+    let broker = RunningBroker::start(&FLAGS);
+    let configs = [("confluent.value.schema.validation", "true"), ("retention.ms", "-1")];
+    Client::new(&broker).create_topic(7, "t", 1, &configs);
+    registry(&broker).ok(&registration("t-value", "AVRO", ORDER));
+    assert_eq!(produce(&broker, 0), (ErrorCode::NONE, 0));
+    registry(&broker).ok("DELETE /subjects/t-value");
+    // The restart makes it forget that it has accepted the id.
+    let broker = RunningBroker::start_in(broker.kill(), &FLAGS);
+    assert_eq!(produce(&broker, 0), (ErrorCode::NONE, 0));
+    assert_eq!(produce(&broker, 1).0, ErrorCode::INVALID_RECORD);
 }
 
 #[test]
