@@ -25,7 +25,7 @@ use crate::transactions::peers;
 
 const VERSION: i16 = 0;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-const READ_BYTES: usize = 256 << 10;
+const READ_BYTES: usize = 1 << 20;
 /// How long a node that has lost a compare-and-set keeps its place.
 const PLACE_MS: i64 = 100;
 
@@ -142,7 +142,7 @@ fn epoch_before<D: Disk>(log: &PartitionLog<D>, offset: Offset) -> i32 {
     log.epoch_of_record(Offset(offset.0 - 1)).map_or(-1, |epoch| epoch.0)
 }
 
-/// Compares and appends without yielding. The future waits until all of the log is committed, and reads.
+/// Compares and appends without yielding. The future waits until all that may have been acknowledged is committed, and reads.
 fn begin<H: SchemaHost>(
     host: &Rc<H>,
     request: SchemaLogRequest<'static>,
@@ -171,7 +171,15 @@ fn begin<H: SchemaHost>(
             };
             append_now(host, &[append], AppendRules::replicated(COMMIT_TIMEOUT))
         });
-    let (host, tail, end) = (Rc::clone(host), led.tail(), log.offsets().log_end_offset);
+    let (host, offsets) = (Rc::clone(host), log.offsets());
+    let (tail, end) = match led.tail() {
+        // Only this leader can have acknowledged the records from the high watermark on, and it has not. So a read need not wait
+        // for them, which takes long with too few in-sync replicas.
+        Some(_) if writer.is_none() && log.epoch_of_record(offsets.high_watermark) == Some(leader_epoch) => {
+            (None, offsets.high_watermark)
+        }
+        tail => (tail, offsets.log_end_offset),
+    };
     Ok(async move {
         let is_appended = appending.is_some();
         if let Some(appending) = appending {

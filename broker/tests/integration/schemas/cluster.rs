@@ -41,6 +41,20 @@ fn concurrent_registrations_get_distinct_ids_that_outlive_any_node() {
 }
 
 #[test]
+fn subjects_stay_readable_behind_a_write_that_cannot_be_committed() {
+    let cluster = RunningCluster::start_controllers(1, &[]);
+    let mut brokers: Vec<_> = (2..=4).map(|id| cluster.join(id, &HTTP_PORTS)).collect();
+    let admin = Service::of(&brokers[0], "admin");
+    wait_until(|| proxy(&brokers[0]).ok("GET /brokers")["brokers"] == json!([2, 3, 4]));
+    wait_until(|| registry(&brokers[0]).send(&registration("a", "AVRO", ORDER)).0 == 200);
+    let leader = &admin.ok("GET /v1/topics/__broker_schemas")["partitions"]["items"][0]["leader"];
+    let survivor = brokers.remove(leader.as_u64().unwrap() as usize - 2);
+    brokers.into_iter().for_each(|follower| drop(follower.kill()));
+    registry(&survivor).expect("GET /schemas/ids/999 => !500");
+    wait_until(|| registry(&survivor).send("GET /subjects/a/versions/latest").0 == 200);
+}
+
+#[test]
 fn an_offline_partition_does_not_block_reading_the_others() {
     let mut cluster = RunningCluster::start(3, &HTTP_PORTS);
     crate::harness::brokerctl::brokerctl(
