@@ -42,7 +42,7 @@ impl Call<'_> {
         let mut json = self.show(&version).await?;
         if self.query.flag("fetchMaxId") {
             self.admin.schemas.sync(Freshness::Current).await?;
-            json["maxId"] = self.admin.schemas.read(|state| state.max_id(version.context())).into();
+            json["maxId"] = self.admin.schemas.read(|state| state.last_used_id(version.context())).into();
         }
         Ok(json)
     }

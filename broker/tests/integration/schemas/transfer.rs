@@ -12,6 +12,7 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
         POST /subjects/:.eu:p/versions {"schemaType":"PROTOBUF","schema":"message M {}"} => {"id":1}
         PUT /config/z {"compatibility":"FULL"} => {}
         DELETE /subjects/b => [1]
+        PUT /mode/:.eu: {"mode":"READONLY"} => {}
     "#);
     let url = |broker: &RunningBroker| format!("--url http://{}", registry(broker).address);
     let import =
@@ -25,7 +26,7 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
                 _ => brokerctl(&source, &format!("schema export {}", url(&target)), ""),
             };
         }
-        for request in ["GET /schemas?deleted=true&subjectPrefix=:*:", "GET /config/z"] {
+        for request in ["GET /schemas?deleted=true&subjectPrefix=:*:", "GET /config/z", "GET /mode/:.eu:"] {
             assert_eq!(registry(&target).ok(request), registry(&source).ok(request), "{way}");
         }
         assert_eq!(registry(&target).ok(&registration("b", "JSON", "{}"))["id"], 3);
@@ -36,7 +37,8 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
     registry(&used).expect(r#"GET /subjects?deleted=true => ["own"]"#);
 }
 
-/// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, and a write that lost a race.
+/// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, a write that lost a race, and an
+/// invalid version that was deleted.
 fn write_foreign_topic(broker: &RunningBroker) {
     brokerctl(broker, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
     let version = |number: i32| {
@@ -47,6 +49,8 @@ fn write_foreign_topic(broker: &RunningBroker) {
         (r#"{"subject":"a","version":2,"magic":0,"keytype":"SCHEMA"}"#, Some(version(2))),
         (r#"{"keytype":"SCHEMA","subject":"a","version":2,"magic":1}"#, None),
         (r#"{"keytype":"SCHEMA","subject":"a","version":3,"magic":1,"seq":1}"#, Some(version(3))),
+        (r#"{"keytype":"SCHEMA","subject":"a","version":-40,"magic":1}"#, Some(version(-40))),
+        (r#"{"keytype":"SCHEMA","subject":"a","version":-40,"magic":1}"#, None),
     ] {
         Service::of(broker, "admin")
             .ok(&format!("POST /v1/topics/_schemas/records {}", json!({ "key": key, "value": value })));
@@ -63,7 +67,7 @@ fn the_topic_of_another_registry_blocks_registrations_until_it_is_imported() {
     let broker = RunningBroker::start(&FLAGS);
     write_foreign_topic(&broker);
     registry(&broker).expect(&(registration("b", "AVRO", ORDER) + " => !42205 brokerctl schema import"));
-    assert!(brokerctl(&broker, "schema import --topic _schemas", "").contains("ignored 1"));
+    assert!(brokerctl(&broker, "schema import --topic _schemas", "").contains("ignored 3"));
     registry(&broker).expect(IMPORTED);
 }
 
@@ -84,6 +88,25 @@ fn a_migration_switches_only_after_it_has_imported_the_schemas() {
 }
 
 #[test]
+fn a_migration_of_some_topics_brings_the_schemas_of_either_kind_of_registry() {
+    for is_imported in [false, true] {
+        let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
+        write_foreign_topic(&old);
+        if is_imported {
+            brokerctl(&old, "schema import --topic _schemas", "");
+            brokerctl(&old, "topic delete _schemas --yes", "");
+        }
+        brokerctl(&old, "produce orders", "one\n");
+        let selection = format!("--from {} --topic orders", old.kafka);
+        assert!(
+            brokerctl(&new, &format!("migrate {selection} --once"), "").contains("will get its 1 version")
+        );
+        brokerctl(&new, &format!("migrate finish --quiet 0 {selection}"), "");
+        registry(&new).expect(IMPORTED);
+    }
+}
+
+#[test]
 fn imported_defects_are_tolerated_or_reported() {
     let broker = RunningBroker::start(&FLAGS);
     let odd = ORDER.replace("Order", "my-server.Order");
@@ -94,6 +117,10 @@ fn imported_defects_are_tolerated_or_reported() {
         "",
     );
     assert!(report.contains("served as text (1): '2' version 1"), "{report}");
+    let target = RunningBroker::start(&FLAGS);
+    let export = format!("schema export --url http://{}", registry(&target).address);
+    assert!(try_brokerctl(&broker, &export, "").unwrap_err().1.contains("cannot copy '2' version 1"));
+    registry(&target).expect("GET /mode/1 => !40409\nGET /mode/2 => !40409");
     registry(&broker).ok(&registration("1", "AVRO", &odd.replace("long", "double")));
     registry(&broker).expect(&(registration("new", "AVRO", &odd) + " => !42201 my-server"));
     registry(&broker).ok(r#"PUT /config {"validateNewSchemas":false}"#);

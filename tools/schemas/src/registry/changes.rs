@@ -126,7 +126,7 @@ impl State {
     }
 
     /// The highest id that this cluster, or one that it was restored from, may have issued.
-    pub(super) fn last_used_id(&self, context: &str) -> i32 {
+    pub fn last_used_id(&self, context: &str) -> i32 {
         let skipped = if self.max_ids.contains_key(context) { self.skipped_restores } else { 0 };
         self.max_id(context).saturating_add((self.restores - skipped).max(0).saturating_mul(IDS_PER_RESTORE))
     }

@@ -35,7 +35,7 @@ pub struct FinishArgs {
     /// Do not wait for consumers; offsets that they later commit in the source cluster are not copied
     #[arg(long)]
     ignore_consumers: bool,
-    /// Copy the topic _schemas, but do not import it into the schema registry
+    /// Do not import the source's schemas into the schema registry; the topic _schemas is still copied
     #[arg(long)]
     no_schemas: bool,
 }
@@ -84,7 +84,7 @@ pub fn run(
     access.require_complete()?;
     migration.copy_while(|migration| {
         let quiet_since = wait_until_still(migration, args, cutover, &mut telling)?;
-        let with_schemas = if args.no_schemas { &[] } else { &names[..] };
+        let with_schemas = (!args.no_schemas).then_some(&names[..]);
         import_schemas(migration, with_schemas, schema::Stage::BeforeSwitch, &mut telling)?;
         switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)?;
         import_schemas(migration, with_schemas, schema::Stage::AfterSwitch, &mut telling)
@@ -93,10 +93,11 @@ pub fn run(
 
 fn import_schemas(
     migration: &mut Migration<'_>,
-    copied: &[&str],
+    copied: Option<&[&str]>,
     stage: schema::Stage,
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
+    let Some(copied) = copied else { return Ok(()) };
     let remark = schema::migrate(&mut migration.old, &mut migration.new, copied, stage)?;
     remark.map_or(Ok(()), |remark| telling.event(&remark, "remark", json!({ "text": remark })))
 }

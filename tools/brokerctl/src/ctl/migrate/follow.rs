@@ -131,6 +131,7 @@ pub fn dry_run(
         }
     };
     access.remarks.extend(verdict);
+    access.remarks.extend(check_schemas(migration, &copied_names(&planned, &args.prepare)));
     if is_json {
         for warning in access.remarks.iter().filter(|remark| remark.starts_with("warning: ")) {
             eprintln!("brokerctl: {}", printable(warning));
@@ -177,6 +178,12 @@ pub fn dry_run(
         writeln!(out, "{}", printable(&remark)).map_err(CtlError::stdout)?;
     }
     writeln!(out, "No changes were made.").map_err(CtlError::stdout)
+}
+
+/// What `finish` will do with the source's schemas.
+fn check_schemas(migration: &mut Migration<'_>, copied: &[&str]) -> Option<String> {
+    let checked = schema::migrate(&mut migration.old, &mut migration.new, copied, schema::Stage::Start);
+    checked.unwrap_or_else(|error| Some(format!("warning: 'migrate finish' {error}")))
 }
 
 fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
@@ -226,13 +233,7 @@ pub fn run(
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     access.require_protected()?;
-    let checked = schema::migrate(
-        &mut migration.old,
-        &mut migration.new,
-        &copied_names(&planned, &args.prepare),
-        schema::Stage::Start,
-    );
-    if let Some(remark) = checked.unwrap_or_else(|error| Some(format!("warning: 'migrate finish' {error}"))) {
+    if let Some(remark) = check_schemas(migration, &copied_names(&planned, &args.prepare)) {
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     let partitions = migration.board.partitions().len();

@@ -1,6 +1,6 @@
 //! Reads the whole state of a registry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use kafka_client::{Consumer, ConsumerConfig, ConsumerEvent, LogPosition, OffsetSpec, check};
@@ -57,6 +57,8 @@ pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
     };
     let mut consumer = Consumer::new([(name.to_owned(), topic.clone())].into(), config);
     topic.topic_partitions().for_each(|partition| consumer.assign(partition, None));
+    // By key: a later record may still replace an invalid one.
+    let mut invalid = BTreeMap::new();
     while !consumer.is_finished() {
         client.poll(&mut consumer, |event| {
             let ConsumerEvent::Record(_, record) = event else { return Ok(()) };
@@ -64,17 +66,27 @@ pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
             // Redpanda ignores a write that has lost a race for its offset.
             let is_lost = record.value.is_some()
                 && key["seq"].as_i64().is_some_and(|expected| expected != record.offset);
-            let decoded = if is_lost || !key["keytype"].is_string() {
-                Ok(None)
-            } else {
-                Record::decode(record.key, record.value)
-            };
-            decoded
-                .map(|decoded| loaded.replay(decoded))
-                .map_err(|error| CtlError::Data(format!("{name} at offset {}: {error}", record.offset)))
+            if is_lost || !key["keytype"].is_string() {
+                loaded.replay(None);
+                return Ok::<(), CtlError>(());
+            }
+            let identity = ["keytype", "subject", "version", "context"].map(|field| key[field].to_string());
+            loaded.ignored += usize::from(invalid.remove(&identity).is_some());
+            match Record::decode(record.key, record.value) {
+                Ok(decoded) => loaded.replay(decoded),
+                // The tombstone of an invalid key.
+                Err(_) if record.value.is_none() => loaded.replay(None),
+                Err(error) => drop(invalid.insert(identity, (record.offset, error.to_string()))),
+            }
+            Ok(())
         })?;
     }
-    Ok(loaded)
+    match invalid.into_values().min() {
+        None => Ok(loaded),
+        Some((offset, error)) => Err(CtlError::Data(format!(
+            "{name} at offset {offset}: {error}; delete it permanently in the source, or produce a tombstone for its key"
+        ))),
+    }
 }
 
 pub fn read_text(path: &Path) -> Result<String, CtlError> {

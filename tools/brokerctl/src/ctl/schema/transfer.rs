@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coord::metadata::names::FOREIGN_SCHEMAS_TOPIC;
+use coord::metadata::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
 use schemas::registry::{Compatibility, Deleted, Mode, Record, Selector, State, Version};
 use serde_json::{Value, json};
 
@@ -85,14 +85,34 @@ pub fn migrate(
     copied: &[&str],
     stage: Stage,
 ) -> Result<Option<String>, CtlError> {
-    let Some(topic) = copied.iter().find(|name| **name == FOREIGN_SCHEMAS_TOPIC) else { return Ok(None) };
-    let failed = |error| {
-        CtlError::Data(format!(
+    let (topics, is_copied) = (old.topics()?, copied.contains(&FOREIGN_SCHEMAS_TOPIC));
+    let has = |name: &str| topics.iter().any(|topic| topic.name == name);
+    let failed = |topic: &str, error: CtlError| {
+        format!(
             "cannot import {topic} into the schema registry: {error}; to keep your own registry, use --no-schemas"
-        ))
+        )
     };
-    let state = sources::of_topic(old, topic).map_err(failed)?.state;
-    import(new, &state, stage == Stage::AfterSwitch, stage == Stage::Start).map_err(failed)?;
+    // The ids in the copied records need their schemas, whichever topics are selected.
+    let own = has(SCHEMAS_TOPIC).then(|| sources::of_cluster(old)).transpose();
+    let own = own.map_err(|error| CtlError::Data(failed(SCHEMAS_TOPIC, error)))?;
+    let (topic, state) = match own.filter(|state| state.version_count() > 0) {
+        Some(state) => (SCHEMAS_TOPIC, Ok(state)),
+        None if has(FOREIGN_SCHEMAS_TOPIC) => {
+            (FOREIGN_SCHEMAS_TOPIC, sources::of_topic(old, FOREIGN_SCHEMAS_TOPIC).map(|loaded| loaded.state))
+        }
+        None => return Ok(None),
+    };
+    let is_final = is_copied && stage == Stage::AfterSwitch;
+    let state = match state
+        .and_then(|state| import(new, &state, is_final, stage == Stage::Start).map(|_| state))
+    {
+        Ok(state) => state,
+        // A migration of other topics may lack the permission to read this one.
+        Err(error) if topic == FOREIGN_SCHEMAS_TOPIC && !is_copied => {
+            return Ok((stage != Stage::BeforeSwitch).then(|| format!("warning: {}", failed(topic, error))));
+        }
+        Err(error) => return Err(CtlError::Data(failed(topic, error))),
+    };
     let verb = if stage == Stage::Start { "will get" } else { "has" };
     let remark = || {
         format!(
@@ -151,13 +171,6 @@ fn in_dependency_order(state: &State) -> Vec<&Version> {
 pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
     let (ordered, before) = (in_dependency_order(state), sources::of_registry(registry)?.state);
     // The other registry may have reprinted what an earlier run has copied.
-    let copy_in = |other: &State, it: &Version| {
-        other
-            .version(&it.subject, Selector::Number(it.number), Deleted::Included)
-            .ok()
-            .filter(|copy| copy.id == it.id)
-            .map(|copy| copy.is_deleted)
-    };
     let is_same = |it: &Version| {
         copy_in(&before, it).is_some()
             && normal_form(state, it).is_some_and(|ours| Some(ours) == normal_form(&before, it))
@@ -167,26 +180,70 @@ pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError
         ordered.iter().filter_map(|it| before.conflict(it).filter(|_| !is_same(it))).collect(),
     )?;
     let subjects: BTreeSet<&str> = ordered.iter().map(|version| &*version.subject).collect();
-    let set_mode = |registry: &mut dyn Registry, scope: &str, mode: Mode| {
-        registry
-            .send(
-                "PUT",
-                &(setting_path("mode", scope) + "?force=true"),
-                &json!({ "mode": mode.name() }).to_string(),
-            )
-            .map(drop)
-    };
-    subjects.iter().try_for_each(|subject| set_mode(registry, subject, Mode::Import))?;
+    let copied = subjects
+        .iter()
+        .try_for_each(|subject| set_mode(registry, subject, Some(Mode::Import)))
+        .and_then(|()| copy(state, &ordered, &before, registry));
+    // After a failure, the target gets its own modes back.
+    let modes = if copied.is_ok() { state } else { &before };
+    let failures = subjects.iter().filter_map(|subject| {
+        set_mode(registry, subject, modes.own_mode(subject))
+            .err()
+            .map(|error| format!("'{subject}': {error}"))
+    });
+    let left = fail_on("subjects may be left in IMPORT mode", failures.take(PROBLEMS_LISTED).collect());
+    match (copied, left) {
+        (Err(error), Err(left)) => return Err(CtlError::Data(format!("{error}; {left}"))),
+        (copied, left) => copied.and(left)?,
+    }
+    for (_, context) in state.contexts().filter(|(_, prefix)| !prefix.is_empty()) {
+        if let Some(mode) = state.own_mode(context) {
+            set_mode(registry, context, Some(mode))?;
+        }
+    }
+    let after = sources::of_registry(registry)?.state;
+    verify(state, |version| copy_in(&after, version) == Some(version.is_deleted))
+}
+
+/// Whether the copy of a version in `other` is soft-deleted; `None` if it has none.
+fn copy_in(other: &State, version: &Version) -> Option<bool> {
+    let copy = other.version(&version.subject, Selector::Number(version.number), Deleted::Included).ok()?;
+    (copy.id == version.id).then_some(copy.is_deleted)
+}
+
+fn set_mode(registry: &mut dyn Registry, scope: &str, mode: Option<Mode>) -> Result<(), CtlError> {
+    let path = setting_path("mode", scope);
+    match mode {
+        Some(mode) => registry
+            .send("PUT", &(path + "?force=true"), &json!({ "mode": mode.name() }).to_string())
+            .map(drop),
+        // Deleting a subject's last version may have removed its mode.
+        None if registry.get_optional(&path)?.is_null() => Ok(()),
+        None => registry.send("DELETE", &path, "").map(drop),
+    }
+}
+
+/// Copies the versions and configs of `state` that `before` lacks.
+fn copy(
+    state: &State,
+    ordered: &[&Version],
+    before: &State,
+    registry: &mut dyn Registry,
+) -> Result<(), CtlError> {
     let path = |version: &Version| format!("/subjects/{}/versions", escaped(&version.subject));
-    for version in ordered.iter().filter(|version| copy_in(&before, version).is_none()) {
+    let failed = |version: &Version, error: CtlError| {
+        CtlError::Data(format!("cannot copy '{}' version {}: {error}", version.subject, version.number))
+    };
+    for version in ordered.iter().filter(|version| copy_in(before, version).is_none()) {
         let mut json = version.schema.to_json();
         (json["id"], json["version"]) = (version.id.into(), version.number.into());
-        registry.send("POST", &path(version), &json.to_string())?;
+        registry.send("POST", &path(version), &json.to_string()).map_err(|error| failed(version, error))?;
     }
     for version in
-        ordered.iter().rev().filter(|version| version.is_deleted && copy_in(&before, version) != Some(true))
+        ordered.iter().rev().filter(|version| version.is_deleted && copy_in(before, version) != Some(true))
     {
-        registry.send("DELETE", &format!("{}/{}", path(version), version.number), "")?;
+        let path = format!("{}/{}", path(version), version.number);
+        registry.send("DELETE", &path, "").map_err(|error| failed(version, error))?;
     }
     for record in state.export().filter(|record| !before.contains(record)) {
         if let Record::Config(scope, Some(mut config)) = record {
@@ -194,16 +251,7 @@ pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError
             registry.send("PUT", &setting_path("config", &scope), &Value::from(config).to_string())?;
         }
     }
-    for subject in subjects {
-        match state.own_mode(subject) {
-            Some(mode) => set_mode(registry, subject, mode)?,
-            // Deleting a subject's last version may have removed its mode.
-            None if registry.get_optional(&setting_path("mode", subject))?.is_null() => {}
-            None => drop(registry.send("DELETE", &setting_path("mode", subject), "")?),
-        }
-    }
-    let after = sources::of_registry(registry)?.state;
-    verify(state, |version| copy_in(&after, version) == Some(version.is_deleted))
+    Ok(())
 }
 
 fn normal_form(state: &State, version: &Version) -> Option<String> {
