@@ -60,7 +60,7 @@ pub struct Request {
     pub channel: Channel,
     pub body: Body,
     /// What the body names, for the audit log.
-    pub object: std::rc::Rc<std::cell::OnceCell<String>>,
+    pub audit: std::rc::Rc<AuditNotes>,
 }
 
 impl Request {
@@ -80,7 +80,7 @@ impl Request {
         let path = parts.collect::<Option<Vec<String>>>();
         let path = path.ok_or_else(|| Response::error(400, "request path is not valid UTF-8"))?;
         Ok(Request {
-            object: Default::default(),
+            audit: Default::default(),
             method: if head.method == Method::HEAD { Method::GET } else { head.method },
             path,
             query: Query::parse(head.uri.query().unwrap_or_default()),
@@ -128,8 +128,19 @@ impl Request {
 
     /// Names what the request changes in the audit log.
     pub fn note_object(&self, object: &impl Serialize) {
-        self.object.get_or_init(|| format!("{:.1000}", serde_json::to_string(object).unwrap_or_default()));
+        self.audit
+            .object
+            .get_or_init(|| format!("{:.1000}", serde_json::to_string(object).unwrap_or_default()));
     }
+}
+
+/// What a handler adds to its request's line in the audit log.
+#[derive(Debug, Default)]
+pub struct AuditNotes {
+    /// What the request changes.
+    pub object: std::cell::OnceCell<String>,
+    /// The request usually changes nothing, and has a line of its own if it does.
+    pub is_logged_separately: std::cell::Cell<bool>,
 }
 
 /// The query of a URL.

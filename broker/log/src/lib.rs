@@ -11,7 +11,8 @@
 //! ```
 //!
 //! The macros do not compile without that constant, or with a name outside `broker`. No other crate of the broker depends on
-//! `tracing`, so its macros cannot be used by accident. The only other logger is the audit log: `info!(target: "audit", ...)`.
+//! `tracing`, so its macros cannot be used by accident. The only other logger is the audit log: `info!(target: "audit", ...)`
+//! and [`audit_change!`].
 
 pub mod subscriber;
 #[cfg(test)]
@@ -40,6 +41,18 @@ macro_rules! __log {
         const { assert!($crate::is_broker_logger(LOGGER), "a logger's name must begin with `broker::`") };
         $crate::__tracing::$level!(target: LOGGER, $($event)+)
     }};
+}
+
+/// The event name of [`audit_change!`].
+#[doc(hidden)]
+pub const CHANGE: &str = "change";
+
+/// Logs a change to the audit log. Unlike other lines, it is never suppressed, so nobody can hide it behind many others.
+#[macro_export]
+macro_rules! audit_change {
+    ($($event:tt)+) => {
+        $crate::__tracing::info!(name: $crate::CHANGE, target: "audit", $($event)+)
+    };
 }
 
 /// Logs an event at level ERROR to the calling module's `LOGGER`.

@@ -1,8 +1,5 @@
 //! An authenticated client and its permissions.
 
-use std::cell::OnceCell;
-use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use broker_server::access::http::Policy;
@@ -11,7 +8,6 @@ use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 
 use crate::http::{Request, Response};
-use hyper::Method;
 
 /// One of the HTTP ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -45,32 +41,6 @@ impl Traffic {
             ("POST", [.., "records"] | ["topics", ..] | ["kafka", "topics", ..]) => Traffic::Produce,
             _ => Traffic::Other,
         }
-    }
-}
-
-/// Logs a change when it is dropped, which also happens if the client disconnects.
-pub struct ChangeLog<'a> {
-    caller: &'a Caller,
-    peer: SocketAddr,
-    method: Method,
-    path: String,
-    query: String,
-    object: Rc<OnceCell<String>>,
-    status: u16,
-}
-
-impl ChangeLog<'_> {
-    pub fn finish(mut self, response: &Response) {
-        self.status = response.status;
-    }
-}
-
-impl Drop for ChangeLog<'_> {
-    fn drop(&mut self) {
-        let ChangeLog { caller, peer, method, path, query, object, status } = &*self;
-        let (principal, service) = (caller.name(), caller.port.client_id());
-        // What users have named themselves is quoted.
-        broker_log::info!(target: "audit", %principal, %peer, %method, ?path, ?query, status, object = object.get(), "{service} change request");
     }
 }
 
@@ -139,36 +109,7 @@ impl Caller {
         Err(Response::error(403, format!("{} is not in super.users", self.name())))
     }
 
-    /// Logs a denial that no single ACL has decided.
-    pub fn log_denial(&self, name: &str) {
-        let (principal, client_address) = (self.name(), self.session.client_address);
-        broker_log::info!(target: "audit", %principal, %client_address, request = self.port.client_id(), name, "denied");
-    }
-
-    /// Begins the entry for a request that may change something.
-    pub fn log_change(&self, request: &Request) -> ChangeLog<'_> {
-        /// As in nginx.
-        const CLIENT_DISCONNECTED: u16 = 499;
-        ChangeLog {
-            caller: self,
-            peer: request.peer,
-            method: request.method.clone(),
-            path: request.path.join("/"),
-            query: request.query.encoded(),
-            object: Rc::clone(&request.object),
-            status: CLIENT_DISCONNECTED,
-        }
-    }
-
-    /// Logs a new schema in a produce request. On the other ports, the request itself is logged.
-    pub fn log_registration(&self, subject: &str) {
-        if self.port == Port::Proxy {
-            let (principal, client_address) = (self.name(), self.session.client_address);
-            broker_log::info!(target: "audit", %principal, %client_address, subject, "http-proxy schema registration");
-        }
-    }
-
-    fn name(&self) -> &str {
+    pub(super) fn name(&self) -> &str {
         if self.policy.is_some() { self.session.principal.as_str() } else { "operator" }
     }
 }

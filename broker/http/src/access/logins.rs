@@ -191,6 +191,8 @@ impl Logins {
         request: &Request,
         policy: &Policy,
     ) -> Result<Principal, Response> {
+        // Each address is verified by itself, so that the audit log has it.
+        let key = self.key(&request.peer.ip().to_string(), &key);
         if let Some(principal) = self.verified.get(&key, policy) {
             return Ok(principal);
         }

@@ -1,9 +1,10 @@
 //! Authentication, ACLs and quotas of HTTP clients.
 
+mod audit;
 mod caller;
 mod logins;
 mod throttles;
 
 pub use caller::{Caller, Port, Traffic};
 pub use logins::Logins;
-pub use throttles::Throttles;
+pub use throttles::{THROTTLE_WAIT_MAX, Throttles};

@@ -16,7 +16,7 @@ use super::caller::{Caller, Port};
 use crate::http::{Reply, Response};
 
 /// A request that would wait longer gets status 429.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+pub const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub struct Throttles {
     shards: Outside<Shard>,
@@ -75,7 +75,7 @@ impl Throttles {
         }
         let arrived = Instant::now();
         while let Some(wait) = self.remaining(caller) {
-            if arrived.elapsed() + wait > WAIT_MAX {
+            if arrived.elapsed() + wait > THROTTLE_WAIT_MAX {
                 let seconds = (wait.as_secs() + 1).to_string();
                 return Response::error(429, format!("a quota is exceeded; retry in {seconds} s"))
                     .with(header::RETRY_AFTER, &seconds)

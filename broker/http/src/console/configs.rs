@@ -52,6 +52,7 @@ async fn alter(
     resource: ConfigResource,
 ) -> Result<Response, Response> {
     let values: BTreeMap<String, Option<Value>> = request.json().await?;
+    request.note_object(&values);
     let changes = values.into_iter().map(|(name, value)| match value {
         Some(value) => ConfigChange { name, operation: ConfigOperation::Set, value: config_value(&value) },
         None => ConfigChange { name, operation: ConfigOperation::Unset, value: String::new() },

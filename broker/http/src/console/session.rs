@@ -40,6 +40,7 @@ pub fn open(Operator { admin, caller }: Operator<'_>, request: &Request) -> Resu
         .logins
         .open_session(caller, request)
         .ok_or_else(|| Response::error(400, "a session needs a user name and password"))?;
+    caller.log_session();
     Ok(Response::json(&json!({ "token": token })))
 }
 
@@ -57,6 +58,15 @@ pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response
         (_, Some(subject)) => (Topic, schemas::registry::subject::topic_of(subject)),
         _ => (Topic, request.query.needed("topic")?),
     };
-    let allowed = kind.operations().iter().filter(|operation| operator.caller.may(**operation, kind, name));
+    let is_internal = kind == Topic
+        && request.query.given("subject").is_none()
+        && coord::metadata::names::is_internal(name);
+    let is_offered =
+        |operation: &&Operation| !is_internal || ![Operation::Write, Operation::Delete].contains(operation);
+    let allowed = kind
+        .operations()
+        .iter()
+        .filter(is_offered)
+        .filter(|operation| operator.caller.may(**operation, kind, name));
     Ok(Response::json(&allowed.map(Operation::to_string).collect::<serde_json::Value>()))
 }

@@ -153,6 +153,7 @@ pub async fn add_partitions(
     name: &str,
 ) -> Result<Response, Response> {
     let AddPartitions { count } = request.json().await?;
+    request.note_object(&json!({ "count": count }));
     operator
         .client()
         .create_partitions(name, count, false)

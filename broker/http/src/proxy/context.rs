@@ -10,9 +10,9 @@ use protocol::records::{Part, SchemaId};
 use schemas::json::Json;
 use schemas::registry::{Deleted, Selector, Version};
 use serde_json::json;
-use tokio::sync::Semaphore;
 
 use super::producer::{Delivery, NewRecord, Producer};
+use super::reader_slots::ReaderSlots;
 use crate::access::{Caller, Port};
 use crate::console::kafka::Client;
 use crate::console::operator::Operator;
@@ -24,20 +24,19 @@ use crate::state::Admin;
 
 /// The most records in a request or a response.
 pub const RECORDS_MAX: usize = 10_000;
-const READERS_MAX: usize = 256;
 const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the proxy's thread.
 pub struct Proxy {
     pub(super) admin: &'static Admin,
-    pub(super) readers: Arc<Semaphore>,
+    pub(super) readers: ReaderSlots,
     producer: Rc<Producer>,
 }
 
 impl Proxy {
     pub fn new(admin: &'static Admin) -> Proxy {
-        Proxy { admin, readers: Semaphore::new(READERS_MAX).into(), producer: Rc::default() }
+        Proxy { admin, readers: ReaderSlots::default(), producer: Rc::default() }
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::context::{Context, parse_json};
 use super::cursor;
-use super::reader::Reader;
+use super::reader::{Reader, is_transient};
 use crate::http::{Reply, Request, Response};
 
 const PARAMETERS: [&str; 6] = ["from", "group", "partition", "limit", "wait", "decode"];
@@ -30,13 +30,7 @@ pub async fn read(context: &Context, request: Request, name: &str) -> Result<Rep
     let seconds = seconds.filter(|seconds| (0.0..=WAIT_SECONDS_MAX).contains(seconds));
     let seconds = seconds
         .ok_or_else(|| Response::error(400, format!("wait must be 0 to {WAIT_SECONDS_MAX} seconds")))?;
-    let mut reader = Reader::open(
-        context,
-        name,
-        &request.query,
-        request.header("last-event-id").filter(|id| !id.is_empty()),
-    )
-    .await?;
+    let mut reader = Reader::open(context, name, &request.query, last_event_id(&request)).await?;
     if wants_events(&request) {
         return Ok(events(reader, request));
     }
@@ -58,8 +52,15 @@ pub fn wants_events(request: &Request) -> bool {
 }
 
 /// A transient error as a stream. `EventSource` reconnects when a stream ends, but gives up after any status other than 200.
-pub fn failed_stream(error: &Response) -> Response {
-    Response::new(200, EVENT_STREAM, error_event(error))
+/// Each stream starts with an empty event id, so the client would lose its cursor unless `last_event_id` is repeated.
+pub fn failed_stream(error: &Response, last_event_id: Option<&str>) -> Response {
+    let id = last_event_id.map_or(String::new(), |id| format!("id: {id}\n"));
+    Response::new(200, EVENT_STREAM, id + &error_event(error))
+}
+
+/// The cursor of a client that reconnects.
+pub fn last_event_id(request: &Request) -> Option<&str> {
+    request.header("last-event-id").filter(|id| !id.is_empty())
 }
 
 fn error_event(error: &Response) -> String {
@@ -83,15 +84,19 @@ fn events(reader: Reader, request: Request) -> Reply {
 }
 
 async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, Response> {
-    let mut offsets = reader.offsets.clone();
     let page = reader.next(HEARTBEAT_INTERVAL).await;
     reader.context.readmit(request).await?;
     let page = match page {
-        Err(error) if error.status == 503 => return Ok(error_event(&error)),
+        Err(error) if is_transient(&error) => return Ok(error_event(&error)),
         page => page?,
     };
-    let mut text =
-        if page.skipped > 0 { format!("event: skipped\ndata: {}\n\n", page.skipped) } else { String::new() };
+    // The cursor before the page's records, but after what it has skipped.
+    let mut offsets = reader.offsets.clone();
+    offsets.extend(page.records.iter().rev().map(|(partition, offset, _)| (*partition, *offset)));
+    let mut text = match page.skipped {
+        0 => String::new(),
+        count => format!("id: {}\nevent: skipped\ndata: {count}\n\n", cursor::print(&reader.topic, &offsets)),
+    };
     for (index, (partition, offset, json)) in page.records.iter().enumerate() {
         offsets.insert(*partition, offset + 1);
         if offsets.len() <= PARTITIONS_PER_ID_MAX || index + 1 == page.records.len() {

@@ -16,10 +16,10 @@ use protocol::client::isolation::READ_COMMITTED;
 use protocol::records::{BatchError, Part, Record, RecordIter, SchemaId, decompress, iter_batches};
 use protocol::sasl::scram::to_base64;
 use schemas::json::quoted;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::{Context, RECORDS_MAX};
 use super::cursor::{self, Offsets};
+use super::reader_slots::Slot;
 use crate::console::kafka::{self, Fetched};
 use crate::console::records::partitions;
 use crate::http::{Query, Response};
@@ -32,6 +32,11 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// How long the other leaders may take after the first has responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether the reader is throttled, or a partition is unavailable.
+pub fn is_transient(error: &Response) -> bool {
+    matches!(error.status, 429 | 503)
+}
 
 #[derive(Default)]
 pub struct Page {
@@ -48,7 +53,7 @@ pub struct Page {
 impl Page {
     /// A permanent error takes precedence.
     fn fail(&mut self, error: Response) {
-        self.error = self.error.take().filter(|earlier| earlier.status != 503).or(Some(error));
+        self.error = self.error.take().filter(|earlier| !is_transient(earlier)).or(Some(error));
     }
 }
 
@@ -58,7 +63,7 @@ pub struct Reader {
     pub offsets: Offsets,
     query: Query,
     limit: usize,
-    _permit: OwnedSemaphorePermit,
+    _slot: Slot,
 }
 
 impl Reader {
@@ -70,9 +75,12 @@ impl Reader {
         resumed: Option<&str>,
     ) -> Result<Reader, Response> {
         let topic = context.topic(Operation::Read, name).await?;
-        let permit = Arc::clone(&context.proxy.readers)
-            .try_acquire_owned()
-            .map_err(|_| Response::error(429, "too many readers; retry later"))?;
+        let user = context
+            .caller
+            .policy
+            .as_ref()
+            .filter(|policy| policy.requires_login || policy.requires_certificate);
+        let slot = context.proxy.readers.take(user.map(|_| context.caller.session.principal.to_string()))?;
         let (mut offsets, spec) = match resumed.or(query.get("from")).unwrap_or("earliest") {
             "earliest" => (Offsets::new(), OffsetSpec::Earliest),
             "latest" => (Offsets::new(), OffsetSpec::LatestCommitted),
@@ -95,7 +103,7 @@ impl Reader {
         let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, RECORDS_MAX);
         offsets.retain(|partition, _| selected.contains(partition));
         let mut reader =
-            Reader { context: context.clone(), topic, offsets, query: query.clone(), limit, _permit: permit };
+            Reader { context: context.clone(), topic, offsets, query: query.clone(), limit, _slot: slot };
         let deadline = Instant::now() + UNAVAILABLE_TIMEOUT;
         // A partition that a cursor omits starts at its earliest offset, so only the latest ones must be known now.
         while !matches!(spec, OffsetSpec::Earliest)
@@ -117,11 +125,28 @@ impl Reader {
             .ok_or_else(|| cursor::recreated(&self.topic))?;
         let mut missing = partitions(&self.query, &self.topic)?;
         missing.retain(|partition| !self.offsets.contains_key(partition));
-        let listed =
-            self.context.client().list_offsets(&kafka::leaders_in(&self.topic, missing.clone()), spec).await;
-        self.offsets.extend(listed.found.iter().map(|(partition, offset)| (partition.partition, *offset)));
-        if let Some(error) = listed.complete().err().filter(|error| !error.is_retriable()) {
-            return Err(error.into());
+        let mut by_leader: BTreeMap<Option<i32>, Vec<i32>> = BTreeMap::new();
+        for partition in &missing {
+            by_leader.entry(kafka::leader(&self.topic, *partition)).or_default().push(*partition);
+        }
+        let client = self.context.client();
+        let lookups = by_leader.into_values().map(|some| {
+            let (client, leaders) = (&client, kafka::leaders_in(&self.topic, some));
+            async move { client.list_offsets(&leaders, spec).await }
+        });
+        let mut lookups: FuturesUnordered<_> = lookups.collect();
+        loop {
+            // Once there is something to read, a leader that does not respond must not delay that.
+            let next = match self.offsets.is_empty() {
+                true => lookups.next().await,
+                false => tokio::time::timeout(STRAGGLER_TIMEOUT, lookups.next()).await.ok().flatten(),
+            };
+            let Some(listed) = next else { break };
+            self.offsets
+                .extend(listed.found.iter().map(|(partition, offset)| (partition.partition, *offset)));
+            if let Some(error) = listed.complete().err().filter(|error| !error.is_retriable()) {
+                return Err(error.into());
+            }
         }
         match missing.iter().find(|partition| !self.offsets.contains_key(partition)) {
             Some(partition) => {
@@ -148,10 +173,12 @@ impl Reader {
             let left = if is_unfinished { wait.max(UNAVAILABLE_TIMEOUT) } else { wait }
                 .saturating_sub(started.elapsed());
             match page.error.take() {
-                Some(error) if error.status != 503 => return Err(error),
+                Some(error) if !is_transient(&error) => return Err(error),
                 _ if !page.records.is_empty() => return Ok(page),
-                Some(error) if left.is_zero() && page.skipped == 0 => return Err(error),
-                _ if left.is_zero() => return Ok(page),
+                Some(error) if left.is_zero() || error.status == 429 => {
+                    return if page.skipped == 0 { Err(error) } else { Ok(page) };
+                }
+                None if left.is_zero() => return Ok(page),
                 Some(_) => tokio::time::sleep(RETRY_BACKOFF).await,
                 None => {}
             }
@@ -207,7 +234,9 @@ impl Reader {
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 return Err(Response::error(
                     409,
-                    format!("offset {next} is beyond the end of {name}-{partition}"),
+                    format!(
+                        "offset {next} is beyond the end of {name}-{partition}; give an earlier one in 'from', or commit one"
+                    ),
                 ));
             }
             code if code.is_retriable() => {

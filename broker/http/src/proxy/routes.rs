@@ -6,7 +6,7 @@ use futures::FutureExt;
 use hyper::header;
 
 use super::context::{Context, Proxy};
-use super::{metadata, plain_consume, plain_produce, v2, v3};
+use super::{metadata, plain_consume, plain_produce, reader, v2, v3};
 use crate::access::Port;
 use crate::guard;
 use crate::http::{Reply, Request, Response};
@@ -15,6 +15,7 @@ use crate::http::{Reply, Request, Response};
 pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
     let (admin, path) = (proxy.admin, request.path.clone());
     let (path, wants_events) = (Request::segments(&path), plain_consume::wants_events(&request));
+    let last_event_id = plain_consume::last_event_id(&request).map(str::to_owned);
     // Confluent Server has this prefix.
     let path = path.strip_prefix(&["kafka"]).unwrap_or(&path);
     let Reply { response, stream } = match guard::admit(admin, &request, Port::Proxy).await {
@@ -26,8 +27,8 @@ pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
         Err(refusal) => refusal.into(),
     };
     let response = match path.first() {
-        Some(&"v1") if wants_events && matches!(response.status, 429 | 503) => {
-            plain_consume::failed_stream(&response)
+        Some(&"v1") if wants_events && reader::is_transient(&response) => {
+            plain_consume::failed_stream(&response, last_event_id.as_deref())
         }
         Some(&"v1") => response.into_plain(),
         Some(&"v3") => response.into_coded(),

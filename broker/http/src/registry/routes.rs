@@ -43,6 +43,12 @@ pub async fn route(
         Value::Null
     };
     let (context, path) = split_context(path);
+    match (request.method.as_str(), path) {
+        ("PUT", _) => request.note_object(&body),
+        // Serializers register their schema at every start.
+        ("POST", ["subjects", _, "versions"]) => request.audit.is_logged_separately.set(true),
+        _ => {}
+    }
     let call = Call { admin, caller, query: &request.query, context: &context };
     let json = match (request.method.as_str(), path) {
         ("GET" | "POST", []) => json!({}),

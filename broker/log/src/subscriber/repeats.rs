@@ -2,7 +2,7 @@
 //! has the data.
 //!
 //! Of each place in the code that logs, a [`WINDOW`] has each text once and at most [`TEXTS_MAX`] different ones. When it is over, one line says how many were left
-//! out. Debug and trace lines are written as they come: somebody has asked for them.
+//! out. Debug and trace lines are written as they come: somebody has asked for them. So are the changes in the audit log.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
@@ -81,7 +81,8 @@ impl Repeats {
     /// Whether the line is to be written.
     fn admits(&self, event: &Event<'_>, now: Instant) -> bool {
         let metadata = event.metadata();
-        if *metadata.level() > Level::INFO || metadata.target() == LOGGER {
+        if *metadata.level() > Level::INFO || metadata.target() == LOGGER || metadata.name() == crate::CHANGE
+        {
             return true;
         }
         let mut places = self.lock();
@@ -198,6 +199,8 @@ mod tests {
             assert_eq!(written.take(), TEXTS_MAX - 1, "different ones, up to a limit");
             tracing::warn!("another place in the code");
             assert_eq!(written.take(), 1);
+            (0..1000).for_each(|_| crate::audit_change!(status = 200, "changed"));
+            assert_eq!(written.take(), 1000);
 
             let now = Instant::now();
             assert_eq!(repeats.take(now), []);

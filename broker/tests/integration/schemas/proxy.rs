@@ -129,6 +129,9 @@ fn a_reader_continues_after_deleted_records_and_is_told_of_a_wrong_offset() {
         GET /v1/topics/t/records?group=g&from=0:2 => {"records":[]}
     "#,
     );
+    let events = proxy.with("Accept: text/event-stream").open("GET /v1/topics/t/records?from=0:0,1:1").1;
+    let event: Vec<_> = events.lines().map(Result::unwrap).skip(2).take(3).collect();
+    assert!(event[0].ends_with(".0:1,1:1") && event[1..] == ["event: skipped", "data: 1"], "{event:?}");
     Service::of(&broker, "admin")
         .expect(r#"GET /v1/topics/t/records?after=0:0 => {"records":[{"offset":1}]}"#);
 }
@@ -167,4 +170,34 @@ fn a_change_is_audited_even_if_its_client_disconnects() {
             .count()
     };
     crate::harness::wait_until(|| count() == 2);
+}
+
+#[test]
+fn refused_requests_do_not_crowd_changes_out_of_the_audit_log() {
+    let cluster = crate::harness::cluster::RunningCluster::start(1, &[]);
+    let admin = Service::of(cluster.node(1), "admin");
+    admin.ok(r#"POST /v1/topics {"name":"t"}"#);
+    for number in 0..120 {
+        assert_eq!(admin.send(&format!("DELETE /v1/topics/missing-{number}")).0, 404);
+        admin.ok(&format!(r#"POST /v1/topics/t/configs {{"retention.ms":{}}}"#, 7_000_000 + number));
+    }
+    let log = cluster.log(1);
+    let count = |text: &str| {
+        log.lines().filter(|line| line.contains("change request") && line.contains(text)).count()
+    };
+    assert_eq!((count("retention.ms"), count("7000119")), (120, 1));
+}
+
+#[test]
+fn a_throttled_reader_is_not_at_the_end_of_the_log_and_keeps_its_cursor() {
+    let (broker, proxy) = start(1);
+    let cursor = proxy.ok("GET /v1/topics/t/records")["cursor"].as_str().unwrap().to_owned();
+    // The quota never admits this batch.
+    proxy.ok(&format!("POST /v1/topics/t/records {}", "x".repeat(500_000)));
+    brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=100", "");
+    proxy.expect("GET /v1/topics/t/records => !429 quota");
+    let resuming = proxy.with("Accept: text/event-stream").with(&format!("Last-Event-ID: {cursor}"));
+    let (status, events) = resuming.send("GET /v1/topics/t/records?from=latest");
+    assert_eq!(status, 200);
+    assert!(events.as_str().unwrap().starts_with(&format!("id: {cursor}\nevent: error\n")), "{events}");
 }

@@ -39,6 +39,11 @@ pub fn total(lags: &Lags) -> i64 {
     lags.values().flatten().sum()
 }
 
+/// Whether [`total`] covers all partitions.
+pub fn is_complete(lags: &Lags) -> bool {
+    lags.values().all(Option::is_some)
+}
+
 /// The lags of each group whose coordinator responds, by id. They are known for the topics of `view`.
 pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, Lags> {
     let [consumer_ids, share_ids] = [false, true].map(|is_share| {

@@ -56,6 +56,7 @@ fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) ->
         "protocol_type": group.protocol_type,
         "coordinator": group.coordinator,
         "lag": lags.map(lag::total),
+        "is_lag_complete": lags.is_some_and(lag::is_complete),
     })
 }
 
@@ -113,7 +114,7 @@ async fn consumer_details(
             "host": owner.map(|member| &member.client_host),
         })
     });
-    Ok((lag::total(&lags), json!({ "offsets": offsets })))
+    Ok((lag::total(&lags), json!({ "offsets": offsets, "is_lag_complete": lag::is_complete(&lags) })))
 }
 
 fn member_json(member: &GroupMember) -> Value {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_client::{ResetTarget, TopicPartition};
 use protocol::ErrorCode;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::console::kafka;
@@ -84,7 +84,7 @@ struct CommitOffsets {
     offsets: Vec<PartitionOffset>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct PartitionOffset {
     topic: String,
@@ -96,6 +96,7 @@ struct PartitionOffset {
 /// With `type=share`, a missing group is created as a share group.
 pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CommitOffsets { offsets } = request.json().await?;
+    request.note_object(&offsets);
     let id = request.query.needed("id")?;
     if let Some(invalid) = offsets.iter().find(|entry| entry.offset < 0) {
         return Err(Response::error(400, format!("offset must not be negative, got {}", invalid.offset)));

@@ -1,6 +1,7 @@
 //! Fetches whose results outlive the response.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kafka_client::{ClientError, FetchLimits, OffsetSpec, PartitionsByBroker, TopicPartition};
 use protocol::ErrorCode;
@@ -9,6 +10,7 @@ use protocol::messages::fetch::PartitionData;
 use protocol::wire::Records;
 
 use super::transport::Client;
+use crate::access::THROTTLE_WAIT_MAX;
 
 /// One partition of a fetch response.
 pub struct Fetched {
@@ -21,7 +23,7 @@ pub struct Fetched {
     pub batches: Vec<u8>,
 }
 
-/// Fetches once from `leader`. `positions` are partitions and offsets.
+/// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
 pub async fn fetch(
     client: &Client<'_>,
     leader: i32,
@@ -37,7 +39,7 @@ pub async fn fetch(
         .map(|(partition, offset)| (TopicPartition::new(topic, *partition), *offset))
         .collect();
     let mut fetched = Vec::new();
-    let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
+    let visit = |fetched: &mut Vec<Fetched>, partition: &TopicPartition, data: &PartitionData<'_>| {
         fetched.push(Fetched {
             partition: partition.partition,
             error: ErrorCode(data.error_code),
@@ -48,8 +50,26 @@ pub async fn fetch(
             batches: data.records.as_ref().map(Records::contiguous).unwrap_or_default().to_vec(),
         });
     };
-    // This Fetch version identifies topics by name, so it needs no topic ids.
-    client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
+    let mut throttled = Duration::ZERO;
+    loop {
+        let visit =
+            |partition: &TopicPartition, data: &PartitionData<'_>| visit(&mut fetched, partition, data);
+        // This Fetch version identifies topics by name, so it needs no topic ids.
+        let throttle_ms =
+            client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
+        // A throttled response has no partitions, which must not pass for the end of the log.
+        if throttle_ms <= 0 || !fetched.is_empty() {
+            break;
+        }
+        let wait = Duration::from_millis(throttle_ms.unsigned_abs().into());
+        throttled += wait;
+        if throttled > THROTTLE_WAIT_MAX {
+            let message = Some(format!("a quota is exceeded; retry in {} s", wait.as_secs() + 1));
+            let what = format!("fetching from broker {leader}");
+            return Err(ClientError::Refused { what, code: ErrorCode::THROTTLING_QUOTA_EXCEEDED, message });
+        }
+        tokio::time::sleep(wait).await;
+    }
     // A failed fetch does not tell on which side of the log its offset is.
     for data in fetched.iter_mut().filter(|data| data.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
         let mut leaders = PartitionsByBroker::default();

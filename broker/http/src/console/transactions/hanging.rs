@@ -52,6 +52,7 @@ struct AbortHanging {
 /// `POST /v1/transactions/hanging/abort`: `{"topic": …, "partition": …, "start_offset": …}`. A live transaction is never aborted.
 pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let body: AbortHanging = request.json().await?;
+    request.note_object(&body);
     let topic = operator.topic(&body.topic).await?;
     let partition = TopicPartition::new(&body.topic, body.partition);
     let leader = kafka::leader(&topic, body.partition).ok_or_else(|| {

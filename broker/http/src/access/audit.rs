@@ -1,0 +1,76 @@
+//! The audit log of HTTP requests. Changes are always written; refusals are rate-limited like other log lines.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use hyper::Method;
+
+use super::caller::Caller;
+use crate::http::{AuditNotes, Request, Response};
+
+/// As in nginx.
+const CLIENT_DISCONNECTED: u16 = 499;
+
+/// Logs a change when it is dropped, which also happens if the client disconnects.
+pub struct ChangeLog<'a> {
+    caller: &'a Caller,
+    peer: SocketAddr,
+    method: Method,
+    path: String,
+    query: String,
+    notes: Rc<AuditNotes>,
+    status: u16,
+}
+
+impl ChangeLog<'_> {
+    pub fn finish(mut self, response: &Response) {
+        self.status = response.status;
+    }
+}
+
+impl Drop for ChangeLog<'_> {
+    fn drop(&mut self) {
+        let ChangeLog { caller, peer, method, path, query, notes, status } = &*self;
+        let (principal, service, object) = (caller.name(), caller.port.client_id(), notes.object.get());
+        // What users have named themselves is quoted.
+        if (400..CLIENT_DISCONNECTED).contains(status) || notes.is_logged_separately.get() {
+            broker_log::info!(target: "audit", %principal, %peer, %method, ?path, ?query, status, object, "{service} change request");
+        } else {
+            broker_log::audit_change!(%principal, %peer, %method, ?path, ?query, status, object, "{service} change request");
+        }
+    }
+}
+
+impl Caller {
+    /// Logs a denial that no single ACL has decided.
+    pub fn log_denial(&self, name: &str) {
+        let (principal, client_address) = (self.name(), self.session.client_address);
+        broker_log::info!(target: "audit", %principal, %client_address, request = self.port.client_id(), name, "denied");
+    }
+
+    /// Begins the entry for a request that may change something.
+    pub fn log_change(&self, request: &Request) -> ChangeLog<'_> {
+        ChangeLog {
+            caller: self,
+            peer: request.peer,
+            method: request.method.clone(),
+            path: request.path.join("/"),
+            query: request.query.encoded(),
+            notes: Rc::clone(&request.audit),
+            status: CLIENT_DISCONNECTED,
+        }
+    }
+
+    /// Logs a version that is about to be added to a subject.
+    pub fn log_registration(&self, subject: &str) {
+        let (principal, client_address, service) =
+            (self.name(), self.session.client_address, self.port.client_id());
+        broker_log::audit_change!(%principal, %client_address, subject, "{service} schema registration");
+    }
+
+    /// Logs a login to the console.
+    pub fn log_session(&self) {
+        let (principal, client_address) = (self.name(), self.session.client_address);
+        broker_log::audit_change!(%principal, %client_address, "console session opened");
+    }
+}
