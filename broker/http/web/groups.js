@@ -17,6 +17,9 @@ export function show(page) {
   return page.query.has("id") ? group(page, page.query.get("id")) : list(page);
 }
 
+/** The lag of a group is a lower bound while a partition is unavailable. */
+const totalLag = (group) => (group.is_lag_complete === false && group.lag !== null ? "≥ " : "") + number(group.lag);
+
 /** A page of groups. */
 export function groupTable(found) {
   return [silent(found.silent_brokers), table([
@@ -24,7 +27,7 @@ export function groupTable(found) {
     { title: "State", cell: (row) => state(row.state) },
     { title: "Protocol", cell: (row) => [row.type, row.protocol_type && !["consumer", row.type].includes(row.protocol_type) ? [" (", name(row.protocol_type), ")"] : null] },
     { title: "Coordinator", number: true, cell: (row) => String(row.coordinator) },
-    { title: "Lag", number: true, cell: (row) => number(row.lag) },
+    { title: "Lag", number: true, cell: totalLag },
   ], found.items, "No groups found.")];
 }
 
@@ -82,7 +85,7 @@ async function group(page, id) {
     };
     content.replaceChildren(...[
       h("div", { class: "card" }, facts([
-        ["State", state(found.state)], ["Lag", number(found.lag)], ["Members", number(found.members.length)],
+        ["State", state(found.state)], ["Lag", totalLag(found)], ["Members", number(found.members.length)],
         ["Protocol", [found.type, found.assignor ? [", ", name(found.assignor)] : null], "small"], ["Coordinator", `broker ${found.coordinator}`, "small"],
         ...isShare ? queue.facts(found) : [],
       ])),

@@ -35,6 +35,9 @@ export async function show({ signal, query }, topic, content) {
   const records = [];
   const isBack = () => wanted.from === "newest";
 
+  const problems = h("span");
+  const problem = (one) => h("span", { class: "bad" }, ` Partition ${one.partition}: ${one.error}`);
+  let loadedAt = 0;
   const row = (record, isNew = false) => record_row(topic, record, form, isNew);
   const redraw = () => list.replaceChildren(...(records.length ? records.map((record) => row(record)) : [h("p", { class: "empty" }, "No records.")]));
 
@@ -45,7 +48,10 @@ export async function show({ signal, query }, topic, content) {
     search = new AbortController();
     signal.addEventListener("abort", () => search.abort(), { once: true });
     const mine = search.signal;
-    if (!isFurther) records.length = 0;
+    if (!isFurther) {
+      records.length = 0;
+      loadedAt = Date.now();
+    }
     const goal = records.length + LIMIT;
     const looked = { records: 0, bytes: 0 };
     let answer = null;
@@ -62,8 +68,8 @@ export async function show({ signal, query }, topic, content) {
         looked.records += answer.searched.records;
         looked.bytes += answer.searched.bytes;
         next = isBack() ? { before: answer.before } : { after: answer.after };
-        state.replaceChildren(`${count(records.length, "record")}, ${number(looked.records)} scanned (${bytes(looked.bytes)})`,
-          ...answer.errors.map((one) => h("span", { class: "bad" }, ` Partition ${one.partition}: ${one.error}`)));
+        state.replaceChildren(`${count(records.length, "record")}, ${number(looked.records)} scanned (${bytes(looked.bytes)})`, problems);
+        problems.replaceChildren(...answer.errors.map(problem));
         if (answer.records.length || !isFurther) redraw();
         if (!answer.is_complete && records.length < goal) {
           more.replaceChildren(h("span", { class: "quiet" }, "Searching…"), h("button", { type: "button", onclick: () => search.abort() }, "Stop"));
@@ -110,8 +116,18 @@ export async function show({ signal, query }, topic, content) {
     follow.setAttribute("aria-pressed", "true");
     await repeat(mine, FOLLOW_MS, async () => {
       const filter = { partition: wanted.partition, key: wanted.key, text: wanted.text, field: wanted.field };
-      const answer = await api.get(["topics", topic, "records"], { after, ...filter, limit: 200 }, mine);
+      const read = (query) => api.get(["topics", topic, "records"], { ...filter, limit: 200, ...query }, mine);
+      const answer = await read(after ? { after } : { time: loadedAt });
       after = answer.after;
+      let { errors } = answer;
+      // A partition that was offline, or is new, starts at the time of the load.
+      const missing = errors.map((one) => one.partition).filter((partition) => !`,${after}`.includes(`,${partition}:`));
+      if (missing.length) {
+        const found = await read({ time: loadedAt, partition: missing.join(), limit: 1 });
+        after = [after, found.before].filter(Boolean).join();
+        errors = [...errors.filter((one) => !missing.includes(one.partition)), ...found.errors];
+      }
+      problems.replaceChildren(...errors.map(problem));
       if (!answer.records.length) return;
       if (!records.length) list.replaceChildren();
       for (const record of answer.records) {

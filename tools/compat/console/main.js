@@ -122,6 +122,22 @@ const TESTS = {
     await dialog(page).getByRole("button", { name: "Produce" }).click();
     await page.locator(".record", { hasText: "typed <i>here</i>" }).waitFor();
   },
+  "following includes a partition that is added meanwhile": async (page) => {
+    const post = async (path, data) => {
+      const response = await page.request.post(`${home}v1/${path}`, { data, headers: { Authorization: `Bearer ${TOKEN}` } });
+      assert.ok(response.ok(), await response.text());
+    };
+    const topic = `growing-${Date.now()}`;
+    await post("topics", { name: topic, partitions: 1 });
+    await go(page, `topics/${topic}`);
+    await page.getByText("No older records.").waitFor();
+    await button(page, "Follow");
+    await page.getByRole("button", { name: "Stop following" }).waitFor();
+    await post(`topics/${topic}/partitions`, { count: 2 });
+    await post(`topics/${topic}/records`, { value: "in the new partition", partition: 1 });
+    await page.locator(".record", { hasText: "in the new partition" }).waitFor();
+    await button(page, "Stop following");
+  },
   "a record of 1 MiB is shown and saved": async (page) => {
     await go(page, "topics/large");
     await page.locator(".record button").first().click();
