@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use proptest::sample::select;
+use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
-use schemas::registry::{Code, Mode, Placement, Record, Schema, Selector, State};
+use schemas::registry::{Code, Mode, Placement, Record, Reference, Schema, Selector, State, Version};
+use serde_json::json;
 
 fn schema(number: i32) -> Schema {
     Schema { text: number.to_string(), ..Schema::default() }
@@ -27,6 +28,21 @@ fn lines(state: &State) -> Vec<String> {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_stored_version_is_read_as_serde_json_reads_it(text in r#"(["\\\n\t/né:]|,"schema":"){0,8}"#, has_references: bool, at: Index, new in r#"["\\,:{}n\n]?"#) {
+        let references = has_references.then(|| [Reference { name: text.clone(), subject: "r".to_owned(), version: 1 }]);
+        let version = json!({ "subject": "a", "version": 1, "id": 1, "schema": text, "references": references });
+        let (key, value) = Record::Schema(Version::from_json(&version)?.into()).encode();
+        let (intact, mut damaged) = (value.clone().unwrap().into_bytes(), value.unwrap().into_bytes());
+        let at = at.index(damaged.len());
+        damaged.splice(at..=at, new.bytes());
+        for value in [intact, damaged] {
+            let expected = serde_json::from_slice(&value).ok().and_then(|json| Version::from_json(&json).ok());
+            let decoded = Record::decode(Some(key.as_bytes()), Some(&value)).ok().flatten();
+            prop_assert_eq!(decoded.map(|it| it.to_line()), expected.map(|it| Record::Schema(it.into()).to_line()));
+        }
+    }
 
     #[test]
     fn ids_keep_their_meaning(steps in prop::collection::vec((0..7, select(&["a", "b", ":.c:a"][..]), 1..4, any::<bool>()), 0..60)) {

@@ -5,13 +5,15 @@ use std::time::{Duration, Instant};
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::node::BrokerInfo;
+use broker_engine::schemas::Outcome;
 use broker_runtime::clock::wall_clock_ms;
 use broker_runtime::mesh::Outside;
 use broker_server::api::exchange_schema_log;
 use broker_server::shard::Shard;
 use futures::FutureExt;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, join};
 use protocol::ErrorCode;
+use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
 use schemas::registry::{Code, Error, Record, Replica, State};
 use tokio::time::{sleep, timeout};
 
@@ -193,11 +195,7 @@ impl SchemaStore {
     async fn exchange(&self, progress: &mut Progress, records: &[Record]) -> Result<Exchanged, Error> {
         let (sent_at, request) =
             (Some(Instant::now()), self.replica().request(self.node_id, records, wall_clock_ms().0)?);
-        let response = match self
-            .shards
-            .call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request))
-            .await
-        {
+        let mut response = match self.send(request).await {
             Ok(response) => response,
             Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
                 return Err(Code::TooLarge.because("The change does not fit into one record batch"));
@@ -219,7 +217,15 @@ impl SchemaStore {
             }
         };
         *self.last_error.lock().expect(UNPOISONED) = ErrorCode::REQUEST_TIMED_OUT;
-        let is_at_end = self.replica.write().expect(UNPOISONED).apply(&response)?;
+        // The leader reads the next part of the log while this one is replayed.
+        while records.is_empty() && !response.is_at_end {
+            let next = self.send(Replica::request_after(&response, self.node_id));
+            let (next, applied) = join(next, async { self.apply(&response) }).await;
+            applied?;
+            let Ok(next) = next else { return Ok(Exchanged::Behind) };
+            response = next;
+        }
+        let is_at_end = self.apply(&response)?;
         if is_at_end {
             progress.current_at = sent_at;
         }
@@ -232,6 +238,14 @@ impl SchemaStore {
             sleep(TURN_BACKOFF).await;
         }
         Ok(if is_at_end { Exchanged::CaughtUp } else { Exchanged::Behind })
+    }
+
+    async fn send(&self, request: SchemaLogRequest<'static>) -> Outcome {
+        self.shards.call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request)).await
+    }
+
+    fn apply(&self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
+        self.replica.write().expect(UNPOISONED).apply(response)
     }
 
     fn unavailable(&self, code: Code, text: &str) -> Error {

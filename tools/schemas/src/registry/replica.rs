@@ -68,6 +68,12 @@ impl Replica {
         })
     }
 
+    /// The request for the records after `response`, which can be sent before that is applied.
+    pub fn request_after(response: &SchemaLogResponse<'_>, writer: i32) -> SchemaLogRequest<'static> {
+        let SchemaLogResponse { topic_id, next_offset, last_epoch, .. } = *response;
+        SchemaLogRequest { topic_id, next_offset, last_epoch, writer, ..Default::default() }
+    }
+
     /// Applies the successful response to the last request. Returns whether it has reached the end of the log.
     pub fn apply(&mut self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
         if response.starts_over {
