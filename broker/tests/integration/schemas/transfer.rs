@@ -107,6 +107,40 @@ fn a_migration_of_some_topics_brings_the_schemas_of_either_kind_of_registry() {
 }
 
 #[test]
+fn a_migration_imports_both_registries_and_spares_the_settings_of_one_in_use() {
+    let (old, new) = (RunningBroker::start(&FLAGS), RunningBroker::start(&FLAGS));
+    registry(&old).ok(&registration("trial", "AVRO", ORDER));
+    registry(&old).ok(r#"PUT /config {"compatibility":"NONE"}"#);
+    write_foreign_topic(&old);
+    brokerctl(&old, "produce orders", "one\n");
+    registry(&new).ok(r#"PUT /config {"compatibility":"FULL"}"#);
+    registry(&new).ok(&registration(":.eu:own", "JSON", "{}"));
+    let selection = format!("--from {} --topic orders", old.kafka);
+    assert!(brokerctl(&new, &format!("migrate {selection} --once"), "").contains("keeps its global config"));
+    brokerctl(&new, &format!("migrate finish --quiet 0 {selection}"), "");
+    registry(&new).expect(
+        r#"
+        GET /schemas/ids/1/subjects => ["trial"]
+        GET /schemas/ids/41/subjects => ["a"]
+        GET /config => {"compatibilityLevel":"FULL"}
+    "#,
+    );
+}
+
+#[test]
+fn a_conflict_stops_a_migration_that_does_not_select_the_schemas() {
+    let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
+    write_foreign_topic(&old);
+    brokerctl(&old, "produce orders", "one\n");
+    registry(&new).ok(&registration("a", "JSON", "{}"));
+    let selection = format!("--from {} --topic orders", old.kafka);
+    brokerctl(&new, &format!("migrate {selection} --once"), "");
+    let finish = format!("migrate finish --quiet 0 {selection}");
+    assert!(try_brokerctl(&new, &finish, "").unwrap_err().1.contains("has id 1, not 41"));
+    brokerctl(&new, &format!("{finish} --no-schemas"), "");
+}
+
+#[test]
 fn imported_defects_are_tolerated_or_reported() {
     let broker = RunningBroker::start(&FLAGS);
     let odd = ORDER.replace("Order", "my-server.Order");

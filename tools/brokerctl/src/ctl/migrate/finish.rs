@@ -98,8 +98,8 @@ fn import_schemas(
     telling: &mut Telling<'_>,
 ) -> Result<(), CtlError> {
     let Some(copied) = copied else { return Ok(()) };
-    let remark = schema::migrate(&mut migration.old, &mut migration.new, copied, stage)?;
-    remark.map_or(Ok(()), |remark| telling.event(&remark, "remark", json!({ "text": remark })))
+    let remarks = schema::migrate(&mut migration.old, &mut migration.new, copied, stage)?;
+    remarks.iter().try_for_each(|remark| telling.event(remark, "remark", json!({ "text": remark })))
 }
 
 /// Waits until the originals do not change any more, their copies have everything and nobody reads them. Answers since when they stand still.

@@ -181,9 +181,9 @@ pub fn dry_run(
 }
 
 /// What `finish` will do with the source's schemas.
-fn check_schemas(migration: &mut Migration<'_>, copied: &[&str]) -> Option<String> {
+fn check_schemas(migration: &mut Migration<'_>, copied: &[&str]) -> Vec<String> {
     let checked = schema::migrate(&mut migration.old, &mut migration.new, copied, schema::Stage::Start);
-    checked.unwrap_or_else(|error| Some(format!("warning: 'migrate finish' {error}")))
+    checked.unwrap_or_else(|error| vec![format!("warning: 'migrate finish' {error}")])
 }
 
 fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
@@ -233,7 +233,7 @@ pub fn run(
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     access.require_protected()?;
-    if let Some(remark) = check_schemas(migration, &copied_names(&planned, &args.prepare)) {
+    for remark in check_schemas(migration, &copied_names(&planned, &args.prepare)) {
         telling.event(&remark, "remark", json!({ "text": remark }))?;
     }
     let partitions = migration.board.partitions().len();

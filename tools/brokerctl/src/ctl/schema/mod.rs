@@ -5,14 +5,16 @@
 //! | `api` | requests to a registry: this cluster's over the Kafka port, or another one over HTTP |
 //! | `codec` | encoding and decoding for `produce` and `consume` |
 //! | `sources`, `transfer` | reading a whole registry; import and export |
+//! | `migration` | the step of `migrate` |
 //! | `command` | the subcommands |
 
 mod api;
 mod codec;
 mod command;
+mod migration;
 mod sources;
 mod transfer;
 
 pub use codec::{Decoder, Encoder, EncoderArgs};
 pub use command::{SchemaCommand, run};
-pub use transfer::{Stage, migrate};
+pub use migration::{Stage, migrate};

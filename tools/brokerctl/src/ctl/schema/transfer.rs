@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use coord::metadata::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
 use schemas::registry::{Compatibility, Deleted, Mode, Record, Selector, State, Version};
 use serde_json::{Value, json};
 
@@ -10,7 +9,6 @@ use super::api::{Registry, escaped, setting_path};
 use super::sources;
 use crate::client::Client;
 use crate::ctl::CtlError;
-use crate::ctl::table::count_text;
 
 const REQUEST_BYTES: usize = 256 << 10;
 const PROBLEMS_LISTED: usize = 20;
@@ -65,63 +63,6 @@ pub fn import(
         verify(source, |version| result.contains(&Record::Schema(version.clone())))?;
     }
     Ok(records.iter().filter(|record| matches!(record, Record::Schema(_))).count())
-}
-
-/// When `migrate` turns to the schemas.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// It only checks, because the source can still delete schemas.
-    Start,
-    /// It imports: producers need the schemas as soon as the topics are switched.
-    BeforeSwitch,
-    /// It allows new ids.
-    AfterSwitch,
-}
-
-/// The step of `migrate`, and its remark.
-pub fn migrate(
-    old: &mut Client,
-    new: &mut Client,
-    copied: &[&str],
-    stage: Stage,
-) -> Result<Option<String>, CtlError> {
-    let (topics, is_copied) = (old.topics()?, copied.contains(&FOREIGN_SCHEMAS_TOPIC));
-    let has = |name: &str| topics.iter().any(|topic| topic.name == name);
-    let failed = |topic: &str, error: CtlError| {
-        format!(
-            "cannot import {topic} into the schema registry: {error}; to keep your own registry, use --no-schemas"
-        )
-    };
-    // The ids in the copied records need their schemas, whichever topics are selected.
-    let own = has(SCHEMAS_TOPIC).then(|| sources::of_cluster(old)).transpose();
-    let own = own.map_err(|error| CtlError::Data(failed(SCHEMAS_TOPIC, error)))?;
-    let (topic, state) = match own.filter(|state| state.version_count() > 0) {
-        Some(state) => (SCHEMAS_TOPIC, Ok(state)),
-        None if has(FOREIGN_SCHEMAS_TOPIC) => {
-            (FOREIGN_SCHEMAS_TOPIC, sources::of_topic(old, FOREIGN_SCHEMAS_TOPIC).map(|loaded| loaded.state))
-        }
-        None => return Ok(None),
-    };
-    let is_final = is_copied && stage == Stage::AfterSwitch;
-    let state = match state
-        .and_then(|state| import(new, &state, is_final, stage == Stage::Start).map(|_| state))
-    {
-        Ok(state) => state,
-        // A migration of other topics may lack the permission to read this one.
-        Err(error) if topic == FOREIGN_SCHEMAS_TOPIC && !is_copied => {
-            return Ok((stage != Stage::BeforeSwitch).then(|| format!("warning: {}", failed(topic, error))));
-        }
-        Err(error) => return Err(CtlError::Data(failed(topic, error))),
-    };
-    let verb = if stage == Stage::Start { "will get" } else { "has" };
-    let remark = || {
-        format!(
-            "{topic}: the schema registry {verb} its {}{}",
-            count_text(state.version_count(), "version"),
-            notes(&state)
-        )
-    };
-    Ok((stage != Stage::BeforeSwitch).then(remark))
 }
 
 /// What the user must know about imported schemas.
