@@ -40,13 +40,6 @@ pub enum Freshness {
     Proven,
 }
 
-/// When the last successful requests were sent.
-#[derive(Default)]
-struct Progress {
-    current_at: Option<Instant>,
-    proven_at: Option<Instant>,
-}
-
 enum Exchanged {
     Appended,
     CaughtUp,
@@ -63,8 +56,10 @@ pub struct SchemaStore {
     is_clustered: bool,
     pub memory_bytes_max: usize,
     replica: RwLock<Replica>,
-    /// Held during each request to the leader.
-    progress: tokio::sync::Mutex<Progress>,
+    /// When the last read that reached the end of the log was sent. It is held while reading.
+    current_at: tokio::sync::Mutex<Option<Instant>>,
+    /// When the last successful append was sent. It is held while appending, which must not delay reads.
+    proven_at: tokio::sync::Mutex<Option<Instant>>,
     last_error: Mutex<ErrorCode>,
     refreshed_at: Mutex<Option<Instant>>,
     /// Separate pools, so that slow schemas or searches do not delay produce requests.
@@ -81,7 +76,8 @@ impl SchemaStore {
             memory_bytes_max: (broker.shard_memory_bytes * broker.shards() as u64 / 8).min(MEMORY_BYTES_MAX)
                 as usize,
             replica: RwLock::default(),
-            progress: Default::default(),
+            current_at: Default::default(),
+            proven_at: Default::default(),
             last_error: Mutex::new(ErrorCode::REQUEST_TIMED_OUT),
             refreshed_at: Mutex::default(),
             schema_workers: Pool::new(),
@@ -133,20 +129,29 @@ impl SchemaStore {
     /// Callers that wait together share one request.
     async fn catch_up(&self, freshness: Freshness) -> Result<(), Error> {
         let asked_at = Some(Instant::now());
-        if freshness == Freshness::Proven && self.is_clustered {
-            let proven_at = self.progress.lock().await.proven_at;
-            sleep(proven_at.map_or(Duration::ZERO, |at| PROOF_INTERVAL.saturating_sub(at.elapsed()))).await;
+        self.follow().await?;
+        if freshness != Freshness::Proven || !self.is_clustered || self.replica().next_offset() == 0 {
+            return Ok(());
         }
-        let mut progress = self.progress.lock().await;
-        while progress.current_at < asked_at {
-            self.exchange(&mut progress, &[]).await?;
+        let proven_at = *self.proven_at.lock().await;
+        sleep(proven_at.map_or(Duration::ZERO, |at| PROOF_INTERVAL.saturating_sub(at.elapsed()))).await;
+        let mut proven_at = self.proven_at.lock().await;
+        while *proven_at < asked_at {
+            let request = self.request(&self.replica(), &[Record::Noop])?;
+            self.append(&mut proven_at, request).await?;
         }
-        while freshness == Freshness::Proven
-            && self.is_clustered
-            && progress.proven_at < asked_at
-            && self.replica().next_offset() > 0
-        {
-            self.exchange(&mut progress, &[Record::Noop]).await?;
+        Ok(())
+    }
+
+    /// Reads all that is committed by now.
+    async fn follow(&self) -> Result<(), Error> {
+        let asked_at = Some(Instant::now());
+        let mut current_at = self.current_at.lock().await;
+        while *current_at < asked_at {
+            let (sent_at, request) = (Some(Instant::now()), self.request(&self.replica(), &[])?);
+            if matches!(self.exchange(request).await?, Exchanged::CaughtUp) {
+                *current_at = sent_at;
+            }
         }
         Ok(())
     }
@@ -161,25 +166,38 @@ impl SchemaStore {
     }
 
     async fn commit(&self, decide: &mut Decision<'_>) -> Result<(), Error> {
-        let (mut progress, mut is_in_doubt) = (self.progress.lock().await, false);
+        let (mut proven_at, mut is_in_doubt) = (self.proven_at.lock().await, false);
         loop {
-            let records = match self
-                .read(|state| decide(state).and_then(|records| self.within_limit(state, records)))
-            {
-                Ok(records) if records.is_empty() => return Ok(()),
-                // A delete whose response was lost.
-                Err(error) if is_in_doubt && error.code.status() == 404 => return Ok(()),
-                decided => decided?,
+            // One guard, so that the request names the offset of the state that was decided on.
+            let request = {
+                let replica = self.replica();
+                match decide(&replica.state).and_then(|records| self.within_limit(&replica.state, records)) {
+                    Ok(records) if records.is_empty() => return Ok(()),
+                    // A delete whose response was lost.
+                    Err(error) if is_in_doubt && error.code.status() == 404 => return Ok(()),
+                    decided => self.request(&replica, &decided?)?,
+                }
             };
-            let mut exchanged = self.exchange(&mut progress, &records).await?;
-            is_in_doubt |= matches!(exchanged, Exchanged::Failed);
-            while matches!(exchanged, Exchanged::Behind | Exchanged::Failed) {
-                exchanged = self.exchange(&mut progress, &[]).await?;
-            }
-            if matches!(exchanged, Exchanged::Appended) {
-                return Ok(());
+            match self.append(&mut proven_at, request).await? {
+                Exchanged::Appended => return Ok(()),
+                exchanged => is_in_doubt |= matches!(exchanged, Exchanged::Failed),
             }
         }
+    }
+
+    /// One attempt. The copy is current afterwards.
+    async fn append(
+        &self,
+        proven_at: &mut Option<Instant>,
+        request: SchemaLogRequest<'static>,
+    ) -> Result<Exchanged, Error> {
+        let (sent_at, exchanged) = (Some(Instant::now()), self.exchange(request).await?);
+        match exchanged {
+            Exchanged::Appended => *proven_at = sent_at,
+            Exchanged::CaughtUp => {}
+            Exchanged::Behind | Exchanged::Failed => self.follow().await?,
+        }
+        Ok(exchanged)
     }
 
     fn within_limit(&self, state: &State, records: Vec<Record>) -> Result<Vec<Record>, Error> {
@@ -192,10 +210,13 @@ impl SchemaStore {
         }
     }
 
-    async fn exchange(&self, progress: &mut Progress, records: &[Record]) -> Result<Exchanged, Error> {
-        let (sent_at, request) =
-            (Some(Instant::now()), self.replica().request(self.node_id, records, wall_clock_ms().0)?);
-        let mut response = match self.send(request).await {
+    fn request(&self, replica: &Replica, records: &[Record]) -> Result<SchemaLogRequest<'static>, Error> {
+        replica.request(self.node_id, records, wall_clock_ms().0)
+    }
+
+    async fn exchange(&self, mut request: SchemaLogRequest<'static>) -> Result<Exchanged, Error> {
+        let is_write = !request.batch.is_empty();
+        let mut response = match self.send(request.clone()).await {
             Ok(response) => response,
             Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
                 return Err(Code::TooLarge.because("The change does not fit into one record batch"));
@@ -218,23 +239,19 @@ impl SchemaStore {
         };
         *self.last_error.lock().expect(UNPOISONED) = ErrorCode::REQUEST_TIMED_OUT;
         // The leader reads the next part of the log while this one is replayed.
-        while records.is_empty() && !response.is_at_end {
-            let next = self.send(Replica::request_after(&response, self.node_id));
-            let (next, applied) = join(next, async { self.apply(&response) }).await;
-            applied?;
-            let Ok(next) = next else { return Ok(Exchanged::Behind) };
-            response = next;
+        while !is_write && !response.is_at_end {
+            let after = Replica::request_after(&response, self.node_id);
+            let (next, applied) =
+                join(self.send(after.clone()), async { self.apply(&request, &response) }).await;
+            let (true, Ok(next)) = (applied?, next) else { return Ok(Exchanged::Behind) };
+            (request, response) = (after, next);
         }
-        let is_at_end = self.apply(&response)?;
-        if is_at_end {
-            progress.current_at = sent_at;
-        }
+        let is_at_end = self.apply(&request, &response)? && response.is_at_end;
         if response.is_appended {
-            progress.proven_at = sent_at;
             return Ok(Exchanged::Appended);
         }
         // It is another node's turn.
-        if !records.is_empty() && response.batches.is_empty() {
+        if is_write && response.batches.is_empty() {
             sleep(TURN_BACKOFF).await;
         }
         Ok(if is_at_end { Exchanged::CaughtUp } else { Exchanged::Behind })
@@ -244,8 +261,14 @@ impl SchemaStore {
         self.shards.call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request)).await
     }
 
-    fn apply(&self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
-        self.replica.write().expect(UNPOISONED).apply(response)
+    /// False if a concurrent read or append has moved the copy since the request.
+    fn apply(&self, request: &SchemaLogRequest<'_>, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
+        let mut replica = self.replica.write().expect(UNPOISONED);
+        let is_next = replica.is_at(request);
+        if is_next {
+            replica.apply(response)?;
+        }
+        Ok(is_next)
     }
 
     fn unavailable(&self, code: Code, text: &str) -> Error {

@@ -34,6 +34,12 @@ impl Replica {
         self.next_offset
     }
 
+    /// Whether `request` starts where this copy ends, so that its response can be applied.
+    pub fn is_at(&self, request: &SchemaLogRequest<'_>) -> bool {
+        (self.topic_id, self.next_offset, self.last_epoch)
+            == (request.topic_id, request.next_offset, request.last_epoch)
+    }
+
     /// Whether it has reached the end of the log once. Before that, compaction may have left it inconsistent.
     pub fn is_loaded(&self) -> bool {
         self.is_loaded
