@@ -71,6 +71,6 @@ impl Caller {
     /// Logs a login to the console.
     pub fn log_session(&self) {
         let (principal, client_address) = (self.name(), self.session.client_address);
-        broker_log::audit_change!(%principal, %client_address, "console session opened");
+        broker_log::info!(target: "audit", %principal, %client_address, "console session opened");
     }
 }

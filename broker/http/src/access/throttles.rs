@@ -89,8 +89,11 @@ impl Throttles {
             busy += started.elapsed();
             polled
         });
-        let reply = timed.await;
+        let mut reply = timed.await;
         self.charge(caller, busy).await;
+        if let Some(wait) = self.remaining(caller).filter(|_| reply.response.status == 429) {
+            reply.response = reply.response.with(header::RETRY_AFTER, &(wait.as_secs() + 1).to_string());
+        }
         reply
     }
 

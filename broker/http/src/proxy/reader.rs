@@ -210,7 +210,10 @@ impl Reader {
                 break;
             }
             next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
-                page.fail(Response::error(503, format!("a leader of topic '{name}' does not respond")));
+                page.fail(match context.proxy.admin.throttles.remaining(&context.caller) {
+                    Some(_) => Response::error(429, "a quota is exceeded; retry later"),
+                    None => Response::error(503, format!("a leader of topic '{name}' does not respond")),
+                });
                 None
             });
         }
