@@ -115,9 +115,18 @@ impl Parsed {
 
     /// The payload for a JSON text. `message` selects a Protobuf message; the default is the first.
     pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        self.encode_as(json, message, false)
+    }
+
+    /// Like [`Parsed::encode`], but an Avro decimal may also be a string of bytes. Any short text, such as `"N/A"`, is then some amount.
+    pub fn encode_standard(&self, json: &[u8]) -> Result<Vec<u8>, Invalid> {
+        self.encode_as(json, None, true)
+    }
+
+    fn encode_as(&self, json: &[u8], message: Option<&str>, is_standard: bool) -> Result<Vec<u8>, Invalid> {
         let json = Json::parse(json)?;
         match &self.0 {
-            Kind::Avro(schema) => avro::encode(schema, &json),
+            Kind::Avro(schema) => avro::encode(schema, &json, is_standard),
             Kind::Protobuf(schema) => protobuf::encode(schema, &json.to_string(), message),
             Kind::Json(schema) => {
                 let payload = json.to_string().into_bytes();

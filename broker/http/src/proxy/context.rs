@@ -19,7 +19,7 @@ use crate::console::operator::Operator;
 use crate::guard;
 use crate::http::{Query, Request, Response};
 use crate::registry::Call;
-use crate::schema_store::Freshness;
+use crate::schema_store::{self, Freshness};
 use crate::state::Admin;
 
 /// The most records in a request or a response.
@@ -155,7 +155,7 @@ impl Context {
     pub async fn encode(
         &self,
         version: &Version,
-        message: Option<&str>,
+        operation: schema_store::Operation,
         part: Part,
         records: &mut [NewRecord],
     ) -> Result<(), Response> {
@@ -166,7 +166,7 @@ impl Context {
             slots.zip(1..).filter_map(|(slot, number)| Some((slot.as_mut()?, number))).collect();
         let texts = slots.iter_mut().map(|(text, _)| std::mem::take(*text)).collect();
         for ((slot, number), encoded) in
-            slots.into_iter().zip(self.proxy.admin.schemas.encode(version, message, texts).await?)
+            slots.into_iter().zip(self.proxy.admin.schemas.encode(version, operation, texts).await?)
         {
             let invalid = |error| {
                 Response::coded(

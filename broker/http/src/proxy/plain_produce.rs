@@ -8,6 +8,7 @@ use super::context::{Context, RECORDS_MAX, SchemaChoice, check_count};
 use super::producer::{Delivery, NewRecord};
 use crate::body;
 use crate::http::{Query, Request, Response};
+use crate::schema_store::Operation;
 
 const PARAMETERS: [&str; 8] =
     ["key", "partition", "timestamp", "header", "tombstone", "schema", "key_schema", "message"];
@@ -40,7 +41,12 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
                 })?),
             };
         context
-            .encode(&*context.schema(&part.subject(name), choice).await?, message, part, &mut records)
+            .encode(
+                &*context.schema(&part.subject(name), choice).await?,
+                Operation::Encode(message.map(str::to_owned)),
+                part,
+                &mut records,
+            )
             .await?;
     }
     let deliveries = context.send(&topic, records).await?;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::context::{Context, SchemaChoice, base64, check_count, integer, parse_json};
 use super::producer::NewRecord;
 use crate::http::{Request, Response};
+use crate::schema_store::Operation;
 
 /// `POST /topics/TOPIC[/partitions/PARTITION]`
 pub async fn produce(
@@ -56,7 +57,7 @@ pub async fn produce(
         let version = version.map_err(|error| {
             if matches!(error.status, 404 | 422) { Response::coded(42205, &error.message()) } else { error }
         })?;
-        context.encode(&version, None, part, &mut records).await?;
+        context.encode(&version, Operation::EncodeStandard, part, &mut records).await?;
         response[id_key] = version.id.into();
     }
     let offsets = context.send(&topic, records).await?.into_iter().map(|delivery| match delivery {

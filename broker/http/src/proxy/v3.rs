@@ -17,6 +17,7 @@ use super::context::{Context, SchemaChoice, base64, integer, parse_json};
 use super::producer::NewRecord;
 use crate::body;
 use crate::http::{Reply, Request, Response};
+use crate::schema_store::Operation;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -222,7 +223,15 @@ impl Upload {
         };
         let version = self.context.schema(&self.subject(part, given, &choice).await?, choice).await?;
         let texts = given.given("data").map(|data| data.to_string().into()).into_iter().collect();
-        let encoded = self.context.proxy.admin.schemas.encode(&version, None, texts).await?.pop().transpose();
+        let encoded = self
+            .context
+            .proxy
+            .admin
+            .schemas
+            .encode(&version, Operation::EncodeStandard, texts)
+            .await?
+            .pop()
+            .transpose();
         let bytes = encoded.map_err(|error| {
             invalid(format!("the {} does not conform to schema {}: {error}", part.name(), version.id))
         })?;

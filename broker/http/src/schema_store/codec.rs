@@ -161,14 +161,14 @@ impl SchemaStore {
         .boxed_local()
     }
 
-    /// Encodes JSON texts.
+    /// Encodes JSON texts, by one of the operations that do so.
     pub async fn encode(
         &self,
         version: &Version,
-        message: Option<&str>,
+        operation: Operation,
         texts: Vec<Vec<u8>>,
     ) -> Result<Vec<Encoded>, Error> {
-        let payloads = self.run_each(Operation::Encode(message.map(str::to_owned)), version, texts).await?;
+        let payloads = self.run_each(operation, version, texts).await?;
         Ok(payloads.into_iter().map(|payload| Ok(SchemaId::frame(version.id, &payload?))).collect())
     }
 

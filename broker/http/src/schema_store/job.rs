@@ -31,6 +31,8 @@ pub enum Operation {
     Validate,
     /// With the name of a Protobuf message.
     Encode(Option<String>),
+    /// For Confluent's routes: see `Parsed::encode_standard`.
+    EncodeStandard,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -70,6 +70,7 @@ fn perform(operation: &Operation, schema: &Parsed, input: &[u8], cache: &mut Cac
         Operation::Decode => schema.decode(input)?.into(),
         Operation::Validate => schema.validate(input).map(|()| Vec::new())?,
         Operation::Encode(message) => schema.encode(input, message.as_deref())?,
+        Operation::EncodeStandard => schema.encode_standard(input)?,
     })
 }
 

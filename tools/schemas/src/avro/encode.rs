@@ -18,10 +18,12 @@ struct Encoder<'a> {
     steps: usize,
     /// A default has neither wrapped unions nor decimals as numbers, and its unknown fields are ignored.
     is_default: bool,
+    /// Whether a decimal may be a string of bytes, as in Avro's JSON encoding.
+    is_standard: bool,
 }
 
-pub fn encode(schema: &Avro, json: &Json) -> Result<Vec<u8>, Invalid> {
-    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: false };
+pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, Invalid> {
+    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: false, is_standard };
     encoder.value(schema.root, json, 0)?;
     // Confluent's serializers omit the length of top-level bytes.
     if matches!(schema.types[schema.root].kind, Kind::Bytes) {
@@ -33,7 +35,7 @@ pub fn encode(schema: &Avro, json: &Json) -> Result<Vec<u8>, Invalid> {
 
 /// Checks that each default has its field's type.
 pub fn check_defaults(schema: &Avro) -> Result<(), Invalid> {
-    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: true };
+    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: true, is_standard: true };
     for own in &schema.types[schema.first_own..] {
         let Kind::Record { fields, .. } = &own.kind else { continue };
         for field in fields {
@@ -122,7 +124,7 @@ impl Encoder<'_> {
             }
             (_, Json::String(text))
                 if let Some((precision, _)) = own.decimal().filter(|_| !self.is_default)
-                    && !decimal::is_unambiguous(precision, text, &latin1(text)?) =>
+                    && !(self.is_standard && decimal::is_unambiguous(precision, text, &latin1(text)?)) =>
             {
                 return None;
             }

@@ -79,13 +79,8 @@ fn a_decimal_keeps_its_amount_or_is_rejected() {
     };
     let (small, big) = (decimal(10, 2), decimal(77, 38));
     let stored = |json: &str| small.decode(&small.encode(json.as_bytes(), None).ok()?).ok();
-    for (json, amount) in [
-        ("1e2", "100.00"),
-        ("-1.5E+1", "-15.00"),
-        ("1200e-4", "0.12"),
-        ("-0.000", "0.00"),
-        (r#""\u0001\u0030""#, "3.04"),
-    ] {
+    for (json, amount) in [("1e2", "100.00"), ("-1.5E+1", "-15.00"), ("1200e-4", "0.12"), ("-0.000", "0.00")]
+    {
         assert_eq!(stored(json).as_deref(), Some(amount), "{json}");
     }
     for json in [
@@ -101,7 +96,10 @@ fn a_decimal_keeps_its_amount_or_is_rejected() {
         r#""twelve""#,
     ] {
         assert_eq!(stored(json), None, "{json}");
+        assert!(small.encode_standard(json.as_bytes()).is_err(), "{json}");
     }
+    assert_eq!(stored(r#""N/A""#), None);
+    assert_eq!(small.encode_standard(br#""\u0001\u0030""#).unwrap(), [1, 0x30]);
     let amount = format!("-{}.{}", "9".repeat(39), "7".repeat(38));
     assert_eq!(big.decode(&big.encode(amount.as_bytes(), None).unwrap()).unwrap(), amount);
 }

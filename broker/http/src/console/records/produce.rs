@@ -13,6 +13,7 @@ use uuid::Uuid;
 use crate::console::kafka;
 use crate::console::operator::Operator;
 use crate::http::{Request, Response};
+use crate::schema_store;
 use crate::schema_store::Freshness;
 
 const ACKS_ALL: i16 = -1;
@@ -73,7 +74,11 @@ async fn encode(
     store.sync(Freshness::Current).await?;
     let latest = store
         .read(|state| state.version(&part.subject(topic), Selector::Latest, Deleted::Hidden).cloned())?;
-    let encoded = store.encode(&latest, None, vec![json.into()]).await?.pop().transpose();
+    let encoded = store
+        .encode(&latest, schema_store::Operation::Encode(None), vec![json.into()])
+        .await?
+        .pop()
+        .transpose();
     encoded.map_err(|error| Response::error(400, format!("{}: {error}", part.name())))
 }
 
