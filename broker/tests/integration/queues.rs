@@ -452,9 +452,11 @@ fn the_assignor_offload_default_can_be_set_on_a_broker() {
         };
         assert!(set("maybe").unwrap_err().1.contains("true or false"));
         set("FALSE").unwrap();
-        for name in [format!("broker 1 group.{kind}"), format!("group g {kind}")] {
+        for (name, value) in
+            [(format!("broker 1 group.{kind}"), "FALSE"), (format!("group g {kind}"), "false")]
+        {
             let shown = brokerctl(&broker, &format!("config get {name}.assignor.offload.enable"), "");
-            assert!(shown.contains("false"), "{name}: {shown}");
+            assert!(shown.contains(value), "{name}: {shown}");
         }
     }
 }

@@ -192,10 +192,12 @@ fn refused_requests_do_not_crowd_changes_out_of_the_audit_log() {
 fn a_throttled_reader_is_not_at_the_end_of_the_log_and_keeps_its_cursor() {
     let (broker, proxy) = start(1);
     let cursor = proxy.ok("GET /v1/topics/t/records")["cursor"].as_str().unwrap().to_owned();
-    // The quota never admits this batch.
     proxy.ok(&format!("POST /v1/topics/t/records {}", "x".repeat(500_000)));
     brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=100", "");
-    proxy.expect("GET /v1/topics/t/records => !429 quota");
+    proxy.ok("GET /v1/topics/t/records");
+    // A change of the quota ends the wait in the HTTP layer, so the next fetch reaches the shard and is throttled there.
+    brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=101", "");
+    proxy.expect("GET /v1/topics/t/records => !429 THROTTLING_QUOTA_EXCEEDED");
     let resuming = proxy.with("Accept: text/event-stream").with(&format!("Last-Event-ID: {cursor}"));
     let (status, events) = resuming.send("GET /v1/topics/t/records?from=latest");
     assert_eq!(status, 200);
