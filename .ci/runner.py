@@ -11,6 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from mtimes import matching_cache
+
 LOGS = Path("target/ci")
 # How many jobs of each kind run at once. Suites mostly wait; one build keeps all cores busy.
 SLOTS = {"suite": 3, "build": 1}
@@ -170,8 +172,9 @@ def main() -> int:
         print("cannot create network namespaces: suites run one at a time")
         for job in jobs:
             job.slots = SLOTS[job.kind]
-    LOGS.mkdir(parents=True, exist_ok=True)
-    results = run(jobs, isolate)
+    with matching_cache(Path(os.environ["CI_CACHE"], "sources.json")):
+        LOGS.mkdir(parents=True, exist_ok=True)
+        results = run(jobs, isolate)
     failed = [name for name, result in results.items() if result.status != "ok"]
     for name in failed:
         if results[name].status != "NOT RUN":

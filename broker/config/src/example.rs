@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_example_file_in_tools_is_the_generated_one() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/broker.example.toml");
+        let path = "../../tools/broker.example.toml";
         let kept = std::fs::read_to_string(path).expect("tools/broker.example.toml exists");
         assert!(
             kept == example_file(),

@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_alerts_that_are_generated() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/monitor.md");
+        let path = "../../docs/monitor.md";
         let mut page = std::fs::read_to_string(path).expect("docs/monitor.md exists");
         let tables = [table(OF_BROKERS), table(OF_CLUSTERS)];
         if std::env::var_os("UPDATE_DOCS").is_some() {
