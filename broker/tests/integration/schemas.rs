@@ -1,6 +1,7 @@
 //! The schema registry, and records over HTTP.
 
 mod cluster;
+mod migration;
 mod proxy;
 mod records;
 mod registry;

@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join};
 use protocol::ErrorCode;
 use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
-use schemas::registry::{Code, Error, Record, Replica, State};
+use schemas::registry::{Code, Error, Position, Record, Replica, State};
 use tokio::time::{sleep, timeout};
 
 use super::pool::Pool;
@@ -214,9 +214,9 @@ impl SchemaStore {
         replica.request(self.node_id, records, wall_clock_ms().0)
     }
 
-    async fn exchange(&self, mut request: SchemaLogRequest<'static>) -> Result<Exchanged, Error> {
-        let is_write = !request.batch.is_empty();
-        let mut response = match self.send(request.clone()).await {
+    async fn exchange(&self, request: SchemaLogRequest<'static>) -> Result<Exchanged, Error> {
+        let (is_write, mut position) = (!request.batch.is_empty(), Position::of(&request));
+        let mut response = match self.send(request).await {
             Ok(response) => response,
             Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
                 return Err(Code::TooLarge.because("The change does not fit into one record batch"));
@@ -241,12 +241,12 @@ impl SchemaStore {
         // The leader reads the next part of the log while this one is replayed.
         while !is_write && !response.is_at_end {
             let after = Replica::request_after(&response, self.node_id);
-            let (next, applied) =
-                join(self.send(after.clone()), async { self.apply(&request, &response) }).await;
+            let from = std::mem::replace(&mut position, Position::of(&after));
+            let (next, applied) = join(self.send(after), async { self.apply(from, &response) }).await;
             let (true, Ok(next)) = (applied?, next) else { return Ok(Exchanged::Behind) };
-            (request, response) = (after, next);
+            response = next;
         }
-        let is_at_end = self.apply(&request, &response)? && response.is_at_end;
+        let is_at_end = self.apply(position, &response)? && response.is_at_end;
         if response.is_appended {
             return Ok(Exchanged::Appended);
         }
@@ -262,9 +262,9 @@ impl SchemaStore {
     }
 
     /// False if a concurrent read or append has moved the copy since the request.
-    fn apply(&self, request: &SchemaLogRequest<'_>, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
+    fn apply(&self, from: Position, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
         let mut replica = self.replica.write().expect(UNPOISONED);
-        let is_next = replica.is_at(request);
+        let is_next = replica.position() == from;
         if is_next {
             replica.apply(response)?;
         }

@@ -39,7 +39,7 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
 
 /// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, a write that lost a race, and an
 /// invalid version that was deleted.
-fn write_foreign_topic(broker: &RunningBroker) {
+pub fn write_foreign_topic(broker: &RunningBroker) {
     brokerctl(broker, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
     let version = |number: i32| {
         json!({ "subject": "a", "version": number, "id": 40 + number, "schema": format!("{{ \"type\":\"int\", \"n\":{number} }}") }).to_string()
@@ -57,7 +57,7 @@ fn write_foreign_topic(broker: &RunningBroker) {
     }
 }
 
-const IMPORTED: &str = r#"
+pub const IMPORTED: &str = r#"
     GET /schemas?deleted=true => [{"id":41,"schema":"{ \"type\":\"int\", \"n\":1 }"}]
     POST /subjects/a/versions {"schema":"\"long\""} => {"id":43}
 "#;
@@ -69,75 +69,6 @@ fn the_topic_of_another_registry_blocks_registrations_until_it_is_imported() {
     registry(&broker).expect(&(registration("b", "AVRO", ORDER) + " => !42205 brokerctl schema import"));
     assert!(brokerctl(&broker, "schema import --topic _schemas", "").contains("ignored 3"));
     registry(&broker).expect(IMPORTED);
-}
-
-#[test]
-fn a_migration_switches_only_after_it_has_imported_the_schemas() {
-    let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
-    write_foreign_topic(&old);
-    registry(&new).ok(&registration("a", "JSON", "{}"));
-    assert!(
-        brokerctl(&new, &format!("migrate --from {} --once", old.kafka), "")
-            .contains("cannot import _schemas")
-    );
-    let finish = format!("migrate finish --quiet 0 --from {}", old.kafka);
-    assert!(try_brokerctl(&new, &finish, "").unwrap_err().1.contains("has id 1, not 41"));
-    registry(&new).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
-    brokerctl(&new, &finish, "");
-    registry(&new).expect(IMPORTED);
-}
-
-#[test]
-fn a_migration_of_some_topics_brings_the_schemas_of_either_kind_of_registry() {
-    for is_imported in [false, true] {
-        let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
-        write_foreign_topic(&old);
-        if is_imported {
-            brokerctl(&old, "schema import --topic _schemas", "");
-            brokerctl(&old, "topic delete _schemas --yes", "");
-        }
-        brokerctl(&old, "produce orders", "one\n");
-        let selection = format!("--from {} --topic orders", old.kafka);
-        assert!(
-            brokerctl(&new, &format!("migrate {selection} --once"), "").contains("will get its 1 version")
-        );
-        brokerctl(&new, &format!("migrate finish --quiet 0 {selection}"), "");
-        registry(&new).expect(IMPORTED);
-    }
-}
-
-#[test]
-fn a_migration_imports_both_registries_and_spares_the_settings_of_one_in_use() {
-    let (old, new) = (RunningBroker::start(&FLAGS), RunningBroker::start(&FLAGS));
-    registry(&old).ok(&registration("trial", "AVRO", ORDER));
-    registry(&old).ok(r#"PUT /config {"compatibility":"NONE"}"#);
-    write_foreign_topic(&old);
-    brokerctl(&old, "produce orders", "one\n");
-    registry(&new).ok(r#"PUT /config {"compatibility":"FULL"}"#);
-    registry(&new).ok(&registration(":.eu:own", "JSON", "{}"));
-    let selection = format!("--from {} --topic orders", old.kafka);
-    assert!(brokerctl(&new, &format!("migrate {selection} --once"), "").contains("keeps its global config"));
-    brokerctl(&new, &format!("migrate finish --quiet 0 {selection}"), "");
-    registry(&new).expect(
-        r#"
-        GET /schemas/ids/1/subjects => ["trial"]
-        GET /schemas/ids/41/subjects => ["a"]
-        GET /config => {"compatibilityLevel":"FULL"}
-    "#,
-    );
-}
-
-#[test]
-fn a_conflict_stops_a_migration_that_does_not_select_the_schemas() {
-    let (old, new) = (RunningBroker::start(&[]), RunningBroker::start(&FLAGS));
-    write_foreign_topic(&old);
-    brokerctl(&old, "produce orders", "one\n");
-    registry(&new).ok(&registration("a", "JSON", "{}"));
-    let selection = format!("--from {} --topic orders", old.kafka);
-    brokerctl(&new, &format!("migrate {selection} --once"), "");
-    let finish = format!("migrate finish --quiet 0 {selection}");
-    assert!(try_brokerctl(&new, &finish, "").unwrap_err().1.contains("has id 1, not 41"));
-    brokerctl(&new, &format!("{finish} --no-schemas"), "");
 }
 
 #[test]

@@ -10,6 +10,7 @@
 
 mod changes;
 mod error;
+mod merge;
 mod plain;
 mod queries;
 mod record;
@@ -24,7 +25,7 @@ pub use changes::Placement;
 pub use error::{Code, Error};
 pub use queries::{Deleted, Selector};
 pub use record::Record;
-pub use replica::Replica;
+pub use replica::{Position, Replica};
 pub use schema::{Fingerprint, Reference, Schema, Version};
 pub use settings::{Compatibility, Config, Mode};
 pub use state::State;

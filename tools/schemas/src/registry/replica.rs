@@ -20,6 +20,17 @@ pub struct Replica {
     is_loaded: bool,
 }
 
+/// A topic id, an offset, and the leader epoch of the record before that offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Position(Uuid, i64, i32);
+
+impl Position {
+    /// Where `request` starts.
+    pub fn of(request: &SchemaLogRequest<'_>) -> Position {
+        Position(request.topic_id, request.next_offset, request.last_epoch)
+    }
+}
+
 fn unreadable(error: impl std::fmt::Display) -> Error {
     Code::Storage.because(format!("Cannot read the log of the schema registry: {error}"))
 }
@@ -34,10 +45,9 @@ impl Replica {
         self.next_offset
     }
 
-    /// Whether `request` starts where this copy ends, so that its response can be applied.
-    pub fn is_at(&self, request: &SchemaLogRequest<'_>) -> bool {
-        (self.topic_id, self.next_offset, self.last_epoch)
-            == (request.topic_id, request.next_offset, request.last_epoch)
+    /// Where this copy ends. A response can be applied only if its request started there.
+    pub fn position(&self) -> Position {
+        Position(self.topic_id, self.next_offset, self.last_epoch)
     }
 
     /// Whether it has reached the end of the log once. Before that, compaction may have left it inconsistent.

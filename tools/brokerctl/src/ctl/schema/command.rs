@@ -339,8 +339,8 @@ fn import(client: &mut Client, args: &ImportArgs) -> Result<Report, CtlError> {
     if ignored > 0 && state.export().next().is_none() {
         return Err(CtlError::Data(format!("none of the {ignored} records belongs to a schema registry")));
     }
-    let (total, imported) =
-        (state.version_count(), transfer::import(client, &state, args.file.is_none(), args.dry_run)?);
+    let (total, target) = (state.version_count(), sources::of_cluster(client)?);
+    let imported = transfer::import(client, &state, &target, args.file.is_none(), args.dry_run)?;
     let mut line = format!(
         "{} {imported} of {}",
         if args.dry_run { "would import" } else { "imported" },

@@ -1,13 +1,17 @@
 //! The schema step of `migrate`. The ids in copied records need their schemas, whichever topics are selected.
 
 use coord::metadata::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
-use schemas::registry::{Record, State};
+use kafka_client::{ClientError, PartitionsByBroker};
+use protocol::ErrorCode;
+use schemas::registry::State;
 
 use super::sources;
-use super::transfer::{import, notes};
+use super::transfer::{check_conflicts, import, notes};
 use crate::client::Client;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
+
+const SCOPES_LISTED: usize = 20;
 
 /// When `migrate` turns to the schemas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,10 +24,10 @@ pub enum Stage {
     AfterSwitch,
 }
 
-fn failed(topic: &str, error: CtlError) -> CtlError {
-    CtlError::Data(format!(
-        "cannot import {topic} into the schema registry: {error}; to keep your own registry, use --no-schemas"
-    ))
+fn failed(what: &'static str) -> impl Fn(CtlError) -> CtlError {
+    move |error| {
+        CtlError::Data(format!("cannot {what}: {error}; to keep your own registry, use --no-schemas"))
+    }
 }
 
 /// Imports the source's own registry and its topic `_schemas`. Returns remarks for the user.
@@ -33,49 +37,74 @@ pub fn migrate(
     copied: &[&str],
     stage: Stage,
 ) -> Result<Vec<String>, CtlError> {
-    let (topics, is_copied) = (old.topics()?, copied.contains(&FOREIGN_SCHEMAS_TOPIC));
-    let has = |name: &str| topics.iter().any(|topic| topic.name == name);
-    let own = has(SCHEMAS_TOPIC).then(|| sources::of_cluster(old)).transpose();
-    let own = own.map_err(|error| failed(SCHEMAS_TOPIC, error))?.unwrap_or_default();
-    let (mut states, mut remarks) = (Vec::new(), Vec::new());
-    if has(FOREIGN_SCHEMAS_TOPIC) && !own.is_imported() {
-        match sources::of_topic(old, FOREIGN_SCHEMAS_TOPIC)
-            .map_err(|error| failed(FOREIGN_SCHEMAS_TOPIC, error))
-        {
-            Ok(loaded) => states.push((FOREIGN_SCHEMAS_TOPIC, loaded.state)),
-            // A migration of other topics may lack the permission to read this one.
-            Err(error) if !is_copied => remarks.push(format!("warning: {error}")),
-            Err(error) => return Err(error),
+    let (is_copied, mut warnings) = (copied.contains(&FOREIGN_SCHEMAS_TOPIC), Vec::new());
+    let mut state = own_registry(old).map_err(failed("read the source's schema registry"))?;
+    match foreign_registry(old) {
+        Ok(foreign) => {
+            let rest = state.missing_of_former(&foreign);
+            check_conflicts(&rest, &state).map_err(failed("combine _schemas with the source's own registry"))?;
+            rest.export().for_each(|record| state.replay(record));
         }
+        // The permissions for a migration of other topics need not cover this one.
+        Err(CtlError::Client(error)) if !is_copied && is_denied(&error) => warnings.push(format!(
+            "warning: no permission to read {FOREIGN_SCHEMAS_TOPIC} in the source, so no schemas are imported from it. If records \
+             refer to them, keep their registry, or run 'brokerctl schema import' before the first registration in the target"
+        )),
+        Err(error) => return Err(failed("read _schemas in the source")(error)),
     }
-    if own.version_count() > 0 || own.is_imported() {
-        states.push((SCHEMAS_TOPIC, own));
+    let mut summary = None;
+    if is_copied || state.export().next().is_some() {
+        let target = sources::of_cluster(new).map_err(failed("read the target's schema registry"))?;
+        warnings.extend(kept_settings(&state.yield_to(&target)));
+        import(new, &state, &target, is_copied && stage == Stage::AfterSwitch, stage == Stage::Start)
+            .map_err(failed("import the schemas into the target"))?;
+        summary = (stage != Stage::BeforeSwitch).then(|| {
+            let verb = if stage == Stage::Start { "will get" } else { "has" };
+            let versions = count_text(state.version_count(), "version");
+            format!("the schema registry {verb} the source's {versions}{}", notes(&state))
+        });
     }
-    for (topic, mut state) in states {
-        let target = sources::of_cluster(new).map_err(|error| failed(topic, error))?;
-        let kept = keep_shared_settings(&mut state, &target);
-        import(new, &state, is_copied && stage == Stage::AfterSwitch, stage == Stage::Start)
-            .map_err(|error| failed(topic, error))?;
-        let verb = if stage == Stage::Start { "will get" } else { "has" };
-        let versions = count_text(state.version_count(), "version");
-        remarks.push(format!("{topic}: the schema registry {verb} its {versions}{kept}{}", notes(&state)));
-    }
-    Ok(if stage == Stage::BeforeSwitch { Vec::new() } else { remarks })
+    Ok(summary.into_iter().chain(warnings.into_iter().filter(|_| stage != Stage::AfterSwitch)).collect())
 }
 
-/// Drops the global and context-wide settings of `source`, if `target` has other schemas that they would apply to. Returns a note.
-fn keep_shared_settings(source: &mut State, target: &State) -> &'static str {
-    if target.with_prefix("").all(|version| source.with_id(version.context(), version.id).next().is_some()) {
-        return "";
+fn own_registry(old: &mut Client) -> Result<State, CtlError> {
+    match may_have(old, SCHEMAS_TOPIC)?.then(|| sources::of_cluster(old)) {
+        None | Some(Err(CtlError::Client(ClientError::Unsupported { .. }))) => Ok(State::default()),
+        Some(outcome) => outcome,
     }
-    let (mut note, scopes) = ("", Vec::from_iter(source.contexts().map(|(_, prefix)| prefix.to_owned())));
-    for scope in scopes {
-        let settings = |state: &State| (state.config(&scope), state.mode(&scope));
-        if settings(source) != settings(target) {
-            note = "; warning: it is in use, so it keeps its global config and mode, which differ from the source's";
+}
+
+fn foreign_registry(old: &mut Client) -> Result<State, CtlError> {
+    match may_have(old, FOREIGN_SCHEMAS_TOPIC)? {
+        true => Ok(sources::of_topic(old, FOREIGN_SCHEMAS_TOPIC)?.state),
+        false => Ok(State::default()),
+    }
+}
+
+fn is_denied(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+}
+
+/// False only if the topic is known not to exist.
+fn may_have(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
+    match client.topic(topic, false) {
+        Ok(_) => Ok(true),
+        Err(ClientError::NoSuchTopic { .. }) => Ok(false),
+        // Metadata is denied whether or not the topic exists. DescribeLogDirs needs only DESCRIBE on the cluster.
+        Err(error) if is_denied(&error) => {
+            let mut replicas = PartitionsByBroker::default();
+            client.brokers()?.into_keys().for_each(|broker| replicas.add(broker, topic, 0));
+            Ok(!client.partition_sizes(&replicas).complete().is_ok_and(|sizes| sizes.is_empty()))
         }
-        source.replay(Record::Config(scope.clone(), None));
-        source.replay(Record::Mode(scope, None));
+        Err(error) => Err(error),
     }
-    note
+}
+
+fn kept_settings(scopes: &[String]) -> Option<String> {
+    let name = |scope: &String| if scope.is_empty() { "global".to_owned() } else { format!("'{scope}'") };
+    let names = Vec::from_iter(scopes.iter().take(SCOPES_LISTED).map(name)).join(", ");
+    let count = scopes.len();
+    (count > 0).then(|| {
+        format!("warning: the target's registry keeps configs or modes that differ from the source's ({count}): {names}")
+    })
 }

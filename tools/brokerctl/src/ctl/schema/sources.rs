@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use kafka_client::{Consumer, ConsumerConfig, ConsumerEvent, LogPosition, OffsetSpec, check};
+use protocol::ErrorCode;
 use schemas::registry::{Record, Replica, State, Version, subject};
 use serde_json::{Value, json};
 
@@ -36,7 +37,9 @@ pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
         client.retry(async |client| {
             let mut connection = client.any().await?;
             let response = connection.call(&request).await?;
-            check(|| "reading the schema registry".to_owned(), response.error_code, None)?;
+            let is_denied = response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+            let message = is_denied.then_some("This needs the permission ALTER on the cluster.");
+            check(|| "reading the schema registry".to_owned(), response.error_code, message)?;
             Ok(replica.borrow_mut().apply(&response))
         })??;
     }

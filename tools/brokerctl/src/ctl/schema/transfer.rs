@@ -23,7 +23,7 @@ fn fail_on(what: &str, problems: Vec<String>) -> Result<(), CtlError> {
     }
 }
 
-fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
+pub fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
     let conflicts = source
         .with_prefix("")
         .filter_map(|version| source.conflict(version).or_else(|| target.conflict(version)));
@@ -38,15 +38,16 @@ fn verify(source: &State, has: impl Fn(&std::sync::Arc<Version>) -> bool) -> Res
     )
 }
 
-/// Returns how many versions were added or changed. `is_final` allows registrations beside a former registry's topic.
+/// Returns how many versions were added to `target`, the cluster's registry, or changed.
+/// `is_final` allows registrations beside a former registry's topic.
 pub fn import(
     client: &mut Client,
     source: &State,
+    target: &State,
     is_final: bool,
     is_dry_run: bool,
 ) -> Result<usize, CtlError> {
-    let target = sources::of_cluster(client)?;
-    check_conflicts(source, &target)?;
+    check_conflicts(source, target)?;
     let records =
         target.import(&source.export().chain(is_final.then_some(Record::Imported)).collect::<Vec<_>>())?;
     if !is_dry_run {

@@ -1,0 +1,165 @@
+//! The schemas in `brokerctl migrate`.
+
+use super::transfer::{IMPORTED, write_foreign_topic};
+use super::*;
+use crate::harness::brokerctl::{brokerctl, try_brokerctl};
+
+/// A source with the topics `orders` and `payments`, and an empty target.
+fn clusters(source_flags: &[&str]) -> (RunningBroker, RunningBroker) {
+    let old = RunningBroker::start(&[&FLAGS[..], source_flags].concat());
+    for topic in ["orders", "payments"] {
+        brokerctl(&old, &format!("produce {topic}"), "one\n");
+    }
+    (old, RunningBroker::start(&FLAGS))
+}
+
+fn copy(old: &RunningBroker, new: &RunningBroker, flags: &str) -> String {
+    brokerctl(new, &format!("migrate --once --from {} {flags}", old.kafka), "")
+}
+
+fn finish(old: &RunningBroker, new: &RunningBroker, flags: &str) -> Result<String, String> {
+    let line = format!("migrate finish --quiet 0 --from {} {flags}", old.kafka);
+    try_brokerctl(new, &line, "").map_err(|(_, message)| message)
+}
+
+fn add_foreign(broker: &RunningBroker, subject: &str, id: i32, kind: &str) {
+    let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 }).to_string();
+    let value = json!({ "subject": subject, "version": 1, "id": id, "schemaType": kind, "schema": "true" });
+    Service::of(broker, "admin").ok(&format!(
+        "POST /v1/topics/_schemas/records {}",
+        json!({ "key": key, "value": value.to_string() })
+    ));
+}
+
+#[test]
+fn topics_are_switched_only_after_the_schemas_are_imported() {
+    let (old, new) = clusters(&[]);
+    write_foreign_topic(&old);
+    registry(&new).ok(&registration("a", "JSON", "{}"));
+    assert!(copy(&old, &new, "--topic *").contains("cannot import the schemas"));
+    assert!(finish(&old, &new, "--topic orders").unwrap_err().contains("has id 1, not 41"));
+    finish(&old, &new, "--topic orders --no-schemas").unwrap();
+    assert!(finish(&old, &new, "--exclude-topic orders").unwrap_err().contains("has id 1, not 41"));
+    registry(&new).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
+    finish(&old, &new, "--exclude-topic orders").unwrap();
+    registry(&new).expect(IMPORTED);
+}
+
+#[test]
+fn some_topics_bring_the_schemas_of_either_kind_of_registry() {
+    for is_imported in [false, true] {
+        let (old, new) = clusters(&[]);
+        write_foreign_topic(&old);
+        if is_imported {
+            brokerctl(&old, "schema import --topic _schemas", "");
+            brokerctl(&old, "topic delete _schemas --yes", "");
+        }
+        assert!(copy(&old, &new, "--topic orders").contains("will get the source's 1 version"));
+        finish(&old, &new, "--topic orders").unwrap();
+        registry(&new).expect(IMPORTED);
+    }
+}
+
+#[test]
+fn both_registries_are_imported_and_only_settings_in_use_are_spared() {
+    for is_used in [false, true] {
+        let (old, new) = clusters(&[]);
+        registry(&old).ok(&registration("trial", "AVRO", ORDER));
+        registry(&old).ok(r#"PUT /config {"compatibility":"NONE"}"#);
+        registry(&old).ok(r#"PUT /config/:.us: {"compatibility":"FULL"}"#);
+        write_foreign_topic(&old);
+        if is_used {
+            registry(&new).ok(&registration(":.eu:own", "JSON", "{}"));
+        }
+        copy(&old, &new, "--topic orders");
+        assert_eq!(finish(&old, &new, "--topic orders").unwrap().contains("source's (1): global"), is_used);
+        registry(&new).expect(
+            r#"
+            GET /schemas/ids/1/subjects => ["trial"]
+            GET /schemas/ids/41/subjects => ["a"]
+            GET /config/:.us: => {"compatibilityLevel":"FULL"}
+        "#,
+        );
+        assert_eq!(
+            registry(&new).ok("GET /config")["compatibilityLevel"],
+            if is_used { "BACKWARD" } else { "NONE" }
+        );
+    }
+}
+
+#[test]
+fn a_former_registry_that_kept_running_loses_no_id() {
+    let (old, new) = clusters(&[]);
+    write_foreign_topic(&old);
+    brokerctl(&old, "schema import --topic _schemas", "");
+    registry(&old).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
+    add_foreign(&old, "late", 43, "JSON");
+    copy(&old, &new, "--topic orders");
+    finish(&old, &new, "--topic orders").unwrap();
+    registry(&new).expect("GET /subjects => [\"late\"]\nGET /schemas/ids/41 => {}");
+
+    assert_eq!(registry(&old).ok(&registration("own", "AVRO", ORDER))["id"], 43);
+    let other = RunningBroker::start(&FLAGS);
+    assert!(copy(&old, &other, "--topic payments").contains("cannot combine"));
+    assert!(
+        finish(&old, &other, "--topic payments").unwrap_err().contains("id 43 stands for different schemas")
+    );
+    registry(&other).expect("GET /subjects?deleted=true => []");
+}
+
+#[test]
+fn a_later_finish_keeps_the_changes_in_the_target() {
+    let (old, new) = clusters(&[]);
+    registry(&old).ok(&registration("a", "AVRO", ORDER));
+    registry(&old).ok(r#"PUT /config/a {"compatibility":"NONE"}"#);
+    registry(&old).ok(r#"PUT /mode {"mode":"READONLY"}"#);
+    copy(&old, &new, "--topic *");
+    finish(&old, &new, "--topic orders").unwrap();
+    registry(&new).expect(
+        r#"
+        PUT /mode {"mode":"READWRITE"} => {}
+        PUT /config/a {"compatibility":"FULL"} => {}
+        DELETE /subjects/a => [1]
+    "#,
+    );
+    let before = brokerctl(&new, "schema export", "");
+    assert!(finish(&old, &new, "--topic payments").unwrap().contains("(2): global, 'a'"));
+    assert_eq!(brokerctl(&new, "schema export", ""), before);
+}
+
+#[test]
+fn deleted_ids_stay_reserved_and_an_invalid_record_stops_the_switch() {
+    let (old, new) = clusters(&[]);
+    registry(&old).ok(&registration("a", "AVRO", ORDER));
+    registry(&old).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
+    copy(&old, &new, "--topic *");
+    finish(&old, &new, "--topic orders").unwrap();
+    assert_eq!(registry(&new).ok(&registration("b", "JSON", "{}"))["id"], 2);
+    write_foreign_topic(&old);
+    add_foreign(&old, "odd", 50, "XML");
+    assert!(finish(&old, &new, "--topic payments").unwrap_err().contains("cannot read _schemas"));
+}
+
+#[test]
+fn registries_that_the_tool_may_not_see_are_reported() {
+    let (old, new) = clusters(&[
+        "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "--set=allow_everyone_if_no_acl_found=true",
+    ]);
+    let (unlocked, flags) = ("--topic orders --no-access", "--topic payments --no-access");
+    brokerctl(
+        &old,
+        "acl add User:ANONYMOUS --topic __broker_schemas --topic _schemas --operation describe --deny",
+        "",
+    );
+    brokerctl(&old, "acl add User:ANONYMOUS --topic _schemas --operation create", "");
+    brokerctl(&old, "acl add User:ANONYMOUS --cluster --operation describe,describe_configs,create", "");
+    assert!(!copy(&old, &new, unlocked).contains("schema"));
+
+    brokerctl(&old, "topic create _schemas --partitions 1", "");
+    assert!(finish(&old, &new, unlocked).unwrap().starts_with("warning: no permission to read _schemas"));
+
+    registry(&old).ok(r#"PUT /config/a {"compatibility":"NONE"}"#);
+    assert!(copy(&old, &new, flags).contains("ALTER on the cluster"));
+    assert!(finish(&old, &new, flags).unwrap_err().contains("ALTER on the cluster"));
+}

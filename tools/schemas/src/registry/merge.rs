@@ -1,0 +1,66 @@
+//! Combines two registries without undoing changes of the one that is in use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::record::Record;
+use super::schema::Version;
+use super::state::{Key, State};
+
+fn soft_deleted(version: &Version) -> Record {
+    Record::Schema(Version { is_deleted: true, ..version.clone() }.into())
+}
+
+impl State {
+    /// What this registry lacks of a `former` one in the same cluster. The result may conflict with it.
+    ///
+    /// After an import, this registry is the authority on settings and on the ids up to its highest. Those that it lacks are
+    /// returned as soft-deleted, so that records can still be decoded.
+    pub fn missing_of_former(&self, former: &State) -> State {
+        let missing = former.export().filter_map(|record| match &record {
+            Record::Schema(version) if self.is_imported && version.id <= self.max_id(version.context()) => {
+                match self.with_id(version.context(), version.id).next() {
+                    Some(known) => (known.schema != version.schema).then(|| record.clone()),
+                    None => self.conflict(version).is_none().then(|| soft_deleted(version)),
+                }
+            }
+            Record::Config(..) | Record::Mode(..) | Record::Context(..) if self.is_imported => None,
+            Record::Config(scope, _) if self.configs.contains_key(scope) => None,
+            Record::Mode(scope, _) if self.modes.contains_key(scope) => None,
+            _ => Some(record),
+        });
+        let mut state = State::default();
+        missing.for_each(|record| state.replay(record));
+        state
+    }
+
+    /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its settings, and changes none
+    /// for its other schemas. Returns the scopes whose settings remain different.
+    pub fn yield_to(&mut self, target: &State) -> Vec<String> {
+        let is_deleted_there = |(key, version): &(&Key, &Arc<Version>)| {
+            target.versions.get(*key).is_some_and(|theirs| theirs.is_deleted && theirs.id == version.id)
+        };
+        let deletes: Vec<_> =
+            self.versions.iter().filter(is_deleted_there).map(|(_, version)| soft_deleted(version)).collect();
+        deletes.into_iter().for_each(|record| self.replay(record));
+
+        let others = target.versions.values().filter(|it| self.with_id(it.context(), it.id).next().is_none());
+        let in_use: BTreeSet<&str> = others.flat_map(|version| ["", version.context()]).collect();
+        let subjects = self.versions.keys().map(|(subject, _)| &**subject);
+        let scopes = self.configs.keys().chain(self.modes.keys()).chain(&self.contexts).map(String::as_str);
+        let scopes: BTreeSet<String> = scopes.chain(subjects).chain([""]).map(str::to_owned).collect();
+        let mut kept = BTreeSet::new();
+        for scope in scopes {
+            let (config, mode) = (target.own_config(&scope), target.own_mode(&scope));
+            if self.own_config(&scope) != config && (config.is_some() || in_use.contains(&*scope)) {
+                self.replay(Record::Config(scope.clone(), None));
+                kept.insert(scope.clone());
+            }
+            if self.own_mode(&scope) != mode && (mode.is_some() || in_use.contains(&*scope)) {
+                self.replay(Record::Mode(scope.clone(), None));
+                kept.insert(scope);
+            }
+        }
+        kept.into_iter().collect()
+    }
+}
