@@ -32,12 +32,14 @@ pub fn to_number(scale: usize, bytes: &[u8]) -> Option<String> {
     Some(if sign == Sign::Minus { format!("-{digits}") } else { digits })
 }
 
-/// Whether a JSON string can only be Avro's JSON encoding of a decimal. Read as bytes, `"12,50"` or `"$5"` would become another amount.
-pub fn is_unambiguous(precision: usize, text: &str, bytes: &[u8]) -> bool {
-    let is_amount = text.contains(|it: char| it.is_ascii_digit()) && !text.contains(char::is_control);
+/// Whether a JSON string is taken for Avro's JSON encoding of a decimal. Read as bytes, `"12.50"` would become another amount.
+pub fn is_encoding(precision: usize, text: &str, bytes: &[u8]) -> bool {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let parts = text.strip_prefix('-').unwrap_or(text).split_once(['.', ',']);
+    let is_amount = parts.is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction));
     let fits =
         bytes.len() > BYTES_MAX || digits_of(bytes).is_some_and(|(_, digits)| digits.len() <= precision);
-    fits && !is_amount && text.parse::<f64>().is_err()
+    fits && !is_amount
 }
 
 fn digits_of(bytes: &[u8]) -> Option<(Sign, String)> {

@@ -124,7 +124,7 @@ impl Encoder<'_> {
             }
             (_, Json::String(text))
                 if let Some((precision, _)) = own.decimal().filter(|_| !self.is_default)
-                    && !(self.is_standard && decimal::is_unambiguous(precision, text, &latin1(text)?)) =>
+                    && !(self.is_standard && decimal::is_encoding(precision, text, &latin1(text)?)) =>
             {
                 return None;
             }
@@ -185,9 +185,13 @@ impl Encoder<'_> {
             }
             _ => None,
         };
+        // Avro's JSON encoding wraps the bytes of a decimal, so a bare string is text.
+        let is_text = json.as_str().is_some() && !self.is_default;
         let plain = (0..branches.len())
             .filter(|index| {
-                matches!(schema.types[branches[*index]].kind, Kind::Null) == (*json == Json::Null)
+                let branch = &schema.types[branches[*index]];
+                matches!(branch.kind, Kind::Null) == (*json == Json::Null)
+                    && !(is_text && branch.decimal().is_some())
             })
             .map(|index| (index, json));
         let mut errors = Vec::new();

@@ -83,23 +83,20 @@ fn a_decimal_keeps_its_amount_or_is_rejected() {
     {
         assert_eq!(stored(json).as_deref(), Some(amount), "{json}");
     }
-    for json in [
-        "1.291",
-        "1e8",
-        "1e-3",
-        "1e2147483647",
-        r#""1.29""#,
-        r#""12,50""#,
-        r#""$5""#,
-        r#"" 5""#,
-        r#""""#,
-        r#""twelve""#,
-    ] {
+    for json in ["1.291", "1e8", "1e-3", "1e2147483647", r#""1.29""#, r#""12,50""#, r#""""#, r#""twelve""#] {
         assert_eq!(stored(json), None, "{json}");
         assert!(small.encode_standard(json.as_bytes()).is_err(), "{json}");
     }
-    assert_eq!(stored(r#""N/A""#), None);
-    assert_eq!(small.encode_standard(br#""\u0001\u0030""#).unwrap(), [1, 0x30]);
+    for json in [r#""N/A""#, r#""$5""#, r#""12""#] {
+        assert_eq!(stored(json), None, "{json}");
+    }
+    for bytes in (0..=u16::MAX).map(u16::to_be_bytes) {
+        let json = serde_json::to_vec(&String::from_iter(bytes.map(char::from))).unwrap();
+        assert_eq!(small.encode_standard(&json).unwrap(), bytes);
+    }
+    let union = parse(Avro, r#"[{"type":"bytes","logicalType":"decimal","precision":9},"string"]"#);
+    assert_eq!(union.encode_standard(br#""N/A""#).unwrap(), b"\x02\x06N/A");
+    assert_eq!(union.encode_standard(br#"{"bytes":"09"}"#).unwrap(), b"\x00\x0409");
     let amount = format!("-{}.{}", "9".repeat(39), "7".repeat(38));
     assert_eq!(big.decode(&big.encode(amount.as_bytes(), None).unwrap()).unwrap(), amount);
 }
