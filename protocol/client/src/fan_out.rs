@@ -37,6 +37,11 @@ impl PartitionsByBroker {
             .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)))
     }
 
+    /// The partitions of each broker, for requests that do not wait for each other.
+    pub fn split(self) -> impl Iterator<Item = PartitionsByBroker> {
+        self.0.into_iter().map(|of_broker| PartitionsByBroker([of_broker].into()))
+    }
+
     /// Adds a partition to those that `broker` is queried for.
     pub fn add(&mut self, broker: i32, topic: &str, partition: i32) {
         let topics = self.0.entry(broker).or_default();

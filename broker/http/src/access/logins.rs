@@ -139,15 +139,7 @@ impl Logins {
                 return Err(unauthorized("a TLS client certificate is required"));
             }
             _ if policy.requires_login => self.log_in(request, &policy).await?,
-            Some(der) => {
-                self.verify(
-                    self.key("certificate", der),
-                    Proof::Certificate(Arc::clone(der)),
-                    request,
-                    &policy,
-                )
-                .await?
-            }
+            Some(der) => self.verify(der, Proof::Certificate(Arc::clone(der)), request, &policy).await?,
             None => Principal::anonymous(),
         };
         Ok(Caller {
@@ -181,18 +173,19 @@ impl Logins {
         let proof = proof.ok_or_else(|| {
             unauthorized("authentication is required; send a user name and password, or a bearer token")
         })?;
-        self.verify(self.key("header", authorization.as_bytes()), proof, request, policy).await
+        self.verify(authorization.as_bytes(), proof, request, policy).await
     }
 
     async fn verify(
         &self,
-        key: [u8; 32],
+        credential: &[u8],
         proof: Proof,
         request: &Request,
         policy: &Policy,
     ) -> Result<Principal, Response> {
         // Each address is verified by itself, so that the audit log has it.
-        let key = self.key(&request.peer.ip().to_string(), &key);
+        let kind = if matches!(proof, Proof::Certificate(_)) { "certificate" } else { "header" };
+        let key = self.key(&format!("{kind} from {} ", request.peer.ip()), credential);
         if let Some(principal) = self.verified.get(&key, policy) {
             return Ok(principal);
         }

@@ -7,4 +7,4 @@ mod throttles;
 
 pub use caller::{Caller, Port, Traffic};
 pub use logins::Logins;
-pub use throttles::{THROTTLE_WAIT_MAX, Throttles};
+pub use throttles::{THROTTLE_WAIT_MAX, Throttles, quota_exceeded};

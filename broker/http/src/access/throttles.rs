@@ -18,6 +18,19 @@ use crate::http::{Reply, Response};
 /// A request that would wait longer gets status 429.
 pub const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(5);
 
+fn retry_seconds(wait: Duration) -> u64 {
+    wait.as_secs() + 1
+}
+
+/// The message for a caller that is throttled for `wait`.
+pub fn quota_exceeded(wait: Duration) -> String {
+    format!("a quota is exceeded; retry in {} s", retry_seconds(wait))
+}
+
+fn with_retry_after(response: Response, wait: Duration) -> Response {
+    response.with(header::RETRY_AFTER, &retry_seconds(wait).to_string())
+}
+
 pub struct Throttles {
     shards: Outside<Shard>,
     until: Mutex<RecentMap<Key, Option<Instant>>>,
@@ -76,10 +89,7 @@ impl Throttles {
         let arrived = Instant::now();
         while let Some(wait) = self.remaining(caller) {
             if arrived.elapsed() + wait > THROTTLE_WAIT_MAX {
-                let seconds = (wait.as_secs() + 1).to_string();
-                return Response::error(429, format!("a quota is exceeded; retry in {seconds} s"))
-                    .with(header::RETRY_AFTER, &seconds)
-                    .into();
+                return with_retry_after(Response::error(429, quota_exceeded(wait)), wait).into();
             }
             tokio::time::sleep(wait).await;
         }
@@ -92,7 +102,7 @@ impl Throttles {
         let mut reply = timed.await;
         self.charge(caller, busy).await;
         if let Some(wait) = self.remaining(caller).filter(|_| reply.response.status == 429) {
-            reply.response = reply.response.with(header::RETRY_AFTER, &(wait.as_secs() + 1).to_string());
+            reply.response = with_retry_after(reply.response, wait);
         }
         reply
     }

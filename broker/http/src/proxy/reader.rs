@@ -20,6 +20,7 @@ use schemas::json::quoted;
 use super::context::{Context, RECORDS_MAX};
 use super::cursor::{self, Offsets};
 use super::reader_slots::Slot;
+use crate::access::quota_exceeded;
 use crate::console::kafka::{self, Fetched};
 use crate::console::records::partitions;
 use crate::http::{Query, Response};
@@ -125,15 +126,9 @@ impl Reader {
             .ok_or_else(|| cursor::recreated(&self.topic))?;
         let mut missing = partitions(&self.query, &self.topic)?;
         missing.retain(|partition| !self.offsets.contains_key(partition));
-        let mut by_leader: BTreeMap<Option<i32>, Vec<i32>> = BTreeMap::new();
-        for partition in &missing {
-            by_leader.entry(kafka::leader(&self.topic, *partition)).or_default().push(*partition);
-        }
-        let client = self.context.client();
-        let lookups = by_leader.into_values().map(|some| {
-            let (client, leaders) = (&client, kafka::leaders_in(&self.topic, some));
-            async move { client.list_offsets(&leaders, spec).await }
-        });
+        let (client, leaders) =
+            (&self.context.client(), kafka::leaders_in(&self.topic, missing.iter().copied()));
+        let lookups = leaders.split().map(|leader| async move { client.list_offsets(&leader, spec).await });
         let mut lookups: FuturesUnordered<_> = lookups.collect();
         loop {
             // Once there is something to read, a leader that does not respond must not delay that.
@@ -211,7 +206,7 @@ impl Reader {
             }
             next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
                 page.fail(match context.proxy.admin.throttles.remaining(&context.caller) {
-                    Some(_) => Response::error(429, "a quota is exceeded; retry later"),
+                    Some(wait) => Response::error(429, quota_exceeded(wait)),
                     None => Response::error(503, format!("a leader of topic '{name}' does not respond")),
                 });
                 None

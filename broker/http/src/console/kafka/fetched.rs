@@ -10,7 +10,7 @@ use protocol::messages::fetch::PartitionData;
 use protocol::wire::Records;
 
 use super::transport::Client;
-use crate::access::THROTTLE_WAIT_MAX;
+use crate::access::{THROTTLE_WAIT_MAX, quota_exceeded};
 
 /// One partition of a fetch response.
 pub struct Fetched {
@@ -21,6 +21,20 @@ pub struct Fetched {
     pub high_watermark: i64,
     pub aborted: AbortedTransactions,
     pub batches: Vec<u8>,
+}
+
+impl Fetched {
+    fn new(partition: i32, data: &PartitionData<'_>) -> Fetched {
+        Fetched {
+            partition,
+            error: ErrorCode(data.error_code),
+            log_start_offset: data.log_start_offset,
+            last_stable_offset: data.last_stable_offset,
+            high_watermark: data.high_watermark,
+            aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
+            batches: data.records.as_ref().map(Records::contiguous).unwrap_or_default().to_vec(),
+        }
+    }
 }
 
 /// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
@@ -38,22 +52,11 @@ pub async fn fetch(
         .iter()
         .map(|(partition, offset)| (TopicPartition::new(topic, *partition), *offset))
         .collect();
-    let mut fetched = Vec::new();
-    let visit = |fetched: &mut Vec<Fetched>, partition: &TopicPartition, data: &PartitionData<'_>| {
-        fetched.push(Fetched {
-            partition: partition.partition,
-            error: ErrorCode(data.error_code),
-            log_start_offset: data.log_start_offset,
-            last_stable_offset: data.last_stable_offset,
-            high_watermark: data.high_watermark,
-            aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
-            batches: data.records.as_ref().map(Records::contiguous).unwrap_or_default().to_vec(),
-        });
-    };
-    let mut throttled = Duration::ZERO;
+    let (mut fetched, mut throttled) = (Vec::new(), Duration::ZERO);
     loop {
-        let visit =
-            |partition: &TopicPartition, data: &PartitionData<'_>| visit(&mut fetched, partition, data);
+        let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
+            fetched.push(Fetched::new(partition.partition, data));
+        };
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =
             client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
@@ -64,7 +67,7 @@ pub async fn fetch(
         let wait = Duration::from_millis(throttle_ms.unsigned_abs().into());
         throttled += wait;
         if throttled > THROTTLE_WAIT_MAX {
-            let message = Some(format!("a quota is exceeded; retry in {} s", wait.as_secs() + 1));
+            let message = Some(quota_exceeded(wait));
             let what = format!("fetching from broker {leader}");
             return Err(ClientError::Refused { what, code: ErrorCode::THROTTLING_QUOTA_EXCEEDED, message });
         }
