@@ -131,6 +131,10 @@ const STEPS = {
     await go("topics/__consumer_offsets");
     await sees(/"group": ?"payroll"/);
     await screenshot("admin-offsets");
+    assert.equal(await page.locator(".head button").count(), 0);
+    await go("topics/__consumer_offsets/partitions");
+    await sees("Topic ID");
+    assert.equal(await page.getByRole("button", { name: "Add partitions" }).count(), 0);
   },
   "an offline partition is shown as such": async () => {
     process.kill(Number(otherBroker), "SIGKILL");

@@ -81,6 +81,7 @@ fn ids_do_not_wrap_around() {
 fn ids_jump_ahead_once_after_a_restore() {
     let mut state =
         replayed([Record::MaxId(String::new(), 7), Record::MaxId(":.c:".to_owned(), 3), Record::Restored(1)]);
+    assert_eq!(["", ":.c:"].map(|context| state.last_used_id(context)), [100_007, 100_003]);
     for (subject, id) in [("a", 100_008), ("b", 100_009), (":.c:a", 100_004), (":.new:a", 100_001)] {
         let (version, records) = state.register(subject, &schema(id), Placement::default()).unwrap();
         assert_eq!(version.id, id);

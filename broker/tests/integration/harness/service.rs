@@ -38,6 +38,17 @@ impl Service {
 
     /// Sends `METHOD PATH [BODY]`, and returns the status and the unread body. HTTP/1.0 avoids chunks.
     pub fn open(&self, request: &str) -> (u16, BufReader<TcpStream>) {
+        let (head, stream) = self.open_with_head(request);
+        (head[0][9..12].parse().expect("a status"), stream)
+    }
+
+    /// A header of the response. `name` is in lower case.
+    pub fn header(&self, request: &str, name: &str) -> Option<String> {
+        let head = self.open_with_head(request).0;
+        head.iter().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+    }
+
+    fn open_with_head(&self, request: &str) -> (Vec<String>, BufReader<TcpStream>) {
         let mut parts = request.trim_start().splitn(3, ' ');
         let [method, path, body] = std::array::from_fn(|_| parts.next().unwrap_or_default());
         let mut stream = TcpStream::connect(self.address).expect("connected");
@@ -51,7 +62,7 @@ impl Service {
         let mut stream = BufReader::new(stream);
         let head: Vec<String> =
             (&mut stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-        (head[0][9..12].parse().expect("a status"), stream)
+        (head, stream)
     }
 
     /// The status and the body, which is a string unless it is JSON.

@@ -1,6 +1,7 @@
 //! The registry on three nodes.
 
 use super::*;
+use crate::harness::brokerctl::brokerctl;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::wait_until;
 
@@ -50,22 +51,47 @@ fn subjects_stay_readable_behind_a_write_that_cannot_be_committed() {
     let leader = &admin.ok("GET /v1/topics/__broker_schemas")["partitions"]["items"][0]["leader"];
     let survivor = brokers.remove(leader.as_u64().unwrap() as usize - 2);
     brokers.into_iter().for_each(|follower| drop(follower.kill()));
-    registry(&survivor).expect("GET /schemas/ids/999 => !500");
+    registry(&survivor).expect("GET /schemas/ids/999 => !500\nDELETE /subjects/unknown => !500");
     wait_until(|| registry(&survivor).send("GET /subjects/a/versions/latest").0 == 200);
 }
 
-#[test]
-fn an_offline_partition_does_not_block_reading_the_others() {
-    let mut cluster = RunningCluster::start(3, &HTTP_PORTS);
-    crate::harness::brokerctl::brokerctl(
-        cluster.node(1),
-        "topic create t --partitions 3 --replication-factor 1",
-        "",
-    );
+/// Each node has the only replica of one partition of `t`, with one record.
+fn one_partition_per_node() -> (RunningCluster, Service) {
+    let cluster = RunningCluster::start(3, &HTTP_PORTS);
+    brokerctl(cluster.node(1), "topic create t --partitions 3 --replication-factor 1", "");
     let proxy = proxy(cluster.node(1));
     for partition in 0..3 {
         proxy.ok(&format!("POST /v1/topics/t/records?partition={partition} v"));
     }
+    (cluster, proxy)
+}
+
+#[test]
+fn a_first_read_succeeds_beside_a_leader_that_does_not_respond() {
+    let (cluster, proxy) = one_partition_per_node();
+    cluster.node(3).suspend();
+    let page = proxy.ok("GET /v1/topics/t/records");
+    assert_ne!(page["records"], json!([]));
+}
+
+#[test]
+fn lag_is_marked_as_incomplete_while_a_partition_is_offline() {
+    let (mut cluster, _) = one_partition_per_node();
+    brokerctl(cluster.node(1), "group reset g --topic t --to-earliest --execute", "");
+    let admin = Service::of(cluster.node(1), "admin");
+    let lag_becomes = |expected: serde_json::Value| {
+        let lag = |group: &serde_json::Value| json!([group["lag"], group["is_lag_complete"]]);
+        wait_until(|| lag(&admin.send("GET /v1/group?id=g").1) == expected);
+        wait_until(|| lag(&admin.send("GET /v1/groups").1["items"][0]) == expected);
+    };
+    lag_becomes(json!([3, true]));
+    cluster.kill(3);
+    lag_becomes(json!([2, false]));
+}
+
+#[test]
+fn an_offline_partition_does_not_block_reading_the_others() {
+    let (mut cluster, proxy) = one_partition_per_node();
     let mut cursor = "earliest".to_owned();
     let mut read = |expected: usize| {
         let mut count = 0;

@@ -198,6 +198,12 @@ fn a_throttled_reader_is_not_at_the_end_of_the_log_and_keeps_its_cursor() {
     // A change of the quota ends the wait in the HTTP layer, so the next fetch reaches the shard and is throttled there.
     brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=101", "");
     proxy.expect("GET /v1/topics/t/records => !429 THROTTLING_QUOTA_EXCEEDED");
+    // 500,000 bytes at about 100 per second, whether the request ends in the HTTP layer or in the shard.
+    for rate in [101, 102] {
+        brokerctl(&broker, &format!("quota set --client-id http-proxy consumer_byte_rate={rate}"), "");
+        let seconds = proxy.header("GET /v1/topics/t/records", "retry-after").expect("the header");
+        assert!((6..6_000).contains(&seconds.parse::<u32>().unwrap()), "{seconds}");
+    }
     let resuming = proxy.with("Accept: text/event-stream").with(&format!("Last-Event-ID: {cursor}"));
     let (status, events) = resuming.send("GET /v1/topics/t/records?from=latest");
     assert_eq!(status, 200);
