@@ -102,6 +102,17 @@ def http_load(broker: Broker, figures: Any) -> None:
             figures.add(f"rate of {name}", statistics.median(counts[name]) / 2, "/s")
 
 
+def baseline(machine: Machine, figures: Any) -> None:
+    """The p99 of a minimal server that receives, fsyncs and acknowledges records, without a broker."""
+    p99 = collections.defaultdict(list)
+    for _ in range(3):
+        for name, running in (("nothing", contextlib.nullcontext()), ("idle-priority loops", spinning(machine))):
+            with running:
+                p99[name].append(machine.limits("2k")["synced_record_p99_ns"] / 1e6)
+    for name, values in p99.items():
+        figures.add(f"limits: baseline p99 at 2,000/s beside {name}", statistics.median(values), "ms")
+
+
 def validation(broker: Broker, figures: Any, size: int) -> None:
     data = (b"\0\0\0\0\1".ljust(size, b"x") + b"\n") * (50_000_000 // size)
     ratios = []
@@ -128,3 +139,4 @@ def schemas(machine: Machine, figures: Any, options: argparse.Namespace) -> None
         http_load(broker, figures)
         for size in (100, 1000):
             validation(broker, figures, size)
+    baseline(machine, figures)
