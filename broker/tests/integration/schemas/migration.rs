@@ -3,6 +3,8 @@
 use super::transfer::{IMPORTED, write_foreign_topic};
 use super::*;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
+use crate::harness::cluster::RunningCluster;
+use crate::harness::wait_until;
 
 /// A source with the topics `orders` and `payments`, and an empty target.
 fn clusters(source_flags: &[&str]) -> (RunningBroker, RunningBroker) {
@@ -94,7 +96,7 @@ fn a_former_registry_that_kept_running_loses_no_id() {
     brokerctl(&old, "schema import --topic _schemas", "");
     registry(&old).expect("DELETE /subjects/a => [1]\nDELETE /subjects/a?permanent=true => [1]");
     add_foreign(&old, "late", 43, "JSON");
-    copy(&old, &new, "--topic orders");
+    assert!(copy(&old, &new, "--topic orders").contains("own registry (1): 'a' version 1"));
     finish(&old, &new, "--topic orders").unwrap();
     registry(&new).expect("GET /subjects => [\"late\"]\nGET /schemas/ids/41 => {}");
 
@@ -112,6 +114,8 @@ fn a_later_finish_keeps_the_changes_in_the_target() {
     let (old, new) = clusters(&[]);
     registry(&old).ok(&registration("a", "AVRO", ORDER));
     registry(&old).ok(r#"PUT /config/a {"compatibility":"NONE"}"#);
+    registry(&old).ok(&registration("b", "AVRO", ORDER));
+    registry(&old).ok(r#"PUT /config/b {"compatibility":"NONE"}"#);
     registry(&old).ok(r#"PUT /mode {"mode":"READONLY"}"#);
     copy(&old, &new, "--topic *");
     finish(&old, &new, "--topic orders").unwrap();
@@ -120,10 +124,11 @@ fn a_later_finish_keeps_the_changes_in_the_target() {
         PUT /mode {"mode":"READWRITE"} => {}
         PUT /config/a {"compatibility":"FULL"} => {}
         DELETE /subjects/a => [1]
+        DELETE /config/b => {}
     "#,
     );
     let before = brokerctl(&new, "schema export", "");
-    assert!(finish(&old, &new, "--topic payments").unwrap().contains("(2): global, 'a'"));
+    assert!(finish(&old, &new, "--topic payments").unwrap().contains("(3): global; 'a'; 'b'"));
     assert_eq!(brokerctl(&new, "schema export", ""), before);
 }
 
@@ -162,4 +167,20 @@ fn registries_that_the_tool_may_not_see_are_reported() {
     registry(&old).ok(r#"PUT /config/a {"compatibility":"NONE"}"#);
     assert!(copy(&old, &new, flags).contains("ALTER on the cluster"));
     assert!(finish(&old, &new, flags).unwrap_err().contains("ALTER on the cluster"));
+}
+
+#[test]
+fn a_hidden_topic_on_a_stopped_broker_is_not_taken_for_absent() {
+    let settings = [
+        "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow_everyone_if_no_acl_found=true",
+    ];
+    let (mut cluster, new) = (RunningCluster::start(3, &settings), RunningBroker::start(&[]));
+    brokerctl(cluster.node(1), "topic create orders", "");
+    brokerctl(cluster.node(1), "acl add User:ANONYMOUS --topic _schemas --operation all --deny", "");
+    let plan = format!("migrate --dry-run --no-access --topic orders --from {}", cluster.node(1).kafka);
+    let warns = || try_brokerctl(&new, &plan, "").map(|text| text.contains("no permission to read _schemas"));
+    assert_eq!(warns(), Ok(false));
+    cluster.terminate(3);
+    wait_until(|| warns() == Ok(true));
 }

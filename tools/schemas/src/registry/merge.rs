@@ -14,7 +14,7 @@ fn soft_deleted(version: &Version) -> Record {
 impl State {
     /// What this registry lacks of a `former` one in the same cluster. The result may conflict with it.
     ///
-    /// After an import, this registry is the authority on settings and on the ids up to its highest. Those that it lacks are
+    /// After an import, this registry is the authority on the settings of its schemas, and on the ids up to its highest. Those that it lacks are
     /// returned as soft-deleted, so that records can still be decoded.
     pub fn missing_of_former(&self, former: &State) -> State {
         let missing = former.export().filter_map(|record| match &record {
@@ -24,7 +24,12 @@ impl State {
                     None => self.conflict(version).is_none().then(|| soft_deleted(version)),
                 }
             }
-            Record::Config(..) | Record::Mode(..) | Record::Context(..) if self.is_imported => None,
+            Record::Context(..) if self.is_imported => None,
+            Record::Config(scope, _) | Record::Mode(scope, _)
+                if self.is_imported && (scope.is_empty() || self.in_scope(scope).next().is_some()) =>
+            {
+                None
+            }
             Record::Config(scope, _) if self.configs.contains_key(scope) => None,
             Record::Mode(scope, _) if self.modes.contains_key(scope) => None,
             _ => Some(record),
@@ -35,7 +40,7 @@ impl State {
     }
 
     /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its settings, and changes none
-    /// for its other schemas. Returns the scopes whose settings remain different.
+    /// for the schemas that it has. Returns the scopes whose settings remain different.
     pub fn yield_to(&mut self, target: &State) -> Vec<String> {
         let is_deleted_there = |(key, version): &(&Key, &Arc<Version>)| {
             target.versions.get(*key).is_some_and(|theirs| theirs.is_deleted && theirs.id == version.id)
@@ -44,8 +49,8 @@ impl State {
             self.versions.iter().filter(is_deleted_there).map(|(_, version)| soft_deleted(version)).collect();
         deletes.into_iter().for_each(|record| self.replay(record));
 
-        let others = target.versions.values().filter(|it| self.with_id(it.context(), it.id).next().is_none());
-        let in_use: BTreeSet<&str> = others.flat_map(|version| ["", version.context()]).collect();
+        let in_use: BTreeSet<&str> =
+            target.versions.values().flat_map(|it| ["", it.context(), &*it.subject]).collect();
         let subjects = self.versions.keys().map(|(subject, _)| &**subject);
         let scopes = self.configs.keys().chain(self.modes.keys()).chain(&self.contexts).map(String::as_str);
         let scopes: BTreeSet<String> = scopes.chain(subjects).chain([""]).map(str::to_owned).collect();

@@ -1,17 +1,17 @@
 //! The schema step of `migrate`. The ids in copied records need their schemas, whichever topics are selected.
 
+use std::sync::Arc;
+
 use coord::metadata::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
 use kafka_client::{ClientError, PartitionsByBroker};
 use protocol::ErrorCode;
-use schemas::registry::State;
+use schemas::registry::{Record, State};
 
 use super::sources;
-use super::transfer::{check_conflicts, import, notes};
+use super::transfer::{check_conflicts, fail_on, import, notes};
 use crate::client::Client;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
-
-const SCOPES_LISTED: usize = 20;
 
 /// When `migrate` turns to the schemas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,11 +44,12 @@ pub fn migrate(
             let rest = state.missing_of_former(&foreign);
             check_conflicts(&rest, &state).map_err(failed("combine _schemas with the source's own registry"))?;
             rest.export().for_each(|record| state.replay(record));
+            warnings.extend(superseded(&foreign, &state));
         }
         // The permissions for a migration of other topics need not cover this one.
         Err(CtlError::Client(error)) if !is_copied && is_denied(&error) => warnings.push(format!(
             "warning: no permission to read {FOREIGN_SCHEMAS_TOPIC} in the source, so no schemas are imported from it. If records \
-             refer to them, keep their registry, or run 'brokerctl schema import' before the first registration in the target"
+             refer to them, grant READ on it, keep their registry, or run 'brokerctl schema import --url URL' before the first registration in the target"
         )),
         Err(error) => return Err(failed("read _schemas in the source")(error)),
     }
@@ -92,19 +93,36 @@ fn may_have(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
         Err(ClientError::NoSuchTopic { .. }) => Ok(false),
         // Metadata is denied whether or not the topic exists. DescribeLogDirs needs only DESCRIBE on the cluster.
         Err(error) if is_denied(&error) => {
-            let mut replicas = PartitionsByBroker::default();
-            client.brokers()?.into_keys().for_each(|broker| replicas.add(broker, topic, 0));
+            let (brokers, mut replicas) = (client.describe_cluster()?.brokers, PartitionsByBroker::default());
+            if brokers.iter().any(|broker| broker.is_fenced) {
+                return Ok(true);
+            }
+            brokers.iter().for_each(|broker| replicas.add(broker.id, topic, 0));
             Ok(!client.partition_sizes(&replicas).complete().is_ok_and(|sizes| sizes.is_empty()))
         }
         Err(error) => Err(error),
     }
 }
 
+/// Lists the live versions of a former registry that are not live in the `merged` one.
+fn superseded(foreign: &State, merged: &State) -> Option<String> {
+    let lost = foreign
+        .with_prefix("")
+        .filter(|it| !it.is_deleted && !merged.contains(&Record::Schema(Arc::clone(it))));
+    warning(
+        "versions in _schemas stay deleted or absent, as in the source's own registry",
+        lost.map(|version| format!("'{}' version {}", version.subject, version.number)).collect(),
+    )
+}
+
 fn kept_settings(scopes: &[String]) -> Option<String> {
     let name = |scope: &String| if scope.is_empty() { "global".to_owned() } else { format!("'{scope}'") };
-    let names = Vec::from_iter(scopes.iter().take(SCOPES_LISTED).map(name)).join(", ");
-    let count = scopes.len();
-    (count > 0).then(|| {
-        format!("warning: the target's registry keeps configs or modes that differ from the source's ({count}): {names}")
-    })
+    warning(
+        "the target's registry keeps configs or modes that differ from the source's",
+        scopes.iter().map(name).collect(),
+    )
+}
+
+fn warning(what: &str, items: Vec<String>) -> Option<String> {
+    fail_on(what, items).err().map(|text| format!("warning: {text}"))
 }

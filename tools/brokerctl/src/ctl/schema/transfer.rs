@@ -13,7 +13,7 @@ use crate::ctl::CtlError;
 const REQUEST_BYTES: usize = 256 << 10;
 const PROBLEMS_LISTED: usize = 20;
 
-fn fail_on(what: &str, problems: Vec<String>) -> Result<(), CtlError> {
+pub fn fail_on(what: &str, problems: Vec<String>) -> Result<(), CtlError> {
     match problems.len() {
         0 => Ok(()),
         count => Err(CtlError::Data(format!(
@@ -48,8 +48,10 @@ pub fn import(
     is_dry_run: bool,
 ) -> Result<usize, CtlError> {
     check_conflicts(source, target)?;
-    let records =
+    let mut records =
         target.import(&source.export().chain(is_final.then_some(Record::Imported)).collect::<Vec<_>>())?;
+    // Settings go first: after an interruption, a migration would take the missing ones of a subject for deleted.
+    records.sort_by_key(|record| matches!(record, Record::Schema(_) | Record::Imported));
     if !is_dry_run {
         let mut lines = records.iter().map(Record::to_line).peekable();
         while lines.peek().is_some() {
