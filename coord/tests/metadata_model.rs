@@ -315,6 +315,7 @@ proptest! {
         for record in system.image.snapshot() {
             restored.replay_all(&decode_entry(&encode_entry(&[record])).unwrap()).unwrap();
         }
+        restored.inherit_deletions(&system.image);
         prop_assert_eq!(&restored, &system.image);
     }
 

@@ -19,8 +19,10 @@ impl FormatVersion {
     pub const V1: FormatVersion = FormatVersion(1);
     /// Release 0.3.0, once its upgrade is finalized.
     pub const V2: FormatVersion = FormatVersion(2);
+    /// Release 0.4.0, once its upgrade is finalized.
+    pub const V3: FormatVersion = FormatVersion(3);
     /// The newest one that this program supports.
-    pub const NEWEST: FormatVersion = FormatVersion::V2;
+    pub const NEWEST: FormatVersion = FormatVersion::V3;
 
     /// The version that a feature level stands for. Clusters of version 1 have no level.
     pub fn from_level(level: i16) -> FormatVersion {

@@ -162,17 +162,17 @@ fn the_format_version_is_raised_only_when_the_upgrade_is_finalized() {
     let format = |broker: &RunningBroker| {
         std::fs::read_to_string(broker.ready_file.with_file_name("data").join("format")).expect("readable")
     };
-    assert_eq!(format(&RunningBroker::start(&[])), "version: 2\n", "a new cluster has the newest version");
+    assert_eq!(format(&RunningBroker::start(&[])), "version: 3\n", "a new cluster has the newest version");
     let broker = start_on("version-1-killed.tar.gz", &[]);
     brokerctl(&broker, "cluster finalize --dry-run", "");
     assert_eq!(format(&broker), "version: 1\n");
     assert_eq!(
         brokerctl(&broker, "cluster finalize", ""),
-        "raised the format version from 1 to 2\nraised security.version to 2\nraised share.version to 2\nraised streams.version to 1\n"
+        "raised the format version from 1 to 3\nraised security.version to 2\nraised share.version to 2\nraised streams.version to 1\n"
     );
-    assert_eq!(format(&broker), "version: 2\n");
+    assert_eq!(format(&broker), "version: 3\n");
     let broker = RunningBroker::start_in(broker.kill(), &["--set=offsets_retention_minutes=1000000000"]);
-    assert_eq!(brokerctl(&broker, "cluster finalize", ""), "the cluster already has format version 2\n");
+    assert_eq!(brokerctl(&broker, "cluster finalize", ""), "the cluster already has format version 3\n");
     everything_is_there(&broker);
 }
 

@@ -26,6 +26,7 @@
 //! kind 14 NodeDirectory   := node_id i32 | directory_id uuid (nil = removed; needs format version 2) | host string | port u16
 //! kinds 15 to 18 are about security: see `security_records`.
 //! kind 19 Backup          := bytes of a `Backup` document; needs format version 2
+//! kind 20 DeletedTopics   := list of topic_id uuid; needs format version 3
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32 | list of replica i32 | list of in-sync replica i32
 //!
 //! Version 1 of the kinds 5, 7 and 8 is written when a partition has something that version 0 has no room for:
@@ -106,6 +107,7 @@ impl MetadataRecord {
             | MetadataRecord::UnregisterBroker { .. }
             | MetadataRecord::BrokerFencing { .. }
             | MetadataRecord::RemoveTopic { .. }
+            | MetadataRecord::DeletedTopics { .. }
             | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Backup(_)
@@ -162,6 +164,10 @@ impl MetadataRecord {
                 encode_partitions(w, partitions, version);
             }
             MetadataRecord::RemoveTopic { topic_id } => w.uuid(*topic_id),
+            MetadataRecord::DeletedTopics { topic_ids } => {
+                w.len(topic_ids.len());
+                topic_ids.iter().for_each(|id| w.uuid(*id));
+            }
             MetadataRecord::Partitions { topic_id, first_partition, partitions } => {
                 w.uuid(*topic_id);
                 w.i32(first_partition.0);
@@ -288,6 +294,11 @@ fn decode_body(kind: Kind, version: u8, r: &mut Reader<'_>) -> Result<MetadataRe
             MetadataRecord::Topic { topic_id, name, configs, partitions: decode_partitions(r, version)? }
         }
         Kind::RemoveTopic => MetadataRecord::RemoveTopic { topic_id: r.uuid("topic id")? },
+        Kind::DeletedTopics => {
+            let count = r.len(16, "topic ids")?;
+            let topic_ids = (0..count).map(|_| r.uuid("topic id")).collect::<Result<_, _>>()?;
+            MetadataRecord::DeletedTopics { topic_ids }
+        }
         Kind::Partitions => MetadataRecord::Partitions {
             topic_id: r.uuid("topic id")?,
             first_partition: decode_partition_id(r)?,
@@ -620,6 +631,7 @@ mod tests {
                 partitions: vec![partition.clone().into(), partition.clone().into()],
             },
             MetadataRecord::RemoveTopic { topic_id },
+            MetadataRecord::DeletedTopics { topic_ids: vec![topic_id, Uuid::from_u128(3)] },
             MetadataRecord::Partitions {
                 topic_id,
                 first_partition: PartitionId(7),

@@ -14,6 +14,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::decide::FORMAT_VERSION;
+use super::deletions::Deletions;
 use super::log_dirs::{LogDirs, PRIMARY_DIRECTORY};
 use super::names;
 use super::partition::PartitionImage;
@@ -145,6 +146,8 @@ pub struct MetadataImage {
     resource_configs: BTreeMap<(ConfigResourceType, String), BTreeMap<String, String>>,
     /// Shared between copies of an image, like topics.
     security: Arc<SecurityImage>,
+    /// Shared too. Disjoint from `topics`.
+    deletions: Arc<Deletions>,
     backup: Option<super::Backup>,
     next_producer_id: i64,
     next_offset: i64,
@@ -304,6 +307,24 @@ impl MetadataImage {
         self.topics.get(&id)
     }
 
+    /// Whether the metadata has recorded a deletion of this topic. A topic that is neither deleted nor in the image is unknown, and its data
+    /// must be kept. Before format version 3, snapshots omit deletions, so nodes may differ in which ones they know.
+    pub fn is_deleted(&self, topic_id: Uuid) -> bool {
+        self.deletions.contains(topic_id)
+    }
+
+    /// The ids of the most recently deleted topics, oldest first.
+    pub fn deleted_topics(&self) -> impl ExactSizeIterator<Item = Uuid> {
+        self.deletions.iter()
+    }
+
+    /// Keeps the deletions of the image that this snapshot replaces, if the snapshot's format cannot hold them.
+    pub fn inherit_deletions(&mut self, earlier: &MetadataImage) {
+        if self.format_version() < FormatVersion::V3 {
+            self.add_deletions(earlier.deleted_topics());
+        }
+    }
+
     /// The name of the existing topic with which a new topic of this name would collide (`a.b` with `a_b`).
     pub fn colliding_topic(&self, name: &str) -> Option<&str> {
         let existing = self.collisions.get(&names::collision_key(name)?)?;
@@ -370,6 +391,10 @@ impl MetadataImage {
                 self.add_topic(*topic_id, name, configs, partitions)
             }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
+            MetadataRecord::DeletedTopics { topic_ids } => {
+                self.add_deletions(topic_ids.iter().copied());
+                Ok(())
+            }
             MetadataRecord::Partitions { topic_id, first_partition, partitions } => {
                 let topic = self.topic_mut(*topic_id)?;
                 let count = topic.partitions.len();
@@ -512,6 +537,9 @@ impl MetadataImage {
             configs: configs.iter().cloned().collect(),
         };
         self.topics.insert(id, Arc::new(topic));
+        if self.is_deleted(id) {
+            Arc::make_mut(&mut self.deletions).remove(id);
+        }
         Ok(())
     }
 
@@ -523,7 +551,14 @@ impl MetadataImage {
         if let Some(key) = names::collision_key(&topic.name) {
             self.collisions.remove(&key);
         }
+        self.add_deletions([id]);
         Ok(())
+    }
+
+    fn add_deletions(&mut self, topic_ids: impl IntoIterator<Item = Uuid>) {
+        for id in topic_ids.into_iter().filter(|id| !self.topics.contains_key(id)) {
+            Arc::make_mut(&mut self.deletions).insert(id);
+        }
     }
 
     fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, String> {

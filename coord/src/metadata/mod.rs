@@ -2,6 +2,7 @@
 //!
 //! - [`image`]: [`MetadataImage`], what is known; changed by `replay` alone;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules by which leader and in-sync replicas change;
+//! - [`deletions`]: the ids of deleted topics;
 //! - [`record`]: [`MetadataRecord`], what can change, and the table of its kinds;
 //! - [`entry`]: what the log holds, byte by byte ([`codec`] holds the primitives);
 //! - [`decide`]: pure functions from (image, command) to (records, reply);
@@ -20,6 +21,7 @@ pub mod census;
 pub mod codec;
 pub mod cordon;
 pub mod decide;
+pub mod deletions;
 pub mod entry;
 pub mod heartbeats;
 pub mod image;

@@ -56,6 +56,12 @@ pub enum MetadataRecord {
         /// Which topic.
         topic_id: Uuid,
     },
+    /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored from. Ids of existing topics are
+    /// ignored. Requires format version 3.
+    DeletedTopics {
+        /// Oldest first.
+        topic_ids: Vec<Uuid>,
+    },
     /// Partitions were added to a topic.
     Partitions {
         /// Which topic.
@@ -231,4 +237,5 @@ kinds! {
     17 ClientQuota 0;
     18 DelegationToken 0;
     19 Backup 0;
+    20 DeletedTopics 0;
 }

@@ -1,12 +1,14 @@
 //! An image as records: what the metadata log is replaced by when it has grown.
 
+use storage::data_dir::FormatVersion;
+
 use super::image::{MetadataImage, SecurityImage};
 use super::record::MetadataRecord;
 use crate::types::BrokerId;
 
 impl MetadataImage {
     /// The records from which an empty image becomes equal to this one, ending with [`MetadataRecord::SnapshotEnd`]. Each may be
-    /// stored as an entry of its own, as long as they are replaced together.
+    /// stored as an entry of its own, as long as they are replaced together. Deletions are included from format version 3 on.
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::with_capacity(self.topic_count() + 8);
         if !self.cluster_id().is_nil() {
@@ -56,6 +58,10 @@ impl MetadataImage {
                 .iter()
                 .map(|token| MetadataRecord::DelegationToken { token: token.clone(), is_removed: false }),
         );
+        let topic_ids: Vec<_> = self.deleted_topics().collect();
+        if self.format_version() >= FormatVersion::V3 && !topic_ids.is_empty() {
+            records.push(MetadataRecord::DeletedTopics { topic_ids });
+        }
         for topic in self.topics() {
             records.push(MetadataRecord::Topic {
                 topic_id: topic.id,

@@ -98,7 +98,7 @@ def main() -> int:
     report.check(sorted(read, key=int) == lines, f"{RECORDS} records went in and out with brokerctl, {len(read)} were read")
     operate("cluster", "--check")
     operate("log", "verify")
-    refuses(report, cluster.brokers[1], options.old, "a finalized directory", "format version 2")
+    refuses(report, cluster.brokers[1], options.old, "a finalized directory", "format version 3")
     if options.first:
         refuses_transactions(report, options.old)
     return report.close(cluster)

@@ -118,7 +118,10 @@ fn take_office<H: ControllerHost>(
     for committed in quorum.backlog().iter() {
         match committed {
             Committed::Entry(_, records) => image.replay_all(records).map_err(not_replayed)?,
-            Committed::Snapshot(_, snapshot) => image = MetadataImage::clone(snapshot),
+            Committed::Snapshot(_, snapshot) => {
+                let earlier = std::mem::replace(&mut image, MetadataImage::clone(snapshot));
+                image.inherit_deletions(&earlier);
+            }
         }
     }
     controller.take_office(term, image);
@@ -152,7 +155,10 @@ async fn publish_some<H: ControllerHost>(
     match batch {
         Batch::Records(records) if records.is_empty() => {}
         Batch::Records(records) => publish::to_all_shards(shard, Arc::from(records)).await?,
-        Batch::Image(image) => publish::image_to_all_shards(shard, *image).await?,
+        Batch::Image(mut image) => {
+            image.inherit_deletions(&shard.image());
+            publish::image_to_all_shards(shard, *image).await?;
+        }
     }
     Ok(Some(last))
 }

@@ -31,7 +31,8 @@ impl ShardImage {
     pub fn take(&self, committed: Committed) -> Result<(), ReplayError> {
         match committed {
             Committed::Entry(_, records) => records.iter().try_for_each(|record| self.replay(record)),
-            Committed::Snapshot(_, image) => {
+            Committed::Snapshot(_, mut image) => {
+                image.inherit_deletions(&self.current());
                 self.replace(Rc::from(image));
                 Ok(())
             }

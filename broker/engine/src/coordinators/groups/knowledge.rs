@@ -38,7 +38,8 @@ impl Knowledge {
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::BrokerFencing { .. }
             | MetadataRecord::ProducerIds { .. }
-| MetadataRecord::Backup(_)
+            | MetadataRecord::Backup(_)
+            | MetadataRecord::DeletedTopics { .. }
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::NodeDirectory(_)

@@ -6,6 +6,7 @@ use std::io::Write;
 use clap::Args;
 use coord::metadata::decide::{FEATURES, FORMAT_VERSION};
 use serde_json::json;
+use storage::data_dir::FormatVersion;
 
 use crate::ctl::{CtlError, GlobalArgs};
 
@@ -45,6 +46,11 @@ pub fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Res
         return writeln!(out, "{result}").map_err(CtlError::stdout);
     }
     match args.dry_run {
+        _ if from >= to && FormatVersion::from_level(to) < FormatVersion::NEWEST => writeln!(
+            out,
+            "the cluster already has format version {from}; upgrade all nodes to raise it to {}",
+            FormatVersion::NEWEST
+        ),
         _ if from >= to => writeln!(out, "the cluster already has format version {from}"),
         true => writeln!(out, "all nodes support format version {to}; the cluster has {from}"),
         false => writeln!(out, "raised the format version from {from} to {to}"),
