@@ -6,11 +6,18 @@ use storage::remote::{Pending, RemoteError, Upload};
 
 use super::RemoteHost;
 
+/// The most parts that an object may have on S3 and GCS. Azure allows 50,000.
+const PARTS_MAX: u64 = 10_000;
+/// The largest part that all of them accept: Azure's limit.
+const PART_BYTES_MAX: u64 = 4_000 << 20;
+
 /// An object that is being written. It copies what it is given, so that a slow bucket does not hold on to the tail cache.
 pub(super) struct Output<'a, H> {
     host: &'a H,
     name: String,
     position: u64,
+    /// Of all parts but the last: some stores require equal sizes.
+    part_bytes: usize,
     /// Replaces the shard's.
     own_budget: Option<Budget>,
     part: Option<(Vec<u8>, Permit)>,
@@ -21,7 +28,22 @@ pub(super) struct Output<'a, H> {
 
 impl<'a, H: RemoteHost> Output<'a, H> {
     pub fn new(host: &'a H, name: String) -> Self {
-        Output { host, name, position: 0, own_budget: None, part: None, upload: None, sent: Vec::new() }
+        Self::with_expected_size(host, name, 0)
+    }
+
+    /// For an object that may need more than [`PARTS_MAX`] parts of the usual size. A part that exceeds the budget takes all of it.
+    pub fn with_expected_size(host: &'a H, name: String, expected_bytes: u64) -> Self {
+        let part_bytes = part_size(host.remote().settings.part_bytes, expected_bytes);
+        Output {
+            host,
+            name,
+            position: 0,
+            part_bytes,
+            own_budget: None,
+            part: None,
+            upload: None,
+            sent: Vec::new(),
+        }
     }
 
     /// For compaction, which may take hours to fill its one part, and must not hold up uploads.
@@ -38,8 +60,12 @@ impl<'a, H: RemoteHost> Output<'a, H> {
     }
 
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), RemoteError> {
-        let (remote, part_bytes) = (self.host.remote(), self.host.remote().settings.part_bytes);
+        let (remote, part_bytes) = (self.host.remote(), self.part_bytes);
         self.position += bytes.len() as u64;
+        if self.position > PARTS_MAX * part_bytes as u64 {
+            let cause = format!("it needs more than {PARTS_MAX} parts of {part_bytes} bytes");
+            return Err(RemoteError::Request { action: "write", name: self.name.clone(), cause });
+        }
         while !bytes.is_empty() {
             if self.part.as_ref().is_some_and(|(part, _)| part.len() == part_bytes) {
                 self.send_part().await?;
@@ -92,5 +118,28 @@ impl<'a, H: RemoteHost> Output<'a, H> {
         self.sent.push(upload.put_part(last));
         futures::future::try_join_all(self.sent).await?;
         upload.complete().await
+    }
+}
+
+/// The part size with which an object fits even if it is twice as large as expected.
+fn part_size(usual_bytes: usize, expected_bytes: u64) -> usize {
+    usual_bytes.max(expected_bytes.div_ceil(PARTS_MAX / 2).min(PART_BYTES_MAX) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_grow_only_for_objects_that_could_exceed_the_part_limit() {
+        const USUAL: usize = 8 << 20;
+        for expected in [0, 256 << 20, 39 << 30] {
+            assert_eq!(part_size(USUAL, expected), USUAL);
+        }
+        for expected in [40 << 30, (80 << 30) + 1, 5 << 40] {
+            let parts = u64::div_ceil(2 * expected, part_size(USUAL, expected) as u64);
+            assert_eq!(parts, PARTS_MAX, "{expected} bytes");
+        }
+        assert_eq!(part_size(USUAL, u64::MAX) as u64, PART_BYTES_MAX);
     }
 }

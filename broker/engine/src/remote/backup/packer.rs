@@ -70,8 +70,9 @@ pub(super) async fn pack<H: RemoteHost>(
         index_position: 0,
         index_bytes: 0,
     };
-    let mut output =
-        Output::new(&*host, Archive { bucket: host.remote().bucket()?, id: order.backup }.pack_name(&id));
+    let name = Archive { bucket: host.remote().bucket()?, id: order.backup }.pack_name(&id);
+    let expected_bytes = logs.iter().map(|cut| base_bytes(&*host, cut)).sum();
+    let mut output = Output::with_expected_size(&*host, name, expected_bytes);
     let (round, mut report) = (chain.borrow().round + 1, Report::default());
     let (mut entries, mut changed) = (Vec::new(), Vec::new());
     for cut in logs {
@@ -109,6 +110,19 @@ pub(super) async fn pack<H: RemoteHost>(
         packs: chain.packs.values().copied().collect(),
         ..report
     })
+}
+
+/// Estimates the size of a log's base entry, which no other entry exceeds.
+fn base_bytes<H: RemoteHost>(host: &H, CutLog { log, cut, .. }: &CutLog<H::Disk>) -> u64 {
+    let is_packed = match log.config().tiering {
+        Some(tiering) => !tiering.is_copy_disabled && !is_backlogged(host, log),
+        None => is_saved_whole(log.topic()),
+    };
+    if !is_packed {
+        return 0;
+    }
+    let start = log.manifest().map_or(Offset::ZERO, |manifest| manifest.end).max(log.local_start_offset());
+    log.available_bytes(start, cut.end, usize::MAX).unwrap_or(0) as u64
 }
 
 fn is_backlogged<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> bool {
