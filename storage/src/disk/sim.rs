@@ -81,6 +81,8 @@ struct State {
     /// Files with this extension cannot be written either.
     copied_on_write: Option<&'static str>,
     free_space: u64,
+    /// Whether the files take their lengths from `free_space`.
+    counts_files: bool,
     pace: Option<Pace>,
     now_ms: i64,
     /// Some files have several names.
@@ -262,6 +264,7 @@ impl SimDisk {
             is_full: false,
             copied_on_write: None,
             free_space: 1 << 40,
+            counts_files: false,
             pace: None,
             now_ms: 0,
             has_links: false,
@@ -330,6 +333,7 @@ impl SimDisk {
             dirs: old.dirs.clone(),
             next_inode: old.next_inode,
             free_space: old.free_space,
+            counts_files: old.counts_files,
             now_ms: old.now_ms,
             has_links: old.has_links,
             ..Self::new(seed).take_state()
@@ -381,6 +385,12 @@ impl SimDisk {
     /// Sets what [`Disk::free_space`](super::Disk::free_space) reports.
     pub fn set_free_space(&self, bytes: u64) {
         self.state.borrow_mut().free_space = bytes;
+    }
+
+    /// From now on the free space is `bytes` less the lengths of all files. Writes beyond it still succeed.
+    pub fn set_capacity(&self, bytes: u64) {
+        let state = &mut *self.state.borrow_mut();
+        (state.free_space, state.counts_files) = (bytes, true);
     }
 
     /// Sets the clock by which files are modified. It stands still until the next call. Milliseconds since the epoch.

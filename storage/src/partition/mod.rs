@@ -12,6 +12,7 @@
 //! | `lookup` | records by timestamp |
 //! | `write` | from memory into segment files; opening the next segment |
 //! | `large_batch`, `write_large`, `backlog` | batches that go straight to the segment: large ones, and those of a busy log |
+//! | `reserve` | space that the active segment holds ahead of its batches |
 //! | `recycle` | segments that are written over the files of deleted ones |
 //! | `recover` | a partition's segments at a start |
 //! | `damage`, `damaged_files`, `recover_damage` | what is known to be damaged; the files that this leaves; damage found at a start |
@@ -60,6 +61,7 @@ mod recover_damage;
 pub(crate) mod recycle;
 mod repair;
 mod replica;
+mod reserve;
 pub mod retention;
 pub(crate) mod scan;
 mod scrub;

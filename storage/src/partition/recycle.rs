@@ -10,7 +10,10 @@
 use crate::{
     disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode},
     partition::{directory::or_gone, log::LogInner, segment::SegmentMeta},
-    store::shared::{Shared, add},
+    store::{
+        shared::{Shared, add},
+        spares::Spare,
+    },
     types::Offset,
 };
 use std::path::PathBuf;
@@ -21,18 +24,21 @@ pub(crate) const MARK_FILE: &str = "recycled";
 const FREE_SPACE_FACTOR: u64 = 4;
 
 impl<D: Disk> LogInner<D> {
-    /// Whether the log will soon need a file like that of this deleted segment.
+    /// Whether the log will soon need a file like that of this deleted segment, and the volume has room for it.
     pub(crate) fn wants_spare(&self, segment: &SegmentMeta) -> bool {
-        self.suits_recycling(segment) && self.shared.spares.borrow().is_wanted(self.index)
+        self.suits_recycling(segment)
+            && self.shared.spares.borrow().is_wanted(self.index)
+            && self.shared.reservations.admits_spare(segment.size)
     }
 
     /// Keeps the file of a segment that is no longer part of the log.
     pub(crate) async fn keep_as_spare(&self, segment: &SegmentMeta) -> DiskResult<()> {
-        let Shared { disk, spares, .. } = &*self.shared;
-        let base_offset = segment.base_offset;
+        let Shared { disk, spares, reservations, .. } = &*self.shared;
+        let (base_offset, bytes) = (segment.base_offset, segment.size);
+        let Some(_claim) = reservations.claim_spare(bytes) else { return Ok(()) };
         match disk.rename(&self.segment_file(base_offset, "log"), &self.spare_file(base_offset)).await {
             Err(error) if error.is_not_found() => Ok(()),
-            renamed => renamed.map(|()| spares.borrow_mut().kept(self.index, base_offset)),
+            renamed => renamed.map(|()| spares.borrow_mut().kept(self.index, Spare { base_offset, bytes })),
         }
     }
 
@@ -43,7 +49,7 @@ impl<D: Disk> LogInner<D> {
             return Ok(false);
         }
         let spare = spares.borrow_mut().filled(self.index, now_ms.get());
-        let Some(spare) = spare.map(|spare| self.spare_file(spare)) else { return Ok(false) };
+        let Some(spare) = spare.map(|spare| self.spare_file(spare.base_offset)) else { return Ok(false) };
         let renamed: DiskResult<bool> = async {
             // A backup made of hard links must stay as it is.
             if disk.open(&spare, OpenMode::READ).await?.is_shared().await? {
@@ -78,7 +84,7 @@ impl<D: Disk> LogInner<D> {
             && (least..=config.segment_bytes).contains(&segment.size)
     }
 
-    fn spare_file(&self, base_offset: Offset) -> PathBuf {
+    pub(crate) fn spare_file(&self, base_offset: Offset) -> PathBuf {
         self.segment_file(base_offset, &format!("spare{DELETED_ENDING}"))
     }
 }
@@ -86,8 +92,12 @@ impl<D: Disk> LogInner<D> {
 impl<D: Disk> Shared<D> {
     /// How far back it counts that a log has filled segments: not at all while space is short. Milliseconds.
     fn recycle_ms(&self) -> i64 {
-        let is_plenty = self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes;
-        if is_plenty && self.switches.low_space.get().is_none() { self.config.recycle_ms } else { 0 }
+        if self.has_plenty_of_space() { self.config.recycle_ms } else { 0 }
+    }
+
+    fn has_plenty_of_space(&self) -> bool {
+        self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes
+            && self.switches.low_space.get().is_none()
     }
 
     /// Removes all spare files at a clean shutdown, including those that were being given back: they hold deleted records.
@@ -110,13 +120,16 @@ impl<D: Disk> Shared<D> {
     /// Gives back the spare files that will not be needed soon.
     pub(crate) async fn expire_spares(&self) -> DiskResult<()> {
         let surplus = self.spares.borrow_mut().expire(self.now_ms.get(), self.recycle_ms());
+        let _counted = self.reservations.keep_counting(surplus.iter().map(|(_, file)| file.bytes).sum());
         for (index, file) in surplus {
             // Those of a deleted log go with its directory.
             let Some(log) = self.log(index) else { continue };
-            match self.disk.give_back(&log.spare_file(file)).await {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => {}
-            }
+            let path = log.spare_file(file.base_offset);
+            // Giving back takes seconds, in which producers could run out of space.
+            or_gone(match self.has_plenty_of_space() {
+                true => self.disk.give_back(&path).await,
+                false => self.disk.remove(&path).await,
+            })?;
         }
         Ok(())
     }

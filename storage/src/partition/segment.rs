@@ -158,14 +158,6 @@ pub fn should_roll(
         || next.last_offset.0 - active.base_offset.0 > i32::MAX as i64
 }
 
-/// Space for the active segment is reserved in steps of so many bytes when it is to hold `needed`: of about as much as it has, so that small logs take
-/// little of the disk, and at once of the most if segments were full before.
-pub fn reserve_step(segments: &[SegmentMeta], needed: u64) -> u64 {
-    const LEAST: u64 = 4 << 20;
-    const MOST: u64 = 64 << 20;
-    if segments.len() > 1 { MOST } else { needed.min(MOST).next_power_of_two().max(LEAST) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,19 +168,6 @@ mod tests {
         assert_eq!(parse_file_name("00000000000000001234.timeindex"), Some((Offset(1234), "timeindex")));
         for other in ["partition.metadata", "1234.log", "0000000000000000123x.log", "00000000000000001234"] {
             assert_eq!(parse_file_name(other), None, "{other}");
-        }
-    }
-
-    #[test]
-    fn a_small_log_reserves_little_and_one_with_full_segments_much() {
-        let (first, more) = ([SegmentMeta::new(Offset(0))], [0, 9].map(|at| SegmentMeta::new(Offset(at))));
-        for mib in 1..200_u64 {
-            let step = reserve_step(&first, mib << 20);
-            assert!(
-                (4 << 20..=64 << 20).contains(&step) && step <= (mib << 21).max(4 << 20),
-                "{mib} MiB: {step}"
-            );
-            assert_eq!(reserve_step(&more, mib << 20), 64 << 20);
         }
     }
 

@@ -543,6 +543,11 @@ impl LogState {
         self.log.preallocated = self.log.preallocated.max(to);
     }
 
+    /// The active segment's file is about to be shortened to this length.
+    pub fn reservation_released(&mut self, to: u64) {
+        self.log.preallocated = self.log.preallocated.min(to);
+    }
+
     /// The oldest batch that no segment had was written to the active segment's end.
     pub fn written_to_segment(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
         let log = &mut self.log;

@@ -8,10 +8,10 @@ use crate::{
         directory::copy_segment,
         log::LogInner,
         producer_state::ProducerBatch,
-        segment::{self, SegmentMeta, reserve_step},
+        segment::{self, SegmentMeta},
         tail::TailBatch,
     },
-    store::{cache::LargeBatchBuffer, disk_gates::IoPermit, shared::add},
+    store::{cache::LargeBatchBuffer, disk_gates::IoPermit, reservations::Purpose, shared::add},
     types::Offset,
 };
 use bytes::Bytes;
@@ -23,8 +23,6 @@ use std::rc::Rc;
 pub(super) const WRITE_BYTES: usize = 512 << 10;
 /// The same for a durable write. Larger than a commit, so that a log catches up while its appends still go through the journal.
 const DURABLE_WRITE_BYTES: usize = 2 << 20;
-/// Smaller segments are not preallocated. Bytes.
-const PREALLOCATE_FROM_BYTES: u64 = 4 << 20;
 
 /// What comes next for a partition.
 pub(crate) enum Step {
@@ -316,27 +314,6 @@ impl<D: Disk> LogInner<D> {
         Ok(shared.files.open_through(&shared.disk, (self.index, base_offset, 0), path).await?)
     }
 
-    async fn preallocate(&self, file: &D::File, needed: u64) -> Result<(), StorageError> {
-        let (preallocated, segment_bytes, step) = {
-            let state = self.state.borrow();
-            (
-                state.preallocated,
-                state.config.segment_bytes,
-                reserve_step(&state.segments, needed).min(self.shared.config.preallocation_bytes_max),
-            )
-        };
-        if needed <= preallocated || needed < PREALLOCATE_FROM_BYTES {
-            return Ok(());
-        }
-        let target = needed.next_multiple_of(step).min(segment_bytes.max(needed));
-        let target = target.next_multiple_of(BLOCK as u64);
-        if self.shared.space.try_claim(target - preallocated) {
-            file.preallocate(target).await?;
-            self.state.borrow_mut().file_extended(target);
-        }
-        Ok(())
-    }
-
     /// Closes the active segment, if there is one, and opens the next at the end of what is written. Both are durable when it returns.
     pub(crate) async fn roll(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
@@ -376,13 +353,30 @@ impl<D: Disk> LogInner<D> {
         state.segment_opened();
         if is_recycled {
             state.file_extended(old_bytes);
+            shared.reservations.renew(
+                self.index,
+                state.reserved_bytes(),
+                Purpose::Speed,
+                shared.now_ms.get(),
+            );
         }
         Ok(())
     }
 
     /// Takes off a segment's file what lies behind its batches. If its age is told by the file's modification time, that stays the time of the last append.
     pub(crate) async fn trim(&self, file: &D::File, segment: &SegmentMeta) -> Result<(), StorageError> {
-        file.truncate(segment.size).await?;
+        self.trim_to(file, segment, segment.size).await
+    }
+
+    /// The same, but leaves `len` bytes.
+    pub(super) async fn trim_to(
+        &self,
+        file: &D::File,
+        segment: &SegmentMeta,
+        len: u64,
+    ) -> Result<(), StorageError> {
+        assert!(len >= segment.size, "trimming removes no batch");
+        file.truncate(len).await?;
         if segment.needs_modification_time() {
             let path = self.segment_file(segment.base_offset, "log");
             self.shared.disk.set_modified(&path, segment.modified_ms).await?;

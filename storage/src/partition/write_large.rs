@@ -1,14 +1,14 @@
 //! Writing large batches: each once, straight to its segment. How that goes together with the journal is told in [`store::large_batches`](crate::store::large_batches).
 
 use crate::{
-    disk::{BLOCK, Disk, DiskFile, block_align},
+    disk::{BLOCK, Disk, block_align},
     error::StorageError,
     journal::{AddedEntry, CommitSeq, Durability, EntryHeader, EntryKind, Location, batch_summary},
     partition::{
         error::AppendError,
         large_batch::{Bypass, LargeBatchEnd, Planned},
         log::LogInner,
-        segment::{NextBatch, reserve_step},
+        segment::NextBatch,
         state::LogState,
         tail::{TailBatch, own_buffer},
         write::{Step, WRITE_BYTES, WriteMode},
@@ -270,42 +270,5 @@ impl<D: Disk> LogInner<D> {
         let state = self.state.borrow();
         let first = state.tail.from(state.written_end).next();
         first.is_some_and(|b| self.shared.cache.borrow().slice(b.commit, b.at, b.size).is_some())
-    }
-
-    /// Reserves space in the active segment for the next large batches. A disk without space is no error here: they go through the journal then.
-    async fn reserve_ahead(&self) -> Result<(), StorageError> {
-        if self.shared.switches.closing.get() {
-            // The segment may have been trimmed for the shutdown already.
-            return Ok(());
-        }
-        let (active, target) = {
-            let state = self.state.borrow();
-            let Some(active) = state.segments.last().copied() else { return Ok(()) };
-            let awaited = state.awaited_large_batch();
-            let awaited_bytes = awaited.map_or(0, |next| u64::from(next.size));
-            let planned = active.size + state.unwritten_bytes + awaited_bytes;
-            // An empty segment takes a batch that is larger than it should become.
-            let limit = state.config.segment_bytes.max(planned).next_multiple_of(BLOCK as u64);
-            let step = reserve_step(&state.segments, planned)
-                .min(limit)
-                .min(self.shared.config.preallocation_bytes_max);
-            if state.preallocated >= limit || state.preallocated >= planned + step / 2 {
-                return Ok(());
-            }
-            let target = (planned + step).next_multiple_of(step).min(limit);
-            if !self.shared.space.try_claim(target.saturating_sub(state.preallocated)) {
-                return Ok(());
-            }
-            (active, target)
-        };
-        let file = self.segment_for_writing(active.base_offset).await?;
-        match file.preallocate(target).await {
-            Ok(()) => {
-                self.state.borrow_mut().file_extended(target);
-                Ok(())
-            }
-            Err(error) if error.is_out_of_space() => Ok(()),
-            Err(error) => Err(error.into()),
-        }
     }
 }

@@ -62,8 +62,6 @@ pub struct StoreConfig {
     pub cache_bytes: usize,
     /// Data is refused while the file system has less free space than this. Bytes.
     pub low_space_bytes: u64,
-    /// The largest step in which segments are preallocated: a multiple of the block size.
-    pub preallocation_bytes_max: u64,
     /// Batches from this size on are written once, straight to their segment, and only named in the journal. Bytes.
     pub large_batch_bytes: usize,
     /// A log is busy while this much of it waits for the disk on average. Bytes.
@@ -115,7 +113,6 @@ impl StoreConfig {
             durability: Durability::Sync,
             cache_bytes: 256 << 20,
             low_space_bytes: 1 << 30,
-            preallocation_bytes_max: u64::MAX,
             large_batch_bytes: 256 << 10,
             busy_log_bytes: 24 << 10,
             journal_bypass: JournalBypass::Auto,
@@ -270,6 +267,8 @@ pub struct StoreStats {
     pub is_low_on_space: bool,
     /// Free space of the file system when it was last looked at. Bytes.
     pub free_bytes: u64,
+    /// Space that preallocated segments and spare files hold without records. Bytes.
+    pub reserved_bytes: u64,
     /// Share of the journal, grown to its full size, that holds data which segments do not have yet. 0 to 1.
     pub journal_used_ratio: f64,
 }

@@ -1,9 +1,13 @@
 //! What the shards on one disk share, because the background I/O of each delays the commits of all.
 //!
-//! Nothing here is needed for correctness. A shard proceeds without its permit when it runs out of journal space or
+//! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of journal space or
 //! closes, so a stalled shard cannot stop the others.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use super::reservations::VolumeReservations;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+};
 use tokio::sync::Semaphore;
 
 /// Background reads, and background writes, that one shard may have in flight while commits are frequent. Bytes.
@@ -16,6 +20,7 @@ pub struct Device {
     committing_shards: AtomicUsize,
     /// What all shards have yet to write to segments, as of their last measurement of the free space.
     unflushed_bytes: AtomicU64,
+    pub(super) reservations: Arc<VolumeReservations>,
     /// One permit per byte.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
@@ -33,6 +38,7 @@ impl Device {
         Device {
             committing_shards: AtomicUsize::new(0),
             unflushed_bytes: AtomicU64::new(0),
+            reservations: Arc::default(),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),

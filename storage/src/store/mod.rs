@@ -19,6 +19,7 @@
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
 //! | `producers` | expiry of producer state, and the limit on it |
 //! | `space` | free disk space, and the reserve |
+//! | `reservations` | the limit on space that is held without records, and its release |
 //! | `pacing` | how fast appends go on when there is little room |
 //! | `format` | the format version; keeping older releases out |
 //! | `layout` | generations of shards |
@@ -47,12 +48,13 @@ mod pacing;
 mod producers;
 pub(crate) mod read_ahead;
 mod recovery;
+pub(crate) mod reservations;
 mod retention;
 pub(crate) mod segment_files;
 mod shard_store;
 pub(crate) mod shared;
 mod space;
-mod spares;
+pub(crate) mod spares;
 mod strays;
 mod together;
 mod unstable;

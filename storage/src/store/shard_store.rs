@@ -199,7 +199,8 @@ impl<D: Disk> ShardStore<D> {
         let segments =
             try_join(flusher::run(shared.clone(), checkpoints), large_batches::run(shared.clone()));
         let cold = read_cold::run(shared.clone()).boxed_local();
-        let space = super::space::run(shared.clone()).boxed_local();
+        let space = try_join(super::space::run(shared.clone()), super::reservations::run(shared.clone()));
+        let space = space.map(|outcome| outcome.map(drop)).boxed_local();
         let segments = async move {
             // Commits may wait for a large batch that nobody writes any more.
             segments.await.map(|_| ()).inspect_err(|error| shared.journal.abandon(error))
@@ -520,6 +521,7 @@ impl<D: Disk> ShardStore<D> {
             ms_since_cleaner_look: shared.now_ms.get() - shared.cleaner_looked_ms.get(),
             is_low_on_space: shared.switches.low_space.get().is_some(),
             free_bytes: shared.free_bytes.get(),
+            reserved_bytes: shared.reservations.own_bytes(),
             journal_used_ratio: pressure.used_bytes as f64 / pressure.capacity_bytes as f64,
             ..StoreStats::default()
         };

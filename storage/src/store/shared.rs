@@ -17,6 +17,7 @@ use crate::{
         pacing::{PRESSED_FROM, Throttle},
         producers::ProducerLimit,
         read_ahead::{PieceRead, ReadAhead},
+        reservations::Reservations,
         segment_files::FileCache,
         spares::Spares,
     },
@@ -137,6 +138,7 @@ pub(crate) struct Shared<D: Disk> {
     /// Free space when it was last looked at. Bytes.
     pub free_bytes: Cell<u64>,
     pub space: super::space::SpaceUse,
+    pub reservations: Reservations,
     /// When data began to wait for a flush.
     pub dirty_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the flusher.
@@ -176,6 +178,7 @@ impl<D: Disk> Shared<D> {
             )),
             large_batches: LargeBatchQueue::new(&config),
             spares: RefCell::default(),
+            reservations: Reservations::new(&config),
             pieces_wanted: RefCell::default(),
             piece_wanted: Notify::default(),
             gates: Rc::new(DiskGates::new(config.device.clone())),
@@ -334,7 +337,7 @@ impl<D: Disk> Shared<D> {
         let waiting = pressure.waiting_bytes as usize;
         let used = self.room_used_at(&pressure);
         used < 1.0
-            && !self.space.is_overdue()
+            && !self.space.holds_appends()
             && waiting <= self.config.cache_bytes / 4
             && (self.throttle.admits(used) || !self.needs_flush())
     }

@@ -1,16 +1,20 @@
 //! Free disk space: when it is measured, and when the store stops accepting records.
 //!
 //! Data that is not yet in segments counts as used. A small volume can fill up between two ticks, so space is also measured after a number of bytes.
+//! While [reservations](super::reservations) can still be released, appends wait instead of being rejected.
 
 use super::shared::Shared;
-use crate::{disk::Disk, error::StorageError, wake::Notify};
-use std::{cell::Cell, rc::Rc};
+use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, wake::Notify};
+use futures::future::select;
+use std::{cell::Cell, pin::pin, rc::Rc};
 
 /// The shards of a disk together use at most twice this fraction of `low_space_bytes` between two measurements …
 const RESERVE_FRACTION: u64 = 8;
 /// … or of the space above it, if that is more.
 const HEADROOM_FRACTION: u64 = 64;
 const INTERVAL_BYTES_MIN: u64 = 256 << 10;
+/// How long appends wait for the release of reservations. A stalled shard must not block the others.
+const RELEASE_TIMEOUT_MS: i64 = 5_000;
 
 /// What a shard has used since it last measured the free space.
 #[derive(Default)]
@@ -25,6 +29,9 @@ pub(crate) struct SpaceUse {
     headroom_bytes: Cell<u64>,
     /// This shard's part of the device's unflushed bytes.
     published_bytes: Cell<u64>,
+    /// Since when appends have been waiting for the release of reservations.
+    awaits_release_since_ms: Cell<Option<MonotonicMs>>,
+    /// Wakes the loops that measure space and release reservations.
     pub wanted: Notify,
 }
 
@@ -37,9 +44,10 @@ impl SpaceUse {
         self.unmeasured_bytes() > self.interval_bytes.get()
     }
 
-    /// Whether appends must wait for the next measurement.
-    pub fn is_overdue(&self) -> bool {
+    /// Whether appends must wait for the next measurement, or for the release of reservations.
+    pub fn holds_appends(&self) -> bool {
         self.unmeasured_bytes() > 2 * self.interval_bytes.get()
+            || self.awaits_release_since_ms.get().is_some()
     }
 
     pub fn note_used(&self, bytes: u64) {
@@ -49,21 +57,19 @@ impl SpaceUse {
         }
     }
 
-    /// Claims space for a preallocation, unless it would come out of the reserve.
-    pub fn try_claim(&self, bytes: u64) -> bool {
-        let fits = self.unmeasured_bytes() + bytes <= self.headroom_bytes.get();
-        if fits {
-            self.note_used(bytes);
-        }
-        fits
+    /// Whether so much can be preallocated without touching the reserve.
+    pub fn has_headroom(&self, bytes: u64) -> bool {
+        self.unmeasured_bytes() + bytes <= self.headroom_bytes.get()
     }
 }
 
 /// Measures the free space whenever that is due, until the store is closed.
 pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
     let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
+    let mut requests = shared.reservations.measurement_requests();
     loop {
-        shared.space.wanted.wait_until(|| is_over() || shared.space.is_due()).await;
+        let due = shared.space.wanted.wait_until(|| is_over() || shared.space.is_due());
+        select(pin!(due), pin!(requests.changed())).await;
         if is_over() {
             return shared.check_healthy();
         }
@@ -77,8 +83,9 @@ impl<D: Disk> Shared<D> {
     pub(super) async fn check_space(&self) -> Result<(), StorageError> {
         let (space, used_bytes) = (&self.space, self.space.used_bytes.get());
         let unflushed_bytes = self.publish_unflushed();
+        let reserved_before = self.publish_reserved();
         let free = self.disk.free_space(&self.config.data_dir).await;
-        if space.is_overdue() {
+        if space.holds_appends() {
             self.room.notify_all();
         }
         space.measured_at_bytes.update(|bytes| bytes.max(used_bytes));
@@ -93,7 +100,14 @@ impl<D: Disk> Shared<D> {
         let awaits_space = self.switches.is_out_of_space.get() && self.durable.get() > self.released.get()
             || self.large_batches.awaits_space();
         // Some distance between the two marks, so that the state does not flap.
-        let is_low = awaits_space || available < if was_low { limit + limit / 16 } else { limit };
+        let mark = if was_low { limit + limit / 16 } else { limit };
+        let is_short = awaits_space || available < mark;
+        // Space may have been reserved or released during the measurement.
+        let reserved = self.reservations.total_bytes().max(reserved_before);
+        let unused = if awaits_space { 0 } else { available.saturating_add(reserved).saturating_sub(mark) };
+        self.limit_reservations(unused, is_short);
+        let awaits_release = self.await_release(is_short && !was_low && !awaits_space && reserved > 0);
+        let is_low = is_short && !awaits_release;
         if is_low != was_low {
             tracing::warn!(
                 target: "storage::store::shard_store",
@@ -122,6 +136,19 @@ impl<D: Disk> Shared<D> {
             self.room.notify_all();
         }
         Ok(())
+    }
+
+    /// Starts or stops holding appends until the volume's reservations are released. Returns whether they are held.
+    fn await_release(&self, could_help: bool) -> bool {
+        let (since_ms, now_ms) = (&self.space.awaits_release_since_ms, self.now_ms.get());
+        if could_help && since_ms.get().is_none() {
+            since_ms.set(Some(now_ms));
+            self.reservations.request_measurement();
+        }
+        since_ms.update(|since_ms| {
+            since_ms.filter(|since_ms| could_help && now_ms - *since_ms < RELEASE_TIMEOUT_MS)
+        });
+        since_ms.get().is_some()
     }
 
     /// Tells the other shards of the disk how much this one has yet to write to segments, and returns the sum.

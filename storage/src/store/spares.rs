@@ -5,7 +5,15 @@
 use crate::{clock::MonotonicMs, store::cache::LogIndex, types::Offset};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The spare files of a shard's logs, each known by the base offset that its segment had.
+/// The file of a deleted segment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Spare {
+    /// That of the segment.
+    pub base_offset: Offset,
+    pub bytes: u64,
+}
+
+/// The spare files of a shard's logs.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     by_log: BTreeMap<LogIndex, OfLog>,
@@ -15,12 +23,12 @@ pub(crate) struct Spares {
 struct OfLog {
     /// When it has filled segments, oldest first.
     filled_ms: VecDeque<MonotonicMs>,
-    files: VecDeque<Offset>,
+    files: VecDeque<Spare>,
 }
 
 impl Spares {
     /// A log has filled a segment. Answers the file for its next one, if there is any.
-    pub fn filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Offset> {
+    pub fn filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
         let of_log = self.by_log.entry(log).or_default();
         of_log.filled_ms.push_back(now_ms);
         of_log.files.pop_front()
@@ -32,12 +40,23 @@ impl Spares {
     }
 
     /// The log has another file.
-    pub fn kept(&mut self, log: LogIndex, file: Offset) {
+    pub fn kept(&mut self, log: LogIndex, file: Spare) {
         self.by_log.entry(log).or_default().files.push_back(file);
     }
 
+    /// The size of all files.
+    pub fn bytes(&self) -> u64 {
+        self.by_log.values().flat_map(|of_log| &of_log.files).map(|file| file.bytes).sum()
+    }
+
+    /// Takes a file of the log that has the most.
+    pub fn take_any(&mut self) -> Option<(LogIndex, Spare)> {
+        let (log, of_log) = self.by_log.iter_mut().max_by_key(|(_, of_log)| of_log.files.len())?;
+        Some((*log, of_log.files.pop_front()?))
+    }
+
     /// Forgets what was filled `lately_ms` ago or earlier. Answers the files that are too many then.
-    pub fn expire(&mut self, now_ms: MonotonicMs, lately_ms: i64) -> Vec<(LogIndex, Offset)> {
+    pub fn expire(&mut self, now_ms: MonotonicMs, lately_ms: i64) -> Vec<(LogIndex, Spare)> {
         let mut surplus = Vec::new();
         self.by_log.retain(|log, OfLog { filled_ms, files }| {
             while filled_ms.pop_front_if(|at_ms| now_ms - *at_ms >= lately_ms).is_some() {}

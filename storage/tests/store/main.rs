@@ -27,6 +27,7 @@ mod recreated;
 mod recycled;
 mod repair;
 mod replica;
+mod reservations;
 mod shards;
 mod slowing;
 mod time_rules;

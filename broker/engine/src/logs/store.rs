@@ -153,10 +153,6 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.index_cache_bytes = shard.info().shard_index_cache_bytes();
     store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();
     store.low_space_bytes = config.low_space_bytes.0;
-    if let Ok(space) = storage::disk::file_system_space(&store.data_dir) {
-        // A few partitions must not reserve a small volume.
-        store.preallocation_bytes_max = (space.total_bytes / 256).next_power_of_two().max(1 << 20);
-    }
     store.recycle_ms = i64::try_from(config.log_segment_recycle_ms).unwrap_or(i64::MAX);
     store.opened = wall_clock_ms();
     store.producer_expiration_ms = producer_expiration_ms(&shard.live().config);

@@ -55,6 +55,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "Free space on the data directory's file system, in bytes.",
             stats.free_bytes as f64,
         ),
+        (
+            "disk_reserved_bytes",
+            "Space that preallocated segments and spare segment files hold without records, in bytes.",
+            stats.reserved_bytes as f64,
+        ),
     ];
     samples.gauge(
         "kafka_server_replicamanager_offline_replica_count",

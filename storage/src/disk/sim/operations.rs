@@ -243,7 +243,8 @@ impl Disk for SimDisk {
         self.delay(SimOp::Meta).await;
         let state = self.state.borrow();
         state.alive().map_err(|source| DiskError::new("stat the file system of", path, source))?;
-        Ok(state.free_space)
+        let lengths = state.names.values().map(|id| state.inodes[id].current.len() as u64);
+        Ok(state.free_space.saturating_sub(if state.counts_files { lengths.sum() } else { 0 }))
     }
 }
 
