@@ -32,6 +32,7 @@ INVALID: list[tuple[Json, str]] = [
     ({"auth": {"users": [{"name": "admin"}]}}, "already defined"),
     ({"auth": {"enabled": False, "users": [{"name": "a"}]}}, "requires auth.enabled"),
     ({"auth": {"users": [{"name": "a", "acls": [{"operations": ["read"]}]}]}}, "needs topics"),
+    ({"serviceAccount": {"annotations": {"a": "b"}}}, "requires serviceAccount.create"),
     ({"external": {"enabled": True}}, "requires tls.existingSecret"),
     ({"external": {"enabled": True, "allowInsecure": True, "type": "LoadBalancer"}}, "must contain {id}"),
 ]
@@ -134,6 +135,24 @@ def defaults(api: ApiServer) -> None:
     context = pod["spec"]["securityContext"]
     check(context["seccompProfile"]["type"] == "Localhost" and "runAsUser" not in context, "a Localhost profile without fixed ids is admitted")
     check(pod["metadata"]["annotations"]["a"] == AWKWARD, "annotations stay text")
+
+
+def service_accounts(api: ApiServer) -> None:
+    release = Release(api, "identity")
+    release.apply({})
+    check("serviceAccountName" not in release.broker_template()["spec"], "pods use the default service account unless one is chosen")
+    templates = []
+    for role in ("first", AWKWARD):
+        annotations = {"eks.amazonaws.com/role-arn": role}
+        release.apply({"serviceAccount": {"create": True, "annotations": annotations}, "podLabels": {"azure.workload.identity/use": "true"}})
+        templates.append(release.broker_template())
+        check(annotations.items() <= release.get("serviceaccounts/broker")["metadata"]["annotations"].items(), "a service account is created with its annotations")
+    check(templates[0] != templates[1], "changing them restarts the pods")
+    check(release.admit("broker-0", templates[1])["spec"]["serviceAccountName"] == "broker", "the brokers use it")
+    check("serviceAccountName" not in release.hook_template()["spec"], "the users job does not")
+    release.apply({"serviceAccount": {"name": "123"}})
+    check(release.broker_template()["spec"]["serviceAccountName"] == "123", "an existing service account can be named")
+    release.helm("uninstall", "broker")
 
 
 def single_node(api: ApiServer, network: Network, auth: bool) -> None:
@@ -292,6 +311,7 @@ def main() -> None:
         api = ApiServer(FOLDER, NODE_IP)
         api.define_pod_monitors()
         defaults(api)
+        service_accounts(api)
         single_node(api, network, auth=False)
         single_node(api, network, auth=True)
         changed_controllers(api, network)

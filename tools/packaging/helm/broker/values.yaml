@@ -43,6 +43,14 @@ tls:
   # Secret with tls.crt, tls.key and optionally ca.crt. Enables TLS on all Kafka listeners.
   existingSecret: ""
 
+# The identity of the broker pods, with which they can access the bucket of tiered storage.
+serviceAccount:
+  create: false
+  # Empty: the name of the StatefulSet if create is true, otherwise the namespace's default service account.
+  name: ""
+  # Of the created service account, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
 # A listener for clients outside Kubernetes, with one Service per pod.
 external:
   enabled: false

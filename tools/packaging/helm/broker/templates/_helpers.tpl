@@ -19,6 +19,11 @@
 {{ .Values.auth.existingSecret | default (print (include "broker.name" .) "-users") }}
 {{- end }}
 
+{{/* Empty for the namespace's default. The values of an older chart, which `--reuse-values` keeps, lack serviceAccount. */}}
+{{- define "broker.serviceAccount" -}}
+{{- with .Values.serviceAccount }}{{ .name | default (ternary (include "broker.name" $) "" (.create | default false)) }}{{ end }}
+{{- end }}
+
 {{- define "broker.protocol" -}}
 {{ if .Values.auth.enabled }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}

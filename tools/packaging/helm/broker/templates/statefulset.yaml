@@ -26,11 +26,18 @@ spec:
       labels: {{ merge (include "broker.selector" . | fromYaml) (.Values.podLabels | default dict) | toJson }}
       annotations:
         checksum/scripts: {{ (.Files.Glob "scripts/*").AsConfig | sha256sum | quote }}
+        {{- with (.Values.serviceAccount).annotations }}
+        # Identity webhooks read them only when a pod is created.
+        checksum/service-account: {{ toJson . | sha256sum | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "broker.pod" . | nindent 6 }}
+      {{- with include "broker.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.shutdownWaitSeconds 90 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson . }}

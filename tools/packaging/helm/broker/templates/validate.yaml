@@ -53,3 +53,9 @@
     {{- fail (printf "external.host must contain {id} with LoadBalancer, as in kafka-{id}.example.com, got %q" .host) }}
   {{- end }}
 {{- end }}
+
+{{- with .Values.serviceAccount }}
+  {{- if and .annotations (not .create) }}
+    {{- fail "serviceAccount.annotations requires serviceAccount.create: annotate an existing service account yourself" }}
+  {{- end }}
+{{- end }}
