@@ -12,6 +12,8 @@ pub(crate) const AWS: Provider = Provider {
     sufficient: &[
         &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
         &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+        // EKS Pod Identity.
+        &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
     ],
 };
 pub(crate) const GOOGLE: Provider = Provider {
@@ -44,6 +46,10 @@ impl Provider {
             path => read_file(path).map_err(|error| format!("remote_credentials: {path}: {error}"))?,
         };
         variables.retain(|(name, value)| name.starts_with(self.prefix) && !value.is_empty());
+        if let Some((_, host)) = variables.iter_mut().find(|(name, _)| name == "AZURE_AUTHORITY_HOST") {
+            // Workload identity sets it with a trailing slash, and the client adds another.
+            host.truncate(host.trim_end_matches('/').len());
+        }
         let has = |wanted: &&str| variables.iter().any(|(name, _)| name == wanted);
         if source != "instance" && !self.sufficient.iter().any(|names| names.iter().all(has)) {
             let sets: Vec<String> = self.sufficient.iter().map(|names| names.join(" and ")).collect();

@@ -2,12 +2,14 @@
 //!
 //! - `location`: checks the settings and builds the client;
 //! - `credentials`: where access keys come from; `keys`: encryption of restore points;
+//! - `writer`: checksum headers, for buckets that require them;
 //! - `store`: [`storage::remote::Bucket`] on low-priority threads, which do the HTTP, TLS and checksums.
 
 mod credentials;
 mod keys;
 mod location;
 mod store;
+mod writer;
 
 pub use location::Location;
 pub use store::ObjectBucket;

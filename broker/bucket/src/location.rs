@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -28,16 +28,28 @@ pub struct Location<'a> {
     pub credentials: &'a str,
 }
 
+/// The clients of a bucket.
+pub(crate) struct Connection {
+    pub store: Arc<dyn ObjectStore>,
+    /// For S3, a client that sends checksum headers.
+    pub checksummed: Option<Arc<dyn ObjectStore>>,
+    /// Of all names.
+    pub prefix: Path,
+}
+
 impl Location<'_> {
-    /// The client, and the prefix of all names.
-    pub(crate) fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+    pub(crate) fn connect(&self) -> Result<Connection, String> {
         let invalid = |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", self.url);
         let (scheme, rest) = self.url.split_once("://").unwrap_or_default();
         if scheme == "file" && rest.starts_with('/') {
             // Creating it would hide a file system that is not mounted.
             std::fs::read_dir(rest).map_err(|error| invalid(&error))?;
             let store = LocalFileSystem::new_with_prefix(rest).map_err(|error| invalid(&error))?;
-            return Ok((Arc::new(store.with_fsync(true)), Path::default()));
+            return Ok(Connection {
+                store: shared(store.with_fsync(true)),
+                checksummed: None,
+                prefix: Path::default(),
+            });
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_bucket =
@@ -48,6 +60,7 @@ impl Location<'_> {
             .with_read_timeout(TIMEOUT);
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
         let retry = RetryConfig { backoff, retry_timeout: TIMEOUT, ..RetryConfig::default() };
+        let mut checksummed = None;
         let store = match scheme {
             "s3" if is_bucket => {
                 let builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
@@ -58,12 +71,16 @@ impl Location<'_> {
                 let builder = self.endpoint.into_iter().fold(builder, |builder, url| {
                     builder.with_config(object_store::aws::AmazonS3ConfigKey::S3Endpoint, url)
                 });
-                self.region
+                let builder = self
+                    .region
                     .into_iter()
                     .fold(builder, AmazonS3Builder::with_region)
-                    .with_bucket_name(bucket)
-                    .build()
-                    .map(shared)
+                    .with_bucket_name(bucket);
+                builder.clone().build().and_then(|plain| {
+                    let builder = builder.with_credentials(Arc::clone(plain.credentials()));
+                    checksummed = Some(shared(builder.with_checksum_algorithm(Checksum::SHA256).build()?));
+                    Ok(shared(plain))
+                })
             }
             "gs" if is_bucket => {
                 let builder = GoogleCloudStorageBuilder::new().with_client_options(options).with_retry(retry);
@@ -98,10 +115,11 @@ impl Location<'_> {
                 ));
             }
         };
-        Ok((
-            store.map_err(|error| invalid(&crate::store::describe(&error)))?,
-            Path::parse(prefix).map_err(|error| invalid(&error))?,
-        ))
+        Ok(Connection {
+            store: store.map_err(|error| invalid(&crate::store::describe(&error)))?,
+            checksummed,
+            prefix: Path::parse(prefix).map_err(|error| invalid(&error))?,
+        })
     }
 
     fn is_plain_http(&self) -> Result<bool, String> {

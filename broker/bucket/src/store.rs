@@ -14,6 +14,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::Location;
 use crate::keys::Keys;
+use crate::location::Connection;
+use crate::writer::Writer;
 
 /// The directory in which each node announces itself before it writes anything else.
 const NODES: &str = "nodes";
@@ -29,6 +31,7 @@ static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 #[derive(Debug, Clone)]
 pub struct ObjectBucket {
     store: Arc<dyn ObjectStore>,
+    writer: Arc<Writer>,
     prefix: Path,
     keys: Arc<Keys>,
     /// The directory, if that is what it is.
@@ -40,7 +43,9 @@ impl ObjectBucket {
     pub fn open(location: Location<'_>, key_file: Option<&std::path::Path>) -> Result<Self, String> {
         let keys = Arc::new(key_file.map(Keys::read).transpose()?.unwrap_or_default());
         let root = location.url.strip_prefix("file://").map(PathBuf::from);
-        location.connect().map(|(store, prefix)| ObjectBucket { store, prefix, keys, root })
+        let Connection { store, checksummed, prefix } = location.connect()?;
+        let writer = Arc::new(Writer::new(Arc::clone(&store), checksummed));
+        Ok(ObjectBucket { store, writer, prefix, keys, root })
     }
 
     /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must precede any request.
@@ -102,20 +107,20 @@ pub(crate) fn describe(error: &dyn Error) -> String {
 
 impl Bucket for ObjectBucket {
     fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
-        let (store, path) = (Arc::clone(&self.store), self.path(name));
+        let (writer, path) = (Arc::clone(&self.writer), self.path(name));
         let mounted = self.check_mounted(name);
         run("write", name, async move {
             mounted.await?;
-            Ok(store.put(&path, bytes.into()).await.map(drop)?)
+            Ok(writer.put(&path, bytes).await?)
         })
     }
 
     fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
-        let (store, path, owned) = (Arc::clone(&self.store), self.path(name), name.to_owned());
+        let (writer, path, owned) = (Arc::clone(&self.writer), self.path(name), name.to_owned());
         let mounted = self.check_mounted(name);
         let begun = run("write", name, async move {
             mounted.await?;
-            Ok(Multipart { name: owned, upload: Some(store.put_multipart(&path).await?) })
+            Ok(Multipart { name: owned, upload: Some(writer.begin_upload(&path).await?), writer })
         });
         Box::pin(async move { Ok(Box::new(begun.await?) as Box<dyn Upload>) })
     }
@@ -239,6 +244,7 @@ async fn read_body(
 
 struct Multipart {
     name: String,
+    writer: Arc<Writer>,
     /// `None` once it is complete.
     upload: Option<Box<dyn MultipartUpload>>,
 }
@@ -246,7 +252,12 @@ struct Multipart {
 impl Upload for Multipart {
     fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
         let part = self.upload.as_mut().expect("completing consumes it").put_part(bytes.into());
-        run("write", &self.name, async move { Ok(part.await?) })
+        let writer = Arc::clone(&self.writer);
+        run(
+            "write",
+            &self.name,
+            async move { Ok(part.await.inspect_err(|error| _ = writer.note_error(error))?) },
+        )
     }
 
     fn complete(mut self: Box<Self>) -> Pending<()> {
