@@ -52,5 +52,6 @@ mod topics;
 mod transaction_limits;
 mod transactions;
 mod upgrade;
+mod upgrade_tiered;
 mod znode_security;
 mod znodes;

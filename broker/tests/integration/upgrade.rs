@@ -18,12 +18,18 @@ use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::{RunningBroker, wait_until};
 use crate::transactions::producer::{Producer, Protocol, committed, ends, stable_offset, state_of};
 
-/// Starts a broker on a copy of what `name` has.
-fn start_on(name: &str, flags: &[&str]) -> RunningBroker {
+/// A temporary copy of what the archive `name` has.
+pub fn unpack(name: &str) -> tempfile::TempDir {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success(), "{}", archive.display());
+    dir
+}
+
+/// Starts a broker on a copy of what `name` has.
+fn start_on(name: &str, flags: &[&str]) -> RunningBroker {
+    let dir = unpack(name);
     // The group is as old as the archive.
     let settings = ["--set=offsets_retention_minutes=1000000000", "--set=journal_file_bytes=1M"];
     RunningBroker::start_in(dir, &[&settings, flags].concat())
