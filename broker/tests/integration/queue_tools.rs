@@ -4,12 +4,15 @@ use std::io::{BufWriter, empty};
 
 use ::brokerctl::ctl::{Cli, run};
 use clap::Parser;
+use protocol::ErrorCode;
 use serde_json::{Value, json};
 
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{delete, get, post};
 use crate::harness::{RunningBroker, wait_until};
+use crate::transactions::producer::{Producer, Protocol, ends};
 
 /// Topic `t` with `input`, and share group `g` at its start.
 fn start(input: &str) -> RunningBroker {
@@ -36,11 +39,15 @@ fn deliveries(broker: &RunningBroker, options: &str) -> Value {
     records.map(|record| json!([record["offset"], record["delivery_count"]])).collect()
 }
 
-fn reject_all(broker: &RunningBroker, copies: bool) {
+fn enable_dead_letters(broker: &RunningBroker, copies: bool) {
     ctl(broker, "topic create dlq.t --partitions 1 --if-not-exists");
     ctl(broker, "config set topic dlq.t errors.deadletterqueue.group.enable=true");
     ctl(broker, "config set group g errors.deadletterqueue.topic.name=dlq.t");
     ctl(broker, &format!("config set group g errors.deadletterqueue.copy.record.enable={copies}"));
+}
+
+fn reject_all(broker: &RunningBroker, copies: bool) {
+    enable_dead_letters(broker, copies);
     ctl(broker, "consume t --share g --reject");
     wait_until(|| json(broker, "group describe g")["lag"] == 0);
 }
@@ -151,6 +158,61 @@ fn a_dead_letter_whose_record_is_gone_is_reported_and_not_sent() {
     assert_fails(&broker, "group redrive g --execute", 1, "5 dead letters in 'dlq.t' cannot be redriven");
     assert_eq!(json(&broker, "group redrive g --execute")["records"], 0);
     assert_eq!(ctl(&broker, "consume t --from 2"), "b\nb\n");
+}
+
+/// Appends `plain`, `aborted`, a marker, `committed`, a marker and `open`. Returns the producer of the open transaction.
+fn start_with_transactions() -> (RunningBroker, Client, Producer) {
+    let broker = start("plain\n");
+    let mut client = Client::new(&broker);
+    let mut producer = Producer::begin(&mut client, Protocol::Old);
+    for (value, is_commit, end) in [("aborted", false, 3), ("committed", true, 5)] {
+        wait_until(|| producer.write(&mut client, 0, value).is_none());
+        assert_eq!(producer.end(&mut client, is_commit), ErrorCode::NONE);
+        wait_until(|| ends(&mut client, 0) == (end, end));
+    }
+    wait_until(|| producer.write(&mut client, 0, "open").is_none());
+    (broker, client, producer)
+}
+
+#[test]
+fn only_committed_records_become_dead_letters() {
+    for (is_commit, expected) in [(false, "plain\ncommitted\n"), (true, "plain\ncommitted\nopen\n")] {
+        let (broker, mut client, mut producer) = start_with_transactions();
+        enable_dead_letters(&broker, true);
+        assert_eq!(
+            ctl(&broker, "consume t --share g --reject --count 4"),
+            "plain\naborted\ncommitted\nopen\n"
+        );
+        wait_until(|| ctl(&broker, "consume dlq.t").contains("committed"));
+        assert_eq!(producer.end(&mut client, is_commit), ErrorCode::NONE);
+        wait_until(|| {
+            json(&broker, "group describe g")["partitions"][0]["share_start_offset"].as_i64() > Some(5)
+        });
+        assert_eq!(ctl(&broker, "consume dlq.t"), expected);
+        assert_eq!(broker.metric("broker_share_dead_letter_failures_total"), 0.0);
+    }
+}
+
+#[test]
+fn a_redrive_skips_aborted_records_and_stops_at_an_open_transaction() {
+    for (copies, is_commit) in [(true, false), (false, true)] {
+        let (broker, mut client, mut producer) = start_with_transactions();
+        enable_dead_letters(&broker, copies);
+        // Kafka and release 0.3.0 write dead letters for all of them.
+        for (offset, value) in [("0", "plain"), ("1", "aborted"), ("3", "committed"), ("5", "open")] {
+            let headers = [("group", "g"), ("topic", "t"), ("partition", "0"), ("offset", offset)];
+            let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), value));
+            let letter = json!({ "value": copies.then_some(value), "headers": headers });
+            brokerctl(&broker, "produce dlq.t --json-input", &letter.to_string());
+        }
+        assert_fails(&broker, "group redrive g --execute", 1, "open transaction");
+        assert_eq!(ctl(&broker, "consume t --from 6"), "plain\ncommitted\n");
+        assert_eq!(producer.end(&mut client, is_commit), ErrorCode::NONE);
+        wait_until(|| ends(&mut client, 0) == (9, 9));
+        let summary = json(&broker, "group redrive g --execute");
+        assert_eq!([&summary["records"], &summary["aborted"]], [u8::from(is_commit), u8::from(!is_commit)]);
+        assert_eq!(ctl(&broker, "consume t --from 9"), if is_commit { "open\n" } else { "" });
+    }
 }
 
 #[test]

@@ -1,9 +1,13 @@
 //! Builds a batch of dead letters from the batches of their source partition.
+//!
+//! A dead letter is an ordinary committed record, so only committed records get one. A record of an aborted transaction gets none, and one
+//! of an open transaction ends the batch.
 
 use std::ops::Range;
 
 use coord::share::config::ShareConfig;
 use coord::share::state::Cause;
+use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
 use storage::partition::ReadOutcome;
 
@@ -32,6 +36,9 @@ pub(super) struct DeadLetters {
     /// Retention has deleted the due records below this offset.
     pub read_from: i64,
     pub read: ReadOutcome,
+    /// The aborted transactions in `read`, complete below `last_stable_offset`.
+    pub aborted: AbortedTransactions,
+    pub last_stable_offset: i64,
     pub config: ShareConfig,
     pub timestamp_ms: i64,
 }
@@ -45,10 +52,25 @@ impl DeadLetters {
             .iter()
             .flat_map(|(range, deliveries, cause)| range.clone().map(|offset| (offset, *deliveries, *cause)));
         let mut due = due.take_while(|(offset, ..)| *offset < end).peekable();
+        let mut aborted = self.aborted.clone();
         for batch in self.read.slices.iter().flat_map(|slice| records::iter_batches(slice)) {
             let batch = batch?;
-            if due.peek().is_none_or(|(offset, ..)| *offset > batch.last_offset()) {
+            let is_aborted = aborted.has(&batch);
+            // Due offsets before the batch have no record.
+            while let Some(letter) = due.next_if(|(offset, ..)| *offset < batch.base_offset()) {
+                if !self.add(&mut builder, letter, None, max_bytes) {
+                    return Ok((builder, letter.0));
+                }
+            }
+            let Some(&(first, ..)) = due.peek().filter(|(offset, ..)| *offset <= batch.last_offset()) else {
                 continue;
+            };
+            if is_aborted {
+                while due.next_if(|(offset, ..)| *offset <= batch.last_offset()).is_some() {}
+                continue;
+            }
+            if batch.is_transactional() && batch.base_offset() >= self.last_stable_offset {
+                return Ok((builder, first));
             }
             let payload = records::decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
             for record in RecordIter::new(&batch, &payload) {
@@ -139,6 +161,8 @@ mod tests {
             due: vec![(0..5, 0, Cause::Expired)],
             read_from: 2,
             read: ReadOutcome { slices: Default::default(), bytes: 0, next_offset: storage::Offset(5) },
+            aborted: AbortedTransactions::default(),
+            last_stable_offset: 5,
             config: ShareConfig::of(&Default::default(), &Default::default()),
             timestamp_ms: 1,
         };

@@ -10,6 +10,8 @@ use coord::share::config::{DEAD_LETTERS_ENABLED, ShareConfig, is_true};
 use coord::share::partition::SharePartition;
 use coord::share::state::Cause;
 use protocol::ErrorCode;
+use protocol::client::isolation::AbortedTransactions;
+use protocol::messages::fetch::AbortedTransaction;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::dead_letter_batch::DeadLetters;
@@ -21,6 +23,13 @@ const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
 
+/// The result of an attempt that has not failed.
+enum Progress {
+    Archived,
+    /// The first due record is in a transaction that may still be aborted.
+    OpenTransaction,
+}
+
 pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     let mut backoff = RETRY_BACKOFF_MIN;
     loop {
@@ -31,19 +40,25 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         if !queue.refresh(&*host) {
             return;
         }
-        let Err(reason) = Box::pin(write_some(&host, &queue)).await else {
-            backoff = RETRY_BACKOFF_MIN;
-            continue;
+        let reason = match Box::pin(write_some(&host, &queue)).await {
+            Ok(Progress::Archived) => {
+                backoff = RETRY_BACKOFF_MIN;
+                continue;
+            }
+            Ok(Progress::OpenTransaction) => None,
+            Err(reason) => Some(reason),
         };
-        host.queues().dead_letter_failures.increment();
-        let (group, topic) = (&*queue.group, &**queue.log.topic());
-        broker_log::warn!(
-            group,
-            topic,
-            partition = queue.log.id().partition.0,
-            reason,
-            "cannot write dead letters; retrying"
-        );
+        if let Some(reason) = reason {
+            host.queues().dead_letter_failures.increment();
+            let (group, topic) = (&*queue.group, &**queue.log.topic());
+            broker_log::warn!(
+                group,
+                topic,
+                partition = queue.log.id().partition.0,
+                reason,
+                "cannot write dead letters; retrying"
+            );
+        }
         host.sleep(backoff).await;
         backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
         // A reset may have made the records available again.
@@ -53,11 +68,11 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
 }
 
 /// Writes one batch. If the group no longer names a topic, the operator has given the records up.
-async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<(), String> {
+async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Progress, String> {
     let Some((due, config)) =
         queue.look(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
     else {
-        return Ok(());
+        return Ok(Progress::Archived);
     };
     let archive_below = |end: i64| {
         let ranges =
@@ -66,7 +81,7 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
     };
     let Some(name) = config.dead_letter_topic.clone() else {
         archive_below(i64::MAX);
-        return Ok(());
+        return Ok(Progress::Archived);
     };
     host.prepare_dead_letter_topic(&name).await?;
     let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
@@ -99,7 +114,7 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
             }
         }
         archive_below(end);
-        return Ok(());
+        return Ok(if end > due[0].0.start { Progress::Archived } else { Progress::OpenTransaction });
     }
 }
 
@@ -124,6 +139,13 @@ async fn read_letters<H: ShareHost>(
     if read.next_offset.0 <= due[0].0.start {
         return Err("the records are above this leader's high watermark".to_owned());
     }
+    let aborted =
+        queue.log.aborted_transactions(from, read.next_offset).await.map_err(|error| error.to_string())?;
+    let aborted = aborted.iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer_id.0,
+        first_offset: transaction.first_offset.0,
+        ..Default::default()
+    });
     Ok(DeadLetters {
         group: queue.group.to_string(),
         topic: queue.log.topic().to_string(),
@@ -131,6 +153,8 @@ async fn read_letters<H: ShareHost>(
         due,
         read_from: from.0,
         read,
+        aborted: AbortedTransactions::of(Some(&aborted.collect::<Vec<_>>())),
+        last_stable_offset: offsets.last_stable_offset.0,
         config,
         timestamp_ms: host.wall_clock_ms().0,
     })

@@ -16,7 +16,7 @@ topic sees it, not only this group. The dead letters stay in their topic, and th
 redrives of one group at the same time.
 
 A dead letter without its key and value is read from its source offset. If that record is gone, it is reported and skipped, and \
-the exit code is 1.";
+the exit code is 1. Records of aborted transactions are never sent.";
 
 /// Options of `group redrive`.
 #[derive(Debug, Args)]
@@ -56,7 +56,7 @@ pub fn run(client: &mut Client, args: &RedriveArgs, json: bool, out: &mut dyn Wr
         let value = json!({
             "group": args.group, "dead_letter_topic": topic, "progress_group": progress_group,
             "executed": args.execute, "complete": result.is_ok(), "records": summary.sent.values().sum::<usize>(),
-            "skipped": summary.skipped, "ignored": summary.ignored, "partitions": Value::from_iter(rows),
+            "skipped": summary.skipped, "aborted": summary.aborted, "ignored": summary.ignored, "partitions": Value::from_iter(rows),
         });
         writeln!(out, "{value}")
     } else {
@@ -90,6 +90,9 @@ fn write_summary(summary: &Summary, executed: bool, out: &mut dyn Write) -> std:
             "Ignored {} that did not come from this group.",
             count_text(summary.ignored, "record")
         )?;
+    }
+    if summary.aborted > 0 {
+        writeln!(out, "Skipped {} of aborted transactions.", count_text(summary.aborted, "dead letter"))?;
     }
     if summary.sent.is_empty() {
         return writeln!(out, "No records {} sent.", if executed { "were" } else { "would be" });

@@ -29,6 +29,10 @@ impl Contents {
         }
     }
 
+    pub fn has_key_and_value_of(&self, other: &Contents) -> bool {
+        self.key == other.key && self.value == other.value
+    }
+
     pub fn append_to(&self, batch: &mut BatchBuilder, timestamp_ms: i64) {
         let headers: Vec<_> =
             self.headers.iter().map(|(key, value)| RecordHeader { key, value: value.as_deref() }).collect();

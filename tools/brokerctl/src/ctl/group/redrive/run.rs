@@ -10,7 +10,7 @@ use protocol::client::text::printable;
 
 use super::letter::{Contents, DeadLetter};
 use super::sender::Sender;
-use super::sources::{Sources, consumer_of, recreated};
+use super::sources::{Resolution, Sources, consumer_of, recreated};
 use crate::client::{Client, Consumer, ConsumerEvent, OffsetSpec, ShareOffsets, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::group::find_share_group;
@@ -24,6 +24,8 @@ pub struct Summary {
     pub sent: BTreeMap<TopicPartition, usize>,
     /// Dead letters that cannot be redriven.
     pub skipped: usize,
+    /// Dead letters whose records belong to aborted transactions.
+    pub aborted: usize,
     /// Records that are not dead letters of the group.
     pub ignored: usize,
 }
@@ -69,7 +71,7 @@ impl<'a> Redrive<'a> {
         let partitions: Vec<_> = topic.topic_partitions().collect();
         client.require_leaders([&topic], &partitions)?;
         let mut stored = client.offsets([&topic], &partitions, OffsetSpec::Earliest)?;
-        let mut consumer = consumer_of(&topic);
+        let mut consumer = consumer_of(&topic, true);
         for (partition, offset) in &mut stored {
             *offset = progress.get(partition).start_offset.unwrap_or(*offset);
             consumer.assign(partition.clone(), Some(*offset));
@@ -154,13 +156,26 @@ impl<'a> Redrive<'a> {
                 self.skip(partition, offset, "its headers name no valid source");
                 continue;
             };
-            let Some(contents) = self.sources.resolve(client, &mut letter)? else {
-                let reason = format!(
-                    "its source, offset {} of {}, no longer exists",
-                    letter.source_offset, letter.source
-                );
-                self.skip(partition, offset, &reason);
-                continue;
+            let resolution = self.sources.resolve(client, &mut letter)?;
+            let source = || format!("offset {} of {}", letter.source_offset, letter.source);
+            let contents = match resolution {
+                Resolution::Send(contents) => contents,
+                Resolution::Gone => {
+                    self.skip(partition, offset, &format!("its source, {}, no longer exists", source()));
+                    continue;
+                }
+                Resolution::Aborted => {
+                    self.summary.aborted += 1;
+                    continue;
+                }
+                Resolution::Undecided => {
+                    self.send(client, batch, next)?;
+                    *next = offset;
+                    return Err(CtlError::Refused(format!(
+                        "the record at {} is in or behind an open transaction; run the command again when that has ended",
+                        source()
+                    )));
+                }
             };
             if batch.to.as_ref() != Some(&letter.source) || batch.bytes + contents.bytes > BATCH_BYTES {
                 self.send(client, std::mem::take(&mut batch), next)?;

@@ -1,4 +1,7 @@
 //! Looks up source partitions, and reads the records that dead letters refer to.
+//!
+//! A group that reads uncommitted records may have dead letters of aborted transactions, written by Kafka or by an earlier release. Only the
+//! source partition knows, so it is read even for a dead letter with a copy.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,17 +15,17 @@ use crate::client::{
 };
 use crate::ctl::CtlError;
 
-/// The number of partitions whose latest fetch is kept.
-const CACHED_FETCHES_MAX: usize = 16;
+/// The number of fetches that are kept: the latest for each partition and isolation level.
+const CACHED_FETCHES_MAX: usize = 32;
 
 /// A consumer that stops at the current end, and skips deleted offsets.
-pub fn consumer_of(topic: &Topic) -> Consumer {
+pub fn consumer_of(topic: &Topic, read_committed: bool) -> Consumer {
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
         until: None,
         follow: false,
         max_records: None,
-        read_committed: false,
+        read_committed,
         reset_out_of_range: true,
         assign_new_partitions: false,
     };
@@ -35,19 +38,25 @@ struct Fetched {
     records: BTreeMap<i64, Contents>,
 }
 
+/// What becomes of a dead letter.
+pub enum Resolution {
+    Send(Contents),
+    /// The broker confirms that the source partition is gone, or, without a copy, the record itself.
+    Gone,
+    Aborted,
+    /// The record is at or above the last stable offset.
+    Undecided,
+}
+
 #[derive(Default)]
 pub struct Sources {
     topics: BTreeMap<String, Topic>,
-    fetches: BTreeMap<TopicPartition, Fetched>,
+    /// By partition, and by whether only committed records were read.
+    fetches: BTreeMap<(TopicPartition, bool), Fetched>,
 }
 
 impl Sources {
-    /// The record to send. `None` only if the broker confirms that its partition is gone, or, without a copy, the record itself.
-    pub fn resolve(
-        &mut self,
-        client: &mut Client,
-        letter: &mut DeadLetter,
-    ) -> Result<Option<Contents>, CtlError> {
+    pub fn resolve(&mut self, client: &mut Client, letter: &mut DeadLetter) -> Result<Resolution, CtlError> {
         let (source, offset) = (&letter.source, letter.source_offset);
         if !self.topics.contains_key(&source.topic) {
             let topic = match client.topic(&source.topic, false) {
@@ -59,23 +68,44 @@ impl Sources {
             };
             self.topics.insert(source.topic.clone(), topic);
         }
-        let topic = &self.topics[&source.topic];
-        if topic.partition(source.partition).is_none() {
-            return Ok(None);
+        if self.topics[&source.topic].partition(source.partition).is_none() {
+            return Ok(Resolution::Gone);
         }
-        if letter.copy.is_some() {
-            return Ok(letter.copy.take());
+        let copy = letter.copy.take();
+        let committed = self.read(client, source, offset, true)?;
+        if let Some(record) = committed.records.get(&offset) {
+            return Ok(Resolution::Send(copy.unwrap_or_else(|| record.clone())));
         }
-        if !self.fetches.get(source).is_some_and(|fetched| fetched.offsets.contains(&offset)) {
+        let is_stable = committed.offsets.contains(&offset);
+        let uncommitted = self.read(client, source, offset, false)?.records.get(&offset);
+        // A record that differs from the copy belongs to a recreated topic.
+        let is_same = |record: &Contents| copy.as_ref().is_none_or(|copy| copy.has_key_and_value_of(record));
+        Ok(match uncommitted.is_some_and(is_same) {
+            true if is_stable => Resolution::Aborted,
+            true => Resolution::Undecided,
+            false => copy.map_or(Resolution::Gone, Resolution::Send),
+        })
+    }
+
+    /// A fetch that covers `offset`, unless the partition ends before it at this isolation level.
+    fn read(
+        &mut self,
+        client: &mut Client,
+        source: &TopicPartition,
+        offset: i64,
+        read_committed: bool,
+    ) -> Result<&Fetched, CtlError> {
+        let key = (source.clone(), read_committed);
+        if !self.fetches.get(&key).is_some_and(|fetched| fetched.offsets.contains(&offset)) {
             if self.fetches.len() >= CACHED_FETCHES_MAX {
                 self.fetches.pop_first();
             }
-            let mut consumer = consumer_of(topic);
-            self.fetches.insert(source.clone(), fetch(client, &mut consumer, source, offset)?);
+            let mut consumer = consumer_of(&self.topics[&source.topic], read_committed);
+            self.fetches.insert(key.clone(), fetch(client, &mut consumer, source, offset)?);
             // Leaders may have moved.
             self.topics.extend(consumer.topics().clone());
         }
-        Ok(self.fetches[source].records.get(&offset).cloned())
+        Ok(&self.fetches[&key])
     }
 }
 
