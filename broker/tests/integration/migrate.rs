@@ -1,6 +1,7 @@
 //! `brokerctl migrate` from one broker to others: records keep their offsets, groups go on where they were, and producers are let in when it is finished.
 
 mod access;
+mod divergence;
 
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};

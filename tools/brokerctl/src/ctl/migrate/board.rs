@@ -8,7 +8,25 @@ use std::time::Instant;
 
 use uuid::Uuid;
 
+use super::verification::Verification;
 use crate::client::TopicPartition;
+
+/// About this much before a checkpoint is compared again, in case the source has rewritten records but not the checkpoint's batch.
+const OVERLAP_BYTES: f64 = 256.0 * 1024.0;
+
+/// Which records a run compares.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Coverage {
+    /// All of them.
+    #[default]
+    All,
+    /// Those that no earlier run has verified.
+    Unverified,
+    /// The last ones that earlier runs have copied, and new ones.
+    TailAndNew,
+    /// Only the last ones that earlier runs have copied.
+    Tail,
+}
 
 /// One partition that is being copied.
 #[derive(Debug, Clone)]
@@ -35,8 +53,12 @@ pub struct Copying {
     pub last_copied: Option<i64>,
     /// Where the copy has been told to begin.
     pub told_start: i64,
-    /// Below this offset both were compared.
-    pub checked: i64,
+    /// How far both were compared.
+    pub verification: Verification,
+    /// Records from this offset on are not compared.
+    pub check_limit: i64,
+    /// Since when the source has to confirm the checkpoint, because it may have restarted or changed its leader.
+    pub unconfirmed_since: Option<Instant>,
     /// About how many bytes an offset stands for.
     pub bytes_per_offset: f64,
     /// What keeps it from going on at present.
@@ -50,6 +72,8 @@ pub struct Copying {
 pub enum Ended {
     /// The topic takes records of producers now.
     Switched,
+    /// The copy differs from its source. The message concerns the whole topic.
+    Diverged(String),
     /// This.
     Failed(String),
 }
@@ -69,7 +93,9 @@ impl Copying {
             copied: None,
             last_copied: None,
             told_start: 0,
-            checked: 0,
+            verification: Verification::default(),
+            check_limit: i64::MAX,
+            unconfirmed_since: Some(Instant::now()),
             bytes_per_offset: bytes as f64 / (end - start).max(1) as f64,
             trouble: None,
             ended: None,
@@ -91,9 +117,26 @@ impl Copying {
         (self.end - self.position()).max(0)
     }
 
-    /// Offsets that were copied but not yet compared.
-    pub fn unchecked(&self) -> i64 {
-        self.copied.map_or(0, |copied| copied - self.checked)
+    /// The offsets that this run compares.
+    pub fn offsets_to_check(&self) -> Range<i64> {
+        self.start..self.copied.unwrap_or(0).min(self.check_limit)
+    }
+
+    /// The next offset to compare.
+    pub fn checked(&self) -> i64 {
+        self.verification.checked.max(self.start)
+    }
+
+    /// Whether everything that was copied has been compared, and the source has not been unavailable since.
+    pub fn is_verified(&self) -> bool {
+        self.copied.is_some()
+            && self.unconfirmed_since.is_none()
+            && self.checked() >= self.offsets_to_check().end
+    }
+
+    /// Notes a failure, after which the source may come back with a shorter log.
+    pub fn note_trouble(&mut self, trouble: String) {
+        (self.trouble, self.unconfirmed_since) = (Some(trouble), Some(Instant::now()));
     }
 
     /// Whether the copy has all that can be copied now.
@@ -121,8 +164,7 @@ pub struct Board {
     partitions: Mutex<BTreeMap<TopicPartition, Copying>>,
     stopped: AtomicBool,
     checks: AtomicBool,
-    /// Only what is copied from now on is compared.
-    checks_new_only: AtomicBool,
+    coverage: Mutex<Coverage>,
     /// Topics whose originals may have fewer records than were copied.
     compacted: Mutex<BTreeSet<String>>,
     counts: Mutex<Counts>,
@@ -197,17 +239,26 @@ impl Board {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// What other processes have copied is not compared.
-    pub fn check_new_only(&self) {
-        self.checks_new_only.store(true, Ordering::Relaxed);
+    /// Chooses which records are compared. Call it before the workers start.
+    pub fn set_coverage(&self, coverage: Coverage) {
+        *self.coverage.lock().expect("no thread panics with the lock") = coverage;
     }
 
     /// The copy of a partition ends here.
     pub fn found(&self, partition: &TopicPartition, end: i64) {
-        let is_new_only = self.checks_new_only.load(Ordering::Relaxed);
+        let coverage = *self.coverage.lock().expect("no thread panics with the lock");
         self.update(partition, |copying| {
-            if copying.copied.is_none() && copying.checked == 0 {
-                copying.checked = if is_new_only { end } else { copying.start };
+            if copying.confirmed_end().is_none() {
+                let trusted = match coverage {
+                    Coverage::All => 0,
+                    Coverage::Unverified => copying.verification.checkpoint_end().min(end),
+                    Coverage::TailAndNew | Coverage::Tail => end,
+                };
+                let overlap = ((OVERLAP_BYTES / copying.bytes_per_offset.max(1.0)) as i64).max(1);
+                copying.verification.start_at(trusted.saturating_sub(overlap), copying.start);
+                if coverage == Coverage::Tail {
+                    copying.check_limit = end;
+                }
             }
             copying.copied = Some(end);
         });

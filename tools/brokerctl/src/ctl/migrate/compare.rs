@@ -27,7 +27,7 @@ pub struct Compared {
     pub same: u64,
     /// Offsets of records that the copy lacks, or has with other content.
     pub wrong: Vec<i64>,
-    /// Offsets of records that only the copy has.
+    /// Offsets of records that only the copy has, and that compaction may have removed from the original.
     pub extra: Vec<i64>,
 }
 
@@ -37,14 +37,16 @@ type Content = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option
 /// Compares what lies from `from` on and before `to`.
 pub fn compare(answers: Answers<'_>, from: i64, to: i64) -> Result<Compared, BatchError> {
     let Answers { original, mut aborted, copy } = answers;
-    let mut batches = Vec::new();
+    let (mut batches, mut left_out) = (Vec::new(), Vec::new());
     let mut original_end = from;
     for batch in iter_batches(original).tolerate_cut_tail() {
         let batch = batch?;
         batch.check_crc()?;
         original_end = original_end.max(batch.next_offset());
         let is_left_out = aborted.has(&batch) || batch.is_control();
-        if !is_left_out && batch.record_count() > 0 && batch.next_offset() > from {
+        if is_left_out {
+            left_out.push(batch.base_offset()..batch.next_offset());
+        } else if batch.record_count() > 0 && batch.next_offset() > from {
             batches.push(batch);
         }
     }
@@ -86,6 +88,13 @@ pub fn compare(answers: Answers<'_>, from: i64, to: i64) -> Result<Compared, Bat
     for left in copies {
         compared.extra.extend(records_of(&left, from, end)?.into_iter().map(|record| record.0));
     }
+    // Compaction never puts a marker or an aborted record in the place of a committed one.
+    let is_replaced = |offset: &mut i64| {
+        left_out
+            .get(left_out.partition_point(|batch| batch.end <= *offset))
+            .is_some_and(|batch| batch.contains(offset))
+    };
+    compared.wrong.extend(compared.extra.extract_if(.., is_replaced));
     Ok(compared)
 }
 

@@ -4,7 +4,7 @@
 //! batches without decoding them, takes its fetch offsets from the target's log end offsets, and retries failed requests to
 //! either cluster indefinitely.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,15 @@ use protocol::client::isolation::{AbortedTransactions, READ_COMMITTED};
 use protocol::error::ErrorCode;
 use protocol::messages::fetch::PartitionData;
 
-use super::batches::{Converted, convert};
+use super::batches::{Converted, NotCopied, convert};
 use super::board::{Board, Copying, Ended};
-use super::compare::{Answers, compare};
+use super::mismatch::{self, Mark, Mismatch};
+use super::plan::recreated_text;
 use super::sides::Side;
+use super::verification::{Cluster, EMPTY_RESPONSES_MAX, Findings, Scope, VerifyError};
 use crate::client::{
-    Client, ClientError, CopyBatches, CopyResult, FetchLimits, FetchOptions, FetchRound, LeaderCache,
-    OffsetSpec, TopicPartition, code_text, is_recreated,
+    ClientError, CopyBatches, CopyResult, FetchLimits, FetchOptions, FetchRound, OffsetSpec, TopicPartition,
+    code_text, is_recreated,
 };
 
 const FETCH: FetchLimits =
@@ -29,8 +31,8 @@ const MAX_WAIT_AMONG_LEADERS_MS: i32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Between two questions where a copy ends.
 const QUESTIONS: Duration = Duration::from_secs(2);
-/// After so many empty answers in a row where something should be, a partition is asked for alone.
-const EMPTY_ANSWERS_MAX: u32 = 5;
+/// How long a worker compares before it copies again.
+const CHECK_SLICE: Duration = Duration::from_millis(100);
 /// Differences that are told one by one.
 const DIFFERENCES_MAX: usize = 20;
 
@@ -40,11 +42,10 @@ type Partitions = BTreeMap<TopicPartition, Copying>;
 pub struct Worker<'a> {
     number: usize,
     board: &'a Board,
-    old: Client,
-    new: Client,
-    old_leaders: LeaderCache,
-    new_leaders: LeaderCache,
+    old: Cluster,
+    new: Cluster,
     rounds: usize,
+    last_checked: Option<TopicPartition>,
     asked: Option<Instant>,
     /// Answers without a batch, in a row, although there should be some.
     empty: BTreeMap<TopicPartition, u32>,
@@ -56,11 +57,10 @@ impl<'a> Worker<'a> {
         Worker {
             number,
             board,
-            old: old.client(),
-            new: new.client(),
-            old_leaders: LeaderCache::default(),
-            new_leaders: LeaderCache::default(),
+            old: Cluster::new(old.client()),
+            new: Cluster::new(new.client()),
             rounds: 0,
+            last_checked: None,
             asked: None,
             empty: BTreeMap::new(),
         }
@@ -75,37 +75,67 @@ impl<'a> Worker<'a> {
                 continue;
             }
             let outcome = self.round(&own).and_then(|()| match self.board.checks() {
-                true => self.check_one(),
+                true => self.check(),
                 false => Ok(()),
             });
             if let Err(error) = outcome {
                 let trouble = error.to_string();
                 own.keys().for_each(|partition| self.note_trouble(partition, &trouble));
-                self.old.reset();
-                self.new.reset();
-                self.old_leaders.invalidate();
-                self.new_leaders.invalidate();
+                self.old.client.reset();
+                self.new.client.reset();
+                self.old.leaders.invalidate();
+                self.new.leaders.invalidate();
             }
-            if self.old_leaders.is_stale() || self.new_leaders.is_stale() {
+            if self.old.leaders.is_stale() || self.new.leaders.is_stale() {
                 sleep(PAUSE);
             }
         }
     }
 
     fn note_trouble(&self, partition: &TopicPartition, trouble: &str) {
-        self.board.update(partition, |copying| copying.trouble = Some(trouble.to_owned()));
+        self.board.update(partition, |copying| copying.note_trouble(trouble.to_owned()));
     }
 
     fn end(&self, partition: &TopicPartition, ended: Ended) {
         self.board.update(partition, |copying| copying.ended = Some(ended));
     }
 
+    /// Stops copying a partition that differs from its source at `first..=last`, and records that in the target cluster.
+    fn diverge(&mut self, partition: &TopicPartition, copying: &Copying, (first, last): (i64, i64)) {
+        let (topic, mismatch) = (&partition.topic, Mismatch { partition: partition.partition, first, last });
+        let ended = match mismatch::record(&mut self.new.client, topic, &copying.source, mismatch) {
+            // Retention and compaction apply to a switched topic.
+            Ok(Mark::None) => Ended::Switched,
+            Ok(_) => Ended::Diverged(mismatch.message(topic)),
+            Err(error) => Ended::Diverged(format!(
+                "{}. The mismatch could not be recorded: {error}",
+                mismatch.message(topic)
+            )),
+        };
+        self.end(partition, ended);
+    }
+
+    /// Stops copying a topic's partitions if it is no longer a sound copy of `source`. Returns whether it has.
+    fn end_if_unmarked(&mut self, topic: &str, source: &str) -> Result<bool, ClientError> {
+        let ended = match Mark::read(&mut self.new.client, topic, source)? {
+            Mark::Copy => return Ok(false),
+            Mark::None => Ended::Switched,
+            Mark::Diverged(mismatch) => Ended::Diverged(mismatch.message(topic)),
+            Mark::Other(other) => Ended::Failed(format!("the target topic is now a copy of {other}")),
+        };
+        let own = self.board.of(self.number);
+        own.keys()
+            .filter(|partition| partition.topic == topic)
+            .for_each(|partition| self.end(partition, ended.clone()));
+        Ok(true)
+    }
+
     /// Asks each leader once for the partitions that it leads, and copies what comes.
     fn round(&mut self, own: &Partitions) -> Result<(), ClientError> {
         let mut names: Vec<&str> = own.keys().map(|partition| partition.topic.as_str()).collect();
         names.dedup();
-        self.old.refresh_leaders(&mut self.old_leaders, &names)?;
-        self.new.refresh_leaders(&mut self.new_leaders, &names)?;
+        self.old.client.refresh_leaders(&mut self.old.leaders, &names)?;
+        self.new.client.refresh_leaders(&mut self.new.leaders, &names)?;
         if self.fail_recreated(own) || self.fail_denied(own) {
             return Ok(());
         }
@@ -128,7 +158,7 @@ impl<'a> Worker<'a> {
             multi_leader_max_wait_ms: MAX_WAIT_AMONG_LEADERS_MS,
             isolation_level: READ_COMMITTED,
         };
-        let mut round = FetchRound::new(&mut self.old_leaders, positions, options);
+        let mut round = FetchRound::new(&mut self.old.leaders, positions, options);
         for partition in round.offline() {
             self.note_trouble(partition, "no leader in the source cluster");
         }
@@ -143,11 +173,9 @@ impl<'a> Worker<'a> {
     fn fail_recreated(&self, own: &Partitions) -> bool {
         let mut found = false;
         for (partition, copying) in own {
-            let current = self.old_leaders.topics().get(&partition.topic);
+            let current = self.old.leaders.topics().get(&partition.topic);
             if current.is_some_and(|current| is_recreated(copying.topic_id, current)) {
-                let problem =
-                    "the topic was recreated in the source cluster; delete its copy, and migrate it again";
-                self.end(partition, Ended::Failed(problem.to_owned()));
+                self.end(partition, Ended::Diverged(recreated_text(&partition.topic)));
                 found = true;
             }
         }
@@ -160,11 +188,12 @@ impl<'a> Worker<'a> {
         let mut denied: Vec<_> = own
             .keys()
             .map(|partition| &partition.topic)
-            .filter(|name| !self.new_leaders.topics().contains_key(*name))
+            .filter(|name| !self.new.leaders.topics().contains_key(*name))
             .cloned()
             .collect();
         denied.dedup();
-        denied.retain(|name| self.new.topic(name, false).is_err_and(|error| error.code() == Some(code)));
+        denied
+            .retain(|name| self.new.client.topic(name, false).is_err_and(|error| error.code() == Some(code)));
         let is_denied = |partition: &&TopicPartition| denied.contains(&partition.topic);
         for partition in own.keys().filter(is_denied) {
             let problem = format!(
@@ -179,23 +208,28 @@ impl<'a> Worker<'a> {
     /// Reads partitions and makes of the answers what their copies get.
     fn read(&mut self, own: &Partitions, round: &mut FetchRound) -> Result<Vec<CopyBatches>, ClientError> {
         let mut pieces = Vec::new();
-        let mut gone = Vec::new();
+        let (mut gone, mut replaced) = (Vec::new(), Vec::new());
         let (board, empty) = (self.board, &mut self.empty);
-        self.old.fetch_next(&mut self.old_leaders, round, |partition, data| {
+        self.old.client.fetch_next(&mut self.old.leaders, round, |partition, data| {
             let Some(copying) = own.get(partition) else { return };
             match ErrorCode(data.error_code) {
                 ErrorCode::NONE => {}
                 ErrorCode::OFFSET_OUT_OF_RANGE => return gone.push(partition.clone()),
                 code => {
                     let trouble = format!("cannot fetch from the source cluster: {}", code_text(code, None));
-                    return board.update(partition, |copying| copying.trouble = Some(trouble));
+                    return board.update(partition, |copying| copying.note_trouble(trouble));
                 }
             }
             let (start, stable) = (data.log_start_offset.max(copying.start), data.last_stable_offset);
             board.update(partition, |copying| copying.looked(start, stable, data.high_watermark));
             match converted(copying, data) {
+                Err(NotCopied::Amid { end, base_offset }) => {
+                    replaced.push((partition.clone(), (base_offset, end - 1)))
+                }
                 Err(problem) => {
-                    board.update(partition, |copying| copying.ended = Some(Ended::Failed(problem)));
+                    board.update(partition, |copying| {
+                        copying.ended = Some(Ended::Failed(problem.to_string()))
+                    });
                 }
                 Ok(converted)
                     if converted.bytes.is_empty() && start.min(converted.end) <= copying.told_start =>
@@ -209,25 +243,31 @@ impl<'a> Worker<'a> {
                 }
             }
         })?;
+        for (partition, offsets) in replaced {
+            self.diverge(&partition, &own[&partition], offsets);
+        }
         self.look_for_start(own, &gone)?;
         Ok(pieces)
     }
 
-    /// A partition that gives nothing although it should is read by itself. If it then has nothing, nothing is left in it of what it had there.
+    /// A partition that gives nothing although it should is read by itself. If it then has nothing, compaction has removed the rest.
     fn read_alone(&mut self, own: &Partitions) -> Result<(), ClientError> {
-        let stuck = self.empty.iter().find(|(_, count)| **count >= EMPTY_ANSWERS_MAX);
+        let stuck = self.empty.iter().find(|(_, count)| **count >= EMPTY_RESPONSES_MAX);
         let Some(partition) = stuck.map(|(partition, _)| partition.clone()) else { return Ok(()) };
         self.empty.remove(&partition);
         let Some(copying) = own.get(&partition) else { return Ok(()) };
-        let fetched = self.old.fetch_partition(
-            &mut self.old_leaders,
-            &partition,
-            copying.position(),
-            FETCH,
-            READ_COMMITTED,
-        )?;
-        let empty = fetched.filter(|fetched| fetched.records.is_empty() && !fetched.is_throttled);
+        let fetched = self.old.fetch(&partition, copying.position(), FETCH, READ_COMMITTED)?;
+        let empty = fetched.filter(|fetched| fetched.records.is_empty());
         match empty.map(|fetched| fetched.last_stable_offset) {
+            // A slow read from tiered storage is empty too.
+            Some(stable) if stable > copying.position() && !self.board.is_compacted(&partition.topic) => {
+                let trouble = format!(
+                    "the source cluster returns no records at offset {} of {partition}",
+                    copying.position()
+                );
+                self.note_trouble(&partition, &trouble);
+                Ok(())
+            }
             Some(stable) if stable > copying.position() => {
                 let copied = copying.copied.unwrap_or(0);
                 let mut converted = Converted { end: stable, ..Converted::default() };
@@ -243,19 +283,20 @@ impl<'a> Worker<'a> {
         if gone.is_empty() {
             return Ok(());
         }
-        let topics = self.old_leaders.topics().values();
-        let starts = self.old.offsets(topics.clone(), gone, OffsetSpec::Earliest)?;
-        let ends = self.old.offsets(topics, gone, OffsetSpec::Latest)?;
+        let topics = self.old.leaders.topics().values();
+        let starts = self.old.client.offsets(topics.clone(), gone, OffsetSpec::Earliest)?;
+        let ends = self.old.client.offsets(topics, gone, OffsetSpec::Latest)?;
         for partition in gone {
             let (Some(start), Some(end)) = (starts.get(partition), ends.get(partition)) else { continue };
-            let position = own.get(partition).map_or(0, Copying::position);
-            if position > *end {
-                let problem = format!(
-                    "the target ends at offset {position} but the source at {end}: the source cluster lost records, or the topic was recreated"
-                );
-                self.end(partition, Ended::Failed(problem));
+            let copying = &own[partition];
+            if let Some(copied) = copying.copied.filter(|copied| copied > end) {
+                self.diverge(partition, copying, (*end, copied - 1));
             }
-            self.board.update(partition, |copying| copying.start = copying.start.max(*start));
+            // The source may also have been truncated, and have grown since the fetch.
+            self.board.update(partition, |copying| {
+                (copying.start, copying.unconfirmed_since) =
+                    (copying.start.max(*start), Some(Instant::now()));
+            });
         }
         Ok(())
     }
@@ -266,7 +307,11 @@ impl<'a> Worker<'a> {
             .iter()
             .map(|piece| (piece.partition.clone(), (piece.records.len(), piece.log_start_offset)))
             .collect();
-        self.new.copy_batches(&mut self.new_leaders, pieces, |partition, result| match result {
+        let mut rejected = BTreeSet::new();
+        self.new.client.copy_batches(&mut self.new.leaders, pieces, |partition, result| match result {
+            Some(result) if result.code == ErrorCode::POLICY_VIOLATION => {
+                rejected.insert(partition.topic.clone());
+            }
             Some(result) => record_result(
                 self.board,
                 partition,
@@ -276,70 +321,91 @@ impl<'a> Worker<'a> {
             None => self.board.update(partition, |copying| {
                 copying.trouble = Some("no leader in the target cluster".to_owned());
             }),
-        })
-    }
-
-    /// Compares a piece of the partition of which most has not been compared. Any other order would stay with one that always gets more.
-    fn check_one(&mut self) -> Result<(), ClientError> {
-        let own = self.board.of(self.number);
-        let most = own.iter().max_by_key(|(_, copying)| copying.unchecked());
-        let Some((partition, copying)) = most.filter(|(_, copying)| copying.unchecked() > 0) else {
-            return Ok(());
-        };
-        let Some(copied) = copying.copied else { return Ok(()) };
-        let from = copying.checked.max(copying.start);
-        if from >= copied {
-            self.board.update(partition, |copying| copying.checked = copied);
-            return Ok(());
-        }
-        let limits = FetchLimits { partition_max_bytes: FETCH.max_bytes, ..FETCH };
-        let original =
-            self.old.fetch_partition(&mut self.old_leaders, partition, from, limits, READ_COMMITTED)?;
-        let copy =
-            self.new.fetch_partition(&mut self.new_leaders, partition, from, limits, READ_COMMITTED)?;
-        // A leader may have moved, or retention may have passed the offset. The next round of copying finds out.
-        let (Some(original), Some(copy)) = (original, copy) else { return Ok(()) };
-        if (original.is_throttled || copy.is_throttled)
-            && (original.records.is_empty() || copy.records.is_empty())
-        {
-            // Over a quota answers are empty.
-            return Ok(());
-        }
-        let is_compacted = self.board.is_compacted(&partition.topic);
-        let answers = Answers { original: &original.records, aborted: original.aborted, copy: &copy.records };
-        match compare(answers, from, copied) {
-            Ok(compared) => {
-                let mut counts = self.board.counts();
-                counts.same += compared.same;
-                let extra = if is_compacted { &[][..] } else { &compared.extra[..] };
-                let wrong = compared
-                    .wrong
-                    .iter()
-                    .map(|offset| (offset, "is missing or different in the target cluster"));
-                let extra = extra.iter().map(|offset| (offset, "exists only in the target cluster"));
-                for (offset, what) in wrong.chain(extra) {
-                    counts.different += 1;
-                    if counts.differences.len() < DIFFERENCES_MAX {
-                        counts.differences.push(format!("{partition}: the record at offset {offset} {what}"));
-                    }
-                }
-                drop(counts);
-                self.board.update(partition, |copying| copying.checked = compared.end.max(from));
-            }
-            Err(error) => {
-                self.end(
-                    partition,
-                    Ended::Failed(format!("cannot verify records from offset {from}: {error}")),
-                );
+        })?;
+        for topic in rejected {
+            let own = self.board.of(self.number);
+            let Some((_, copying)) = own.iter().find(|(partition, _)| partition.topic == topic) else {
+                continue;
+            };
+            if !self.end_if_unmarked(&topic, &copying.source)? {
+                // One of the two brokers has not seen the latest config yet.
+                self.new.leaders.invalidate();
             }
         }
         Ok(())
+    }
+
+    /// Verifies the partitions in turn, one step each, so that one that always gets more records does not starve the others.
+    fn check(&mut self) -> Result<(), ClientError> {
+        let (own, began) = (self.board.of(self.number), Instant::now());
+        let next = own.keys().position(|partition| Some(partition) > self.last_checked.as_ref()).unwrap_or(0);
+        let in_turn = own.iter().cycle().skip(next).take(own.len());
+        for (partition, copying) in
+            in_turn.filter(|(_, copying)| copying.copied.is_some() && !copying.is_verified())
+        {
+            self.last_checked = Some(partition.clone());
+            self.check_one(partition, copying)?;
+            if began.elapsed() >= CHECK_SLICE {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_one(&mut self, partition: &TopicPartition, copying: &Copying) -> Result<(), ClientError> {
+        let is_compacted = self.board.is_compacted(&partition.topic);
+        let scope = Scope { partition, offsets: copying.offsets_to_check(), is_compacted };
+        let mut verification = copying.verification.clone();
+        let result = verification.step(&mut self.old, &mut self.new, &scope);
+        match &result {
+            Ok(findings) => {
+                self.count(partition, findings);
+                if let Some((first, last)) = findings.different.first().zip(findings.different.last()) {
+                    self.diverge(partition, copying, (first.0, last.0));
+                }
+            }
+            Err(VerifyError::Client(_)) => {}
+            Err(error @ VerifyError::Unavailable { .. }) => {
+                if verification.is_stalled() {
+                    self.note_trouble(partition, &error.to_string());
+                }
+                self.old.leaders.invalidate();
+            }
+            Err(error) => {
+                if !self.end_if_unmarked(&partition.topic, &copying.source)? {
+                    self.end(partition, Ended::Failed(error.to_string()));
+                }
+            }
+        }
+        // Only now, so that a partition with a mismatch never counts as verified.
+        self.board.update(partition, |now| {
+            now.verification = verification;
+            if result.is_ok() && now.unconfirmed_since == copying.unconfirmed_since {
+                now.unconfirmed_since = None;
+            }
+        });
+        match result {
+            Err(VerifyError::Client(error)) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn count(&self, partition: &TopicPartition, findings: &Findings) {
+        let mut counts = self.board.counts();
+        counts.same += findings.same;
+        counts.different += findings.different.len() as u64;
+        let room = DIFFERENCES_MAX.saturating_sub(counts.differences.len());
+        let described = findings
+            .different
+            .iter()
+            .map(|(offset, what)| format!("{partition}: the record at offset {offset} {what}"));
+        counts.differences.extend(described.take(room));
     }
 }
 
 /// A fetch waits for new records unless the worker has records left to copy or to compare.
 fn fetch_limits(board: &Board, own: &Partitions) -> FetchLimits {
-    let has_work = |copying: &Copying| !copying.is_caught_up() || (board.checks() && copying.unchecked() > 0);
+    let has_work = |copying: &Copying| !copying.is_caught_up() || (board.checks() && !copying.is_verified());
     if own.values().any(has_work) { FetchLimits { max_wait_ms: 0, ..FETCH } } else { FETCH }
 }
 
@@ -369,9 +435,6 @@ fn record_result(
         ErrorCode::OFFSET_OUT_OF_RANGE if result.log_end_offset.is_some() => {
             board.update(partition, |copying| copying.copied = result.log_end_offset);
         }
-        ErrorCode::POLICY_VIOLATION => {
-            board.update(partition, |copying| copying.ended = Some(Ended::Switched))
-        }
         _ if result.is_retriable() => board.update(partition, |copying| {
             copying.last_copied = copying.confirmed_end();
             copying.copied = None;
@@ -392,11 +455,11 @@ fn piece(partition: &TopicPartition, copying: &Copying, converted: Converted) ->
 }
 
 /// What the copy gets of an answer.
-fn converted(copying: &Copying, data: &PartitionData<'_>) -> Result<Converted, String> {
+fn converted(copying: &Copying, data: &PartitionData<'_>) -> Result<Converted, NotCopied> {
     let records = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
     let aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());
     let (copied, position) = (copying.copied.unwrap_or(0), copying.position());
-    let mut converted = convert(&records, aborted, copied, position).map_err(|error| error.to_string())?;
+    let mut converted = convert(&records, aborted, copied, position)?;
     if records.is_empty() && position > copied && position >= data.last_stable_offset {
         // All before it has been deleted.
         protocol::records::fill_gap(copied, position, &mut converted.bytes);
@@ -429,7 +492,9 @@ mod tests {
         assert!(waits());
         board.begin_checks();
         assert!(!waits(), "records are left to compare");
-        board.update(&partition, |copying| copying.checked = 10);
+        board.update(&partition, |copying| copying.verification.checked = 10);
+        assert!(!waits(), "the source has not confirmed the checkpoint");
+        board.update(&partition, |copying| copying.unconfirmed_since = None);
         assert!(waits());
     }
 

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::json;
 
-use super::board::Copying;
+use super::board::{Copying, Coverage, Ended};
 use super::cutover::Cutover;
 use super::follow::Telling;
 use super::groups::GroupState;
 use super::migration::Migration;
-use super::plan::{MIGRATION_SOURCE, Planned, TopicState};
-use super::{PrepareArgs, access, failed, names_text, skipped, source_changes};
+use super::mismatch::Mark;
+use super::plan::{self, MIGRATION_SOURCE, Planned, TopicState};
+use super::{PrepareArgs, access, names_text, skipped, source_changes};
 use crate::ctl::CtlError;
 use crate::ctl::schema;
 use crate::ctl::table::count_text;
@@ -38,6 +39,9 @@ pub struct FinishArgs {
     /// Do not import the source's schemas into the schema registry; the topic _schemas is still copied
     #[arg(long)]
     no_schemas: bool,
+    /// Of the records that earlier runs copied but did not verify, compare only the last ones
+    #[arg(long)]
+    no_check: bool,
 }
 
 /// Switches the selected topics, and records in `cutover` how far it got.
@@ -49,6 +53,7 @@ pub fn run(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let planned = migration.plan()?;
+    plan::require_no_problem(&planned)?;
     let uncopied: Vec<&str> = planned
         .iter()
         .filter(|topic| topic.state == TopicState::Missing)
@@ -75,7 +80,7 @@ pub fn run(
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
     let mut access = access::copy(migration, &names, false);
     remarks.append(&mut access.remarks);
-    migration.board.check_new_only();
+    migration.board.set_coverage(if args.no_check { Coverage::TailAndNew } else { Coverage::Unverified });
     migration.board.begin_checks();
     let mut telling = Telling::new(out, is_json);
     for remark in remarks {
@@ -113,24 +118,21 @@ fn wait_until_still(
     let (quiet, wait) = (Duration::from_secs(args.quiet), Duration::from_secs(args.wait));
     // While nobody uses the old topics any more and the copies grow, nobody has to be waited for.
     let (mut waits_since, mut copied) = (begun, 0);
+    let mut is_confirming = false;
     loop {
         telling.warn_of_deleted(&migration.board)?;
         if migration.is_interrupted() {
             return Err(CtlError::Refused("interrupted".to_owned()));
         }
-        let failures = migration.failures();
-        failed(&failures, failures.len() as u64)?;
-        let counts = migration.board.counts().clone();
-        failed(&counts.differences, counts.different)?;
+        migration.require_no_failure()?;
         if !migration.board.partitions().values().any(Copying::is_going_on) {
             *cutover = Cutover::DoneElsewhere;
             return Err(CtlError::Refused("another process has already switched the topics".to_owned()));
         }
         let moving = topics_where(migration, |one| one.moved.elapsed() < quiet);
         let open = topics_where(migration, |one| one.stable < one.end);
-        let behind = topics_where(migration, |one| {
-            one.copied != Some(one.end) || one.checked < one.end.min(one.copied.unwrap_or(0))
-        });
+        let behind = topics_where(migration, |one| one.copied != Some(one.end));
+        let unverified = topics_where(migration, |one| one.copied == Some(one.end) && !one.is_verified());
         let mut reasons = Vec::new();
         let mut add = |topics: &BTreeSet<String>, one: &str, many: &str| {
             if !topics.is_empty() {
@@ -141,11 +143,13 @@ fn wait_until_still(
         add(&moving, "topic is still receiving records", "topics are still receiving records");
         add(&open, "topic has an open transaction", "topics have open transactions");
         add(&behind, "topic is not fully copied", "topics are not fully copied");
-        let limit = match moving.is_empty() && open.is_empty() && !behind.is_empty() {
+        add(&unverified, "topic is not fully verified", "topics are not fully verified");
+        is_confirming &= moving.is_empty();
+        let limit = match moving.is_empty() && open.is_empty() && !reasons.is_empty() {
             true => {
                 let now: i64 =
-                    migration.board.partitions().values().map(|one| one.position() + one.checked).sum();
-                if now > copied {
+                    migration.board.partitions().values().map(|one| one.position() + one.checked()).sum();
+                if now != copied {
                     (waits_since, copied) = (Instant::now(), now);
                 }
                 wait.max(STALLED)
@@ -157,9 +161,16 @@ fn wait_until_still(
             let used = |group: &&GroupState| group.is_used_in_old && !args.ignore_consumers;
             let used: BTreeSet<String> = groups.iter().filter(used).map(|group| group.id.clone()).collect();
             if used.is_empty() {
-                let partitions = migration.board.partitions();
-                return Ok(partitions.values().map(|one| one.moved).max().unwrap_or(begun));
+                let mut partitions = migration.board.partitions();
+                if is_confirming {
+                    return Ok(partitions.values().map(|one| one.moved).max().unwrap_or(begun));
+                }
+                // The source may have replaced records during the wait without a change of its end offsets.
+                partitions.values_mut().for_each(|one| one.unconfirmed_since = Some(Instant::now()));
+                (is_confirming, waits_since) = (true, Instant::now());
+                continue;
             }
+            is_confirming = false;
             let names: Vec<&str> = used.iter().map(String::as_str).collect();
             reasons.push(names_text(
                 &names,
@@ -185,6 +196,22 @@ fn topics_where(migration: &Migration<'_>, holds: impl Fn(&Copying) -> bool) -> 
     found.map(|(partition, _)| partition.topic.clone()).collect()
 }
 
+/// Fails if another process has recorded a mismatch, which the switch would erase.
+fn require_no_mismatch(
+    migration: &mut Migration<'_>,
+    copies: &[Planned],
+    names: &[&str],
+) -> Result<(), CtlError> {
+    let mut marks = migration.new.config_in_topics(names, MIGRATION_SOURCE)?;
+    for topic in copies {
+        let mark = marks.remove(&topic.old.name).expect("a result for each requested topic")?;
+        if let Mark::Diverged(mismatch) = Mark::of(mark.as_deref(), &topic.source) {
+            return Err(CtlError::Data(mismatch.message(&topic.old.name)));
+        }
+    }
+    Ok(())
+}
+
 fn switch(
     migration: &mut Migration<'_>,
     planned: &[Planned],
@@ -197,9 +224,14 @@ fn switch(
     let begun = Instant::now();
     source_changes::check(migration, planned, *cutover)?;
     let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
+    migration.require_no_failure()?;
+    require_no_mismatch(migration, copies, &names)?;
     *cutover = Cutover::Requested;
     migration.new.unset_in_topics(&names, MIGRATION_SOURCE)?;
     *cutover = Cutover::Done;
+    for one in migration.board.partitions().values_mut() {
+        one.ended.get_or_insert(Ended::Switched);
+    }
     let (took, still) = (begun.elapsed(), quiet_since.elapsed());
     // Nothing locks the source cluster, so it may have changed since the first check.
     source_changes::check(migration, planned, *cutover)?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use protocol::client::text::printable;
 use serde_json::{Value, json};
 
-use super::board::{Board, Copying, Ended};
+use super::board::{Board, Copying, Coverage, Ended};
 use super::configs::CarriedConfig;
 use super::groups::GroupState;
 use super::migration::Migration;
@@ -112,9 +112,20 @@ pub fn dry_run(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let planned = migration.plan()?;
+    show_plan(migration, &planned, args, is_json, out)?;
+    plan::require_no_problem(&planned)
+}
+
+fn show_plan(
+    migration: &mut Migration<'_>,
+    planned: &[Planned],
+    args: &RunArgs,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let sizes = migration.sizes(&planned.iter().collect::<Vec<_>>());
     let mut rows = Vec::new();
-    for topic in &planned {
+    for topic in planned {
         let bytes: u64 = topic.old.topic_partitions().filter_map(|partition| sizes.get(&partition)).sum();
         let replicas = args.prepare.replication_factor.unwrap_or_else(|| migration.replicas_of(&topic.old));
         let configs = match is_copied(topic, &args.prepare) {
@@ -123,7 +134,7 @@ pub fn dry_run(
         };
         rows.push((topic, bytes, replicas, configs));
     }
-    let mut access = access::copy(migration, &copied_names(&planned, &args.prepare), true);
+    let mut access = access::copy(migration, &copied_names(planned, &args.prepare), true);
     let verdict = match access.require_protected() {
         Err(error) => Some(format!("warning: 'migrate' would fail: {error}")),
         Ok(()) => {
@@ -131,7 +142,7 @@ pub fn dry_run(
         }
     };
     access.remarks.extend(verdict);
-    access.remarks.extend(check_schemas(migration, &copied_names(&planned, &args.prepare)));
+    access.remarks.extend(check_schemas(migration, &copied_names(planned, &args.prepare)));
     if is_json {
         for warning in access.remarks.iter().filter(|remark| remark.starts_with("warning: ")) {
             eprintln!("brokerctl: {}", printable(warning));
@@ -190,7 +201,7 @@ fn is_copied(topic: &Planned, args: &PrepareArgs) -> bool {
     match topic.state {
         TopicState::Missing | TopicState::Copy => true,
         TopicState::Empty => args.into_empty,
-        TopicState::Own | TopicState::Other(_) => false,
+        TopicState::Own | TopicState::Diverged(_) | TopicState::Other(_) => false,
     }
 }
 
@@ -210,6 +221,9 @@ fn action(topic: &Planned, args: &PrepareArgs) -> (&'static str, &'static str) {
         TopicState::Copy => ("go on", "resume"),
         TopicState::Own => {
             ("leave alone: it has records of its own", "skip: the target topic has its own records")
+        }
+        TopicState::Diverged(_) => {
+            ("refuse: it differs from its source", "fail: the copy differs from its source")
         }
         TopicState::Other(_) => {
             ("refuse: it is a copy of another topic", "fail: the target is a copy of another topic")
@@ -258,6 +272,10 @@ pub fn run(
         "begun",
         json!({ "topics": topics.len(), "partitions": partitions, "bytes": bytes as u64 }),
     )?;
+    if args.no_check {
+        migration.board.set_coverage(Coverage::Tail);
+        migration.board.begin_checks();
+    }
     migration.copy_while(|migration| Watch::new(args, telling).run(migration))?;
     let names = planned.iter().filter(|topic| args.once && !is_copied(topic, &args.prepare));
     let names: Vec<&str> = names.map(|topic| topic.old.name.as_str()).collect();
@@ -270,6 +288,11 @@ pub fn run(
 /// About how many bytes so many offsets stand for.
 fn weight(copying: &Copying, offsets: i64) -> f64 {
     offsets.max(0) as f64 * copying.bytes_per_offset
+}
+
+/// How far a partition counts as compared.
+fn confirmed(one: &Copying) -> Option<i64> {
+    one.unconfirmed_since.is_none().then(|| one.checked())
 }
 
 struct Watch<'w> {
@@ -327,6 +350,7 @@ impl<'w> Watch<'w> {
             }
             if self.groups_seen.is_none_or(|seen| seen.elapsed() >= GROUPS) {
                 self.look_at_groups(migration)?;
+                migration.checkpoints.store(&mut migration.new, &migration.board);
             }
             if self.topics_seen.elapsed() >= TOPICS {
                 self.look_for_topics(migration)?;
@@ -354,10 +378,15 @@ impl<'w> Watch<'w> {
         })
     }
 
+    /// How far a partition counts as copied. A copy that is longer than its source has to be examined first.
+    fn copied(&self, one: &Copying) -> Option<i64> {
+        one.copied.filter(|copied| *copied <= one.end && (!self.args.no_check || one.is_verified()))
+    }
+
     /// Goes on to the next phase if this one is over; answers whether all is done that was asked for.
     fn advance(&mut self, migration: &mut Migration<'_>) -> Result<bool, CtlError> {
         match self.phase {
-            Phase::Copying if self.has_reached_goal(migration, |one| one.copied) => {
+            Phase::Copying if self.has_reached_goal(migration, |one| self.copied(one)) => {
                 if !self.args.once && self.goal_set.elapsed() > CLOSE {
                     // Meanwhile the originals have grown.
                     self.set_goal(migration);
@@ -376,7 +405,7 @@ impl<'w> Watch<'w> {
                 migration.board.begin_checks();
                 Ok(false)
             }
-            Phase::Checking if self.has_reached_goal(migration, |one| Some(one.checked)) => {
+            Phase::Checking if self.has_reached_goal(migration, confirmed) => {
                 self.tell_checks(migration)?;
                 self.follow(migration)
             }
@@ -408,7 +437,10 @@ impl<'w> Watch<'w> {
         let fields =
             json!({ "same": counts.same, "different": counts.different, "differences": counts.differences });
         self.telling.event(&line, "checked", fields)?;
-        failed(&counts.differences, counts.different)
+        match counts.different {
+            0 => Ok(()),
+            different => migration.require_no_failure().and_then(|()| failed(&counts.differences, different)),
+        }
     }
 
     fn tell_trouble(&mut self, migration: &Migration<'_>) -> Result<(), CtlError> {
@@ -417,6 +449,9 @@ impl<'w> Watch<'w> {
             let troubles =
                 partitions.iter().filter_map(|(partition, one)| match (&one.ended, &one.trouble) {
                     (Some(Ended::Failed(why)), _) => Some(format!("stopped copying {partition}: {why}")),
+                    (Some(Ended::Diverged(message)), _) => {
+                        Some(format!("stopped copying {}: {message}", partition.topic))
+                    }
                     (None, Some(why)) => Some(format!("{}: {why}", partition.topic)),
                     _ => None,
                 });
@@ -515,7 +550,7 @@ impl<'w> Watch<'w> {
     fn line(&mut self, migration: &Migration<'_>) -> String {
         let (mut left, mut all, mut behind) = (0.0, 0.0, 0);
         for one in migration.board.partitions().values().filter(|one| one.is_going_on()) {
-            let at = if self.phase == Phase::Checking { one.checked.max(one.start) } else { one.position() };
+            let at = if self.phase == Phase::Checking { one.checked() } else { one.position() };
             left += weight(one, one.stable - at);
             all += weight(one, one.stable - one.start);
             behind += one.behind();
@@ -541,8 +576,10 @@ impl<'w> Watch<'w> {
 
     fn end(mut self, migration: &Migration<'_>) -> Result<(), CtlError> {
         self.telling.warn_of_deleted(&migration.board)?;
-        let failures = migration.failures();
-        failed(&failures, failures.len() as u64)?;
+        if self.phase == Phase::Checking && migration.board.counts().different > 0 {
+            self.tell_checks(migration)?;
+        }
+        migration.require_no_failure()?;
         match self.args.once {
             true => {
                 let groups = self.groups.len();

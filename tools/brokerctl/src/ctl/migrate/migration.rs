@@ -1,20 +1,22 @@
 //! What the steps of a migration have in common: both clusters, the board of the partitions, and the workers that copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::PrepareArgs;
 use super::board::{Board, Copying, Ended};
+use super::checkpoints::{self, Checkpoint, Checkpoints};
 use super::copier::Worker;
 use super::group_configs::GroupConfigSync;
 use super::groups::{GroupState, GroupSync};
 use super::plan::{self, Planned, TopicState};
 use super::selection::SelectionArgs;
 use super::sides::{Side, SideArgs};
+use super::verification::Verification;
+use super::{PrepareArgs, failed};
 use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
 use crate::ctl::{CtlError, GlobalArgs};
 
@@ -36,6 +38,8 @@ pub struct Migration<'a> {
     pub selection: &'a SelectionArgs,
     /// How far everything is.
     pub board: Arc<Board>,
+    /// How far earlier runs have verified the copies.
+    pub checkpoints: Checkpoints,
     workers: usize,
     groups: GroupSync,
     group_configs: GroupConfigSync,
@@ -71,6 +75,7 @@ impl<'a> Migration<'a> {
             new_brokers: new_cluster.brokers.iter().filter(|broker| !broker.is_fenced).count(),
             selection,
             board: Arc::default(),
+            checkpoints: Checkpoints::default(),
             workers,
             groups: GroupSync::default(),
             group_configs: GroupConfigSync::default(),
@@ -91,6 +96,7 @@ impl<'a> Migration<'a> {
 
     /// Makes the copies that are missing, gives others the partitions that their originals have got, and puts all of them on the board. Answers what is worth a line.
     pub fn prepare(&mut self, planned: &[Planned], args: &PrepareArgs) -> Result<Vec<String>, CtlError> {
+        plan::require_no_problem(planned)?;
         let mut remarks = Vec::new();
         let mut copied = Vec::new();
         for topic in planned {
@@ -126,21 +132,28 @@ impl<'a> Migration<'a> {
                     ));
                     continue;
                 }
+                TopicState::Diverged(_) => unreachable!("rejected above"),
                 TopicState::Other(source) => {
                     return Err(CtlError::Refused(format!(
-                        "{name} in the target cluster is a copy of another topic ({source}, not {}): the source topic was recreated, or two migrations use the same name; delete one of the topics, or exclude it with --exclude-topic",
+                        "{name} in the target cluster is a copy of another topic ({source}, not {}): two migrations use the same name; delete one of the topics, or exclude it with --exclude-topic",
                         topic.source
                     )));
                 }
             }
             copied.push(topic);
         }
-        self.put_on_board(&copied)?;
+        let is_resumed = copied.iter().any(|topic| topic.state == TopicState::Copy);
+        let checkpoints = if is_resumed { self.checkpoints.load(&mut self.new) } else { BTreeMap::new() };
+        self.put_on_board(&copied, &checkpoints)?;
         Ok(remarks)
     }
 
     /// Has the partitions of these topics copied.
-    pub fn put_on_board(&mut self, topics: &[&Planned]) -> Result<(), CtlError> {
+    pub fn put_on_board(
+        &mut self,
+        topics: &[&Planned],
+        checkpoints: &BTreeMap<TopicPartition, Checkpoint>,
+    ) -> Result<(), CtlError> {
         let by_name: BTreeMap<&str, &Planned> =
             topics.iter().map(|topic| (topic.old.name.as_str(), *topic)).collect();
         let sizes = self.sizes(topics);
@@ -162,21 +175,16 @@ impl<'a> Migration<'a> {
             if topic.state == TopicState::Copy {
                 // The migration began in an earlier run, so everything after the end of the copy is expected.
                 copying.first_expected = 0;
+                copying.verification = Verification::new(checkpoints.get(partition).copied());
             }
             (partition.clone(), copying)
         });
-        self.board.add(copying, self.workers);
         for topic in olds() {
-            let resource = crate::client::ConfigResource {
-                kind: crate::client::ResourceKind::Topic,
-                name: topic.name.clone(),
-            };
-            let configs = self.old.describe_configs(&resource, false)?;
-            let policy = configs.into_iter().find(|config| config.name == "cleanup.policy");
-            if policy.and_then(|config| config.value).is_some_and(|value| value.contains("compact")) {
+            if plan::is_compacted(&mut self.old, &topic.name)? {
                 self.board.note_compacted(&topic.name);
             }
         }
+        self.board.add(copying, self.workers);
         Ok(())
     }
 
@@ -231,7 +239,10 @@ impl<'a> Migration<'a> {
                 ));
             }
         }
-        outcome
+        self.checkpoints.store(&mut self.new, &self.board);
+        checkpoints::remove_switched(&mut self.new, &self.board);
+        // A worker may have failed after `watch` last looked.
+        outcome.and_then(|result| self.require_no_failure().map(|()| result))
     }
 
     /// Whether somebody wants it to end.
@@ -239,13 +250,15 @@ impl<'a> Migration<'a> {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// What has failed for good, in words.
-    pub fn failures(&self) -> Vec<String> {
-        let partitions = self.board.partitions();
-        let failed = partitions.iter().filter_map(|(partition, copying)| match &copying.ended {
+    /// Fails if a partition has failed for good.
+    pub fn require_no_failure(&self) -> Result<(), CtlError> {
+        let failure = |(partition, copying): (&TopicPartition, &Copying)| match &copying.ended {
             Some(Ended::Failed(why)) => Some(format!("{partition}: {why}")),
-            _ => None,
-        });
-        failed.collect()
+            Some(Ended::Diverged(message)) => Some(message.clone()),
+            Some(Ended::Switched) | None => None,
+        };
+        let failures: BTreeSet<String> = self.board.partitions().iter().filter_map(failure).collect();
+        let failures = Vec::from_iter(failures);
+        failed(&failures, failures.len() as u64)
     }
 }

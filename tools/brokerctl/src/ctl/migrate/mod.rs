@@ -13,9 +13,11 @@
 //! | `board` | how far each partition is |
 //! | `copier` | a worker, of which there are some |
 //! | `batches`, `compare` | record batches as copies get them; whether both have the same |
+//! | `verification`, `checkpoints` | the comparison of one partition; how far it has come |
+//! | `mismatch` | the mark of a copy that differs from its source |
 //! | `groups` | committed offsets |
 //! | `access` | ACLs, quotas and users |
-//! | `follow`, `finish`, `status` | the steps that people take |
+//! | `follow`, `finish`, `status`, `verify` | the steps that people take |
 //! | `cutover` | the outcome that errors of `finish` state |
 //! | `source_changes` | changes to the source topics that fail `finish` |
 //! | `skipped` | uncopied records in skipped topics |
@@ -24,6 +26,7 @@
 mod access;
 mod batches;
 mod board;
+mod checkpoints;
 mod compare;
 mod configs;
 mod copier;
@@ -33,6 +36,7 @@ mod follow;
 mod group_configs;
 mod groups;
 mod migration;
+mod mismatch;
 mod pace;
 mod plan;
 mod selection;
@@ -41,6 +45,8 @@ mod skipped;
 mod source_changes;
 mod source_topics;
 mod status;
+mod verification;
+mod verify;
 
 use std::io::Write;
 
@@ -86,7 +92,7 @@ pub struct RunArgs {
     /// Copy the existing records and exit, instead of following new ones
     #[arg(long)]
     once: bool,
-    /// Skip comparing the records of both clusters after copying
+    /// Compare only the last records of earlier runs, and leave the rest to finish
     #[arg(long)]
     no_check: bool,
     #[command(flatten)]
@@ -108,6 +114,8 @@ pub struct PrepareArgs {
 enum Step {
     /// Show the progress of the migration
     Status,
+    /// Compare all copied records with the source, and list the offsets that differ
+    Verify,
     /// After producers have stopped, copy the remaining records and make the target topics writable
     Finish(finish::FinishArgs),
 }
@@ -117,6 +125,7 @@ pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     let open = || Migration::open(&args.sides, &args.selection, global, args.workers.into());
     match &args.step {
         Some(Step::Status) => status::run(&mut open()?, global.json, out),
+        Some(Step::Verify) => verify::run(&mut open()?, global.json, out),
         Some(Step::Finish(finish)) => {
             let mut cutover = Cutover::NotStarted;
             open()

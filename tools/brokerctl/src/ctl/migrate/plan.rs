@@ -6,6 +6,8 @@ use protocol::error::ErrorCode;
 use protocol::uuid_text;
 
 use super::configs::{self, CarriedConfig, Current};
+use super::failed;
+use super::mismatch::{Mark, Mismatch};
 use super::selection::SelectionArgs;
 use super::source_topics;
 use crate::client::{
@@ -26,10 +28,19 @@ pub enum TopicState {
     Empty,
     /// The copy, which follows its original.
     Copy,
+    /// A copy that was found to differ from its original.
+    Diverged(Mismatch),
     /// A topic that takes records from producers: it was a copy, or has nothing to do with it.
     Own,
     /// A copy of something else.
     Other(String),
+}
+
+impl TopicState {
+    /// Whether the target topic is a copy of this source topic, sound or not.
+    pub fn is_copy_of_source(&self) -> bool {
+        matches!(self, TopicState::Copy | TopicState::Diverged(_))
+    }
 }
 
 /// A topic of the old cluster.
@@ -43,6 +54,42 @@ pub struct Planned {
     pub state: TopicState,
     /// How many partitions that has.
     pub new_partitions: usize,
+}
+
+impl Planned {
+    /// The error if the copy differs from its source, or if the source topic was recreated.
+    pub fn problem(&self) -> Option<String> {
+        let cluster = |source: &str| source.rsplit_once('/').map(|(cluster, _)| cluster.to_owned());
+        match &self.state {
+            TopicState::Diverged(mismatch) => Some(mismatch.message(&self.old.name)),
+            TopicState::Other(other) if cluster(other) == cluster(&self.source) => {
+                Some(recreated_text(&self.old.name))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The error for a topic whose source has another id than the one that was copied.
+pub fn recreated_text(topic: &str) -> String {
+    format!(
+        "{topic} was recreated in the source cluster, so the target may have the only copy of all its earlier offsets; save them with \
+         'brokerctl consume {topic} --json', delete the target topic and migrate it again, or exclude it with --exclude-topic"
+    )
+}
+
+/// Fails if one of the topics has a [`Planned::problem`].
+pub fn require_no_problem(planned: &[Planned]) -> Result<(), CtlError> {
+    let problems: Vec<String> = planned.iter().filter_map(Planned::problem).collect();
+    failed(&problems, problems.len() as u64)
+}
+
+/// Whether the source topic is compacted.
+pub fn is_compacted(old: &mut Client, topic: &str) -> Result<bool, ClientError> {
+    let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
+    let policy =
+        old.describe_configs(&resource, false)?.into_iter().find(|config| config.name == "cleanup.policy");
+    Ok(policy.and_then(|config| config.value).is_some_and(|value| value.contains("compact")))
 }
 
 /// Fails unless all brokers of the new cluster take copies.
@@ -127,10 +174,11 @@ fn state_of(
     mark: Option<&str>,
     source: &str,
 ) -> Result<TopicState, CtlError> {
-    match mark {
-        Some(known) if known == source => return Ok(TopicState::Copy),
-        Some(known) if !known.is_empty() => return Ok(TopicState::Other(known.to_owned())),
-        _ => {}
+    match Mark::of(mark, source) {
+        Mark::Copy => return Ok(TopicState::Copy),
+        Mark::Diverged(mismatch) => return Ok(TopicState::Diverged(mismatch)),
+        Mark::Other(known) => return Ok(TopicState::Other(known)),
+        Mark::None => {}
     }
     let partitions: Vec<_> = copy.topic_partitions().collect();
     let ends = new.offsets([copy], &partitions, OffsetSpec::Latest)?;

@@ -61,7 +61,10 @@ impl SelectionArgs {
     pub fn has_group(&self, group: &GroupListing) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&group.id));
         let is_named = self.groups.is_empty() || matches(&self.groups);
-        group.kind != "share" && is_named && !matches(&self.excluded_groups)
+        group.kind != "share"
+            && group.id != super::checkpoints::GROUP
+            && is_named
+            && !matches(&self.excluded_groups)
     }
 }
 

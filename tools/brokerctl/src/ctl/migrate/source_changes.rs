@@ -66,7 +66,7 @@ fn check_metadata(
         (
             recreated,
             ("topic was recreated", "topics were recreated"),
-            "delete the copies in the target cluster, and migrate the topics again",
+            "save the copies' records with 'brokerctl consume', delete the copies, and migrate the topics again",
         ),
         (expanded, ("topic was given more partitions", "topics were given more partitions"), add_partitions),
     ];

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::groups::GroupSync;
 use super::migration::Migration;
-use super::plan::{Planned, TopicState};
+use super::plan::{self, Planned, TopicState};
 use crate::client::{OffsetSpec, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, write_table};
@@ -15,15 +15,25 @@ use crate::ctl::table::{cell, write_table};
 /// Shows the selected topics, and the groups that have committed offsets of those that are being copied.
 pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let planned = migration.plan()?;
+    show(migration, &planned, is_json, out)?;
+    plan::require_no_problem(&planned)
+}
+
+fn show(
+    migration: &mut Migration<'_>,
+    planned: &[Planned],
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let mut rows = Vec::new();
-    for topic in &planned {
+    for topic in planned {
         rows.push((topic, behind(migration, topic)?));
     }
     let copies: Vec<Planned> =
         planned.iter().filter(|topic| topic.state == TopicState::Copy).cloned().collect();
     let mut groups = Vec::new();
     if !copies.is_empty() {
-        migration.put_on_board(&copies.iter().collect::<Vec<_>>())?;
+        migration.put_on_board(&copies.iter().collect::<Vec<_>>(), &BTreeMap::new())?;
         for (partition, end) in copy_ends(migration, &copies)? {
             migration.board.found(&partition, end);
         }
@@ -72,6 +82,7 @@ fn state_names(state: &TopicState) -> (&'static str, &'static str) {
         TopicState::Missing => ("not begun", "not started"),
         TopicState::Copy => ("copying", "copying"),
         TopicState::Own | TopicState::Empty => ("switched, or never copied", "switched, or never copied"),
+        TopicState::Diverged(_) => ("diverged", "differs from the source"),
         TopicState::Other(_) => ("a copy of another topic", "copy of another topic"),
     }
 }

@@ -1,0 +1,128 @@
+//! How far each copy has been verified, so that `finish` need not read everything again.
+//!
+//! Checkpoints are stored as the committed offsets of a group in the target cluster. They only save time: without one, a partition is
+//! verified from its start. A failure to load or store them is therefore only a warning.
+
+use std::collections::BTreeMap;
+
+use protocol::client::text::printable;
+use protocol::records::BatchView;
+
+use super::board::{Board, Copying, Ended};
+use crate::client::{Client, ClientError, Committed, CommittedOffsets, TopicPartition};
+
+/// The group whose offsets are the checkpoints.
+pub const GROUP: &str = "__brokerctl_migrate";
+
+/// Identifies the last source batch that was verified. A log loses only its tail, so while this batch is unchanged, all earlier ones are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The offset after the batch.
+    pub end: i64,
+    /// The epoch of the source leader that wrote it.
+    leader_epoch: i32,
+    /// Covers its records, timestamps, producer id and sequence number.
+    crc: u32,
+}
+
+impl Checkpoint {
+    /// The checkpoint at the end of a source batch.
+    pub fn after(batch: &BatchView<'_>) -> Checkpoint {
+        Checkpoint { end: batch.next_offset(), leader_epoch: batch.leader_epoch(), crc: batch.crc() }
+    }
+
+    fn parse(committed: &Committed) -> Option<Checkpoint> {
+        let (epoch, crc) = committed.metadata.strip_prefix("leader_epoch=")?.split_once(" crc=")?;
+        let end = Some(committed.offset).filter(|end| *end > 0)?;
+        Some(Checkpoint { end, leader_epoch: epoch.parse().ok()?, crc: crc.parse().ok()? })
+    }
+
+    fn to_committed(self) -> Committed {
+        Committed {
+            offset: self.end,
+            metadata: format!("leader_epoch={} crc={}", self.leader_epoch, self.crc),
+        }
+    }
+}
+
+/// Loads and stores the checkpoints.
+#[derive(Debug, Default)]
+pub struct Checkpoints {
+    stored: BTreeMap<TopicPartition, Checkpoint>,
+    has_failed: bool,
+}
+
+impl Checkpoints {
+    /// The stored checkpoints.
+    pub fn load(&mut self, new: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
+        let committed = new.committed(GROUP).inspect_err(|error| self.warn(error)).unwrap_or_default();
+        let parsed =
+            committed.into_iter().filter_map(|(partition, at)| Some((partition, Checkpoint::parse(&at)?)));
+        self.stored = parsed.collect();
+        self.stored.clone()
+    }
+
+    /// Stores the checkpoints that have changed.
+    pub fn store(&mut self, new: &mut Client, board: &Board) {
+        let changed: BTreeMap<TopicPartition, Checkpoint> = board
+            .partitions()
+            .iter()
+            .filter(|(_, copying)| copying.is_going_on())
+            .filter_map(|(partition, copying)| Some((partition.clone(), copying.verification.reached()?)))
+            .filter(|(partition, checkpoint)| self.stored.get(partition) != Some(checkpoint))
+            .collect();
+        if changed.is_empty() {
+            return;
+        }
+        let offsets: CommittedOffsets = changed
+            .iter()
+            .map(|(partition, checkpoint)| (partition.clone(), checkpoint.to_committed()))
+            .collect();
+        match new.commit_with_metadata(GROUP, None, &offsets) {
+            Ok(()) => self.stored.extend(changed),
+            Err(error) => self.warn(&error),
+        }
+    }
+
+    fn warn(&mut self, error: &ClientError) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            let cause = error.to_string();
+            eprintln!(
+                "brokerctl: warning: cannot use the verification checkpoints, so 'migrate finish' may verify all records again: {}",
+                printable(&cause)
+            );
+        }
+    }
+}
+
+/// Removes the checkpoints of the partitions that have been switched.
+pub fn remove_switched(new: &mut Client, board: &Board) {
+    let is_switched = |(_, copying): &(&TopicPartition, &Copying)| copying.ended == Some(Ended::Switched);
+    let switched: Vec<_> =
+        board.partitions().iter().filter(is_switched).map(|(partition, _)| partition.clone()).collect();
+    // If there are none, or the principal may not delete them, there is nothing to report: they expire.
+    if !switched.is_empty()
+        && new.delete_offsets(GROUP, &switched).is_ok()
+        && new.committed(GROUP).is_ok_and(|left| left.is_empty())
+    {
+        let _ = new.delete_group(GROUP);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_round_trips_and_other_offsets_are_not_checkpoints() {
+        for seed in 1..1000_u32 {
+            let crc = seed.wrapping_mul(2_654_435_761);
+            let checkpoint = Checkpoint { end: i64::from(crc) + 1, leader_epoch: seed as i32 - 2, crc };
+            let mut committed = checkpoint.to_committed();
+            assert_eq!(Checkpoint::parse(&committed), Some(checkpoint));
+            assert_eq!(Checkpoint::parse(&Committed { offset: i64::MIN, ..committed.clone() }), None);
+            committed.metadata.insert(crc as usize % committed.metadata.len(), 'é');
+            assert_eq!(Checkpoint::parse(&committed), None);
+        }
+    }
+}

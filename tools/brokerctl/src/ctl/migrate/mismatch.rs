@@ -1,0 +1,125 @@
+//! Remembers that a copy differs from its source.
+//!
+//! The first mismatch is appended to the copy's `migration.source`. The topic then accepts neither producers nor further copies, and every
+//! step of every release refuses it. The mark outlives the evidence, which retention may delete, and goes away with the topic.
+
+use std::fmt;
+
+use super::plan::MIGRATION_SOURCE;
+use crate::client::{Client, ClientError, ConfigChange, ConfigOperation, ConfigResource, ResourceKind};
+
+const SEPARATOR: &str = " diverged ";
+
+/// Offsets of one partition at which the clusters differ. Records between the two may be the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mismatch {
+    /// The partition's index.
+    pub partition: i32,
+    /// The first offset that differs.
+    pub first: i64,
+    /// The last one.
+    pub last: i64,
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}-{}", self.partition, self.first, self.last)
+    }
+}
+
+impl Mismatch {
+    /// The mismatch in `mark`, which is the `migration.source` of a copy of `source`.
+    pub fn parse(mark: &str, source: &str) -> Option<Mismatch> {
+        let (partition, offsets) = mark.strip_prefix(source)?.strip_prefix(SEPARATOR)?.split_once(':')?;
+        let (first, last) = offsets.split_once('-')?;
+        Some(Mismatch {
+            partition: partition.parse().ok()?,
+            first: first.parse().ok()?,
+            last: last.parse().ok()?,
+        })
+    }
+
+    /// `offsets 50 to 99 of orders-0`
+    pub fn offsets_text(self, topic: &str) -> String {
+        format!("offsets {} to {} of {topic}-{}", self.first, self.last, self.partition)
+    }
+
+    /// The error of every step but `verify`.
+    pub fn message(self, topic: &str) -> String {
+        format!(
+            "the clusters differ at {}, probably because the source lost records after they were copied; the target may have their \
+             only copy. Run 'brokerctl migrate verify --topic {topic}' with the same clusters to list all differences and the commands that resolve them",
+            self.offsets_text(topic)
+        )
+    }
+}
+
+/// What the `migration.source` of a target topic says about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mark {
+    /// It accepts producers.
+    None,
+    /// It is a copy of the source.
+    Copy,
+    /// It is a copy that differs from the source.
+    Diverged(Mismatch),
+    /// It is a copy of this other topic.
+    Other(String),
+}
+
+impl Mark {
+    /// Interprets the config's `value` for the source topic `source`.
+    pub fn of(value: Option<&str>, source: &str) -> Mark {
+        match value.unwrap_or_default() {
+            "" => Mark::None,
+            value if value == source => Mark::Copy,
+            value => {
+                Mismatch::parse(value, source).map_or_else(|| Mark::Other(value.to_owned()), Mark::Diverged)
+            }
+        }
+    }
+
+    /// The current mark of `topic`.
+    pub fn read(new: &mut Client, topic: &str, source: &str) -> Result<Mark, ClientError> {
+        let mut values = new.retry(async |new| new.config_in_topics(&[topic], MIGRATION_SOURCE).await)?;
+        let value = values.remove(topic).expect("a result for each requested topic")?;
+        Ok(Mark::of(value.as_deref(), source))
+    }
+}
+
+/// Stores `mismatch`, unless the topic has another one or is no longer a copy of `source`. Returns the resulting mark.
+pub fn record(new: &mut Client, topic: &str, source: &str, mismatch: Mismatch) -> Result<Mark, ClientError> {
+    let mark = Mark::read(new, topic, source)?;
+    // Marking a topic that has been switched would lock out its producers.
+    if mark != Mark::Copy {
+        return Ok(mark);
+    }
+    let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
+    let value = format!("{source}{SEPARATOR}{mismatch}");
+    let changes =
+        [ConfigChange { name: MIGRATION_SOURCE.to_owned(), operation: ConfigOperation::Set, value }];
+    new.retry(async |new| new.alter_configs(&resource, &changes, false).await)?;
+    Ok(Mark::Diverged(mismatch))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_round_trips_and_no_damaged_one_counts_as_a_sound_copy() {
+        let mut seed = 59_u64;
+        let mut next = || {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (seed >> 1) as i64
+        };
+        for _ in 0..1000 {
+            let mismatch = Mismatch { partition: (next() >> 32) as i32, first: next(), last: next() };
+            let mut mark = format!("old/t{SEPARATOR}{mismatch}");
+            assert_eq!(Mark::of(Some(&mark), "old/t"), Mark::Diverged(mismatch));
+            assert_eq!(Mark::of(Some(&mark), "old/"), Mark::Other(mark.clone()));
+            mark.insert((next() >> 32) as usize % mark.len(), 'é');
+            assert_eq!(Mark::of(Some(&mark), "old/t"), Mark::Other(mark.clone()));
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Verifies one partition's copy, one fetch at a time, and notices when the source rewrites what was verified.
+//!
+//! After it has read the next records, each step reads the source batch at the last [`Checkpoint`] again. If its leader epoch or CRC has
+//! changed, the source was truncated or compacted, and verification restarts at the log start offset. Only different records are a mismatch.
+
+use std::ops::Range;
+
+use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
+use protocol::records::{BatchError, iter_batches};
+
+use super::checkpoints::Checkpoint;
+use super::compare::{Answers, compare};
+use crate::client::{
+    Client, ClientError, FetchLimits, FetchedPartition, LeaderCache, OffsetSpec, TopicPartition,
+};
+
+const FETCH: FetchLimits =
+    FetchLimits { partition_max_bytes: 16 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
+/// A broker returns the first batch whatever the limit (KIP-74).
+const FIRST_BATCH: FetchLimits = FetchLimits { partition_max_bytes: 1, ..FETCH };
+/// After this many empty responses in a row, compaction is taken to have removed the records.
+pub const EMPTY_RESPONSES_MAX: u32 = 5;
+
+/// A client of one cluster, with its partition leaders.
+pub struct Cluster {
+    /// The client.
+    pub client: Client,
+    /// The leaders of the topics that it reads or writes.
+    pub leaders: LeaderCache,
+}
+
+impl Cluster {
+    /// A cluster whose leaders are not known yet.
+    pub fn new(client: Client) -> Cluster {
+        Cluster { client, leaders: LeaderCache::default() }
+    }
+
+    /// `None` if the fetch has to be repeated, because of a partition error or a quota.
+    pub fn fetch(
+        &mut self,
+        partition: &TopicPartition,
+        offset: i64,
+        limits: FetchLimits,
+        isolation_level: i8,
+    ) -> Result<Option<FetchedPartition>, ClientError> {
+        let fetched =
+            self.client.fetch_partition(&mut self.leaders, partition, offset, limits, isolation_level)?;
+        Ok(fetched.filter(|fetched| !(fetched.is_throttled && fetched.records.is_empty())))
+    }
+
+    /// One offset of a partition; `None` if it is offline.
+    pub fn offset(
+        &mut self,
+        partition: &TopicPartition,
+        spec: OffsetSpec,
+    ) -> Result<Option<i64>, ClientError> {
+        Ok(self
+            .client
+            .offsets(self.leaders.topics().values(), std::slice::from_ref(partition), spec)?
+            .remove(partition))
+    }
+}
+
+/// What a step verifies.
+pub struct Scope<'a> {
+    /// The partition.
+    pub partition: &'a TopicPartition,
+    /// From the source's log start offset to the end of what is to be verified.
+    pub offsets: Range<i64>,
+    /// Whether the source may have removed records since they were copied.
+    pub is_compacted: bool,
+}
+
+/// The result of a step.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The number of identical records.
+    pub same: u64,
+    /// The offsets of the others, ascending, and how they differ.
+    pub different: Vec<(i64, &'static str)>,
+}
+
+/// Why a step has verified nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    /// A request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The step can be repeated.
+    #[error("cannot verify offset {offset} yet: the {cluster} cluster returns no records there")]
+    Unavailable {
+        /// The fetch offset.
+        offset: i64,
+        /// `source` or `target`.
+        cluster: &'static str,
+    },
+    /// A batch is damaged.
+    #[error("cannot verify the records: {0}")]
+    Batch(#[from] BatchError),
+    /// Records were deleted from the copy, or the source's log start offset has moved back.
+    #[error(
+        "the source has offsets {} to {}, but the copy starts after them; if they are obsolete, delete them in the source cluster with \
+         'brokerctl records delete', and otherwise save the copy's records, delete the copy and migrate the topic again",
+        .0.start, .0.end - 1
+    )]
+    BelowStart(Range<i64>),
+}
+
+/// The progress of one partition.
+#[derive(Debug, Clone, Default)]
+pub struct Verification {
+    /// The next offset to compare.
+    pub checked: i64,
+    /// Verified by this run or an earlier one; it may be above `checked`.
+    checkpoint: Option<Checkpoint>,
+    /// Whether records were skipped that no run has verified.
+    has_skipped: bool,
+    empty_responses: u32,
+}
+
+impl Verification {
+    /// Nothing is compared yet. `checkpoint` is that of an earlier run.
+    pub fn new(checkpoint: Option<Checkpoint>) -> Verification {
+        Verification { checkpoint, ..Verification::default() }
+    }
+
+    /// The end of what is known to have been verified.
+    pub fn checkpoint_end(&self) -> i64 {
+        self.checkpoint.map_or(0, |checkpoint| checkpoint.end)
+    }
+
+    /// Starts at `offset` in a source that starts at `log_start_offset`.
+    pub fn start_at(&mut self, offset: i64, log_start_offset: i64) {
+        self.checked = offset.max(log_start_offset);
+        self.has_skipped = offset > self.checkpoint_end().max(log_start_offset);
+    }
+
+    /// The checkpoint for later runs: everything below it has been verified.
+    pub fn reached(&self) -> Option<Checkpoint> {
+        self.checkpoint.filter(|_| !self.has_skipped)
+    }
+
+    /// Compares the next records, if there are any, and confirms the checkpoint.
+    pub fn step(
+        &mut self,
+        old: &mut Cluster,
+        new: &mut Cluster,
+        scope: &Scope<'_>,
+    ) -> Result<Findings, VerifyError> {
+        let from = self.checked.max(scope.offsets.start);
+        let (findings, end, last) = match from < scope.offsets.end {
+            true => self.compare_from(old, new, scope, from)?,
+            false => (Findings::default(), from, None),
+        };
+        if !findings.different.is_empty() {
+            self.checked = end;
+        } else if self.is_checkpoint_intact(old, scope)? {
+            self.checked = end;
+            self.checkpoint = last.filter(|last| last.end > self.checkpoint_end()).or(self.checkpoint);
+        } else {
+            *self = Verification::default();
+            return Ok(Findings::default());
+        }
+        self.empty_responses = 0;
+        Ok(findings)
+    }
+
+    /// Returns the findings, the offset up to which they reach, and the last source batch below it.
+    fn compare_from(
+        &mut self,
+        old: &mut Cluster,
+        new: &mut Cluster,
+        scope: &Scope<'_>,
+        from: i64,
+    ) -> Result<(Findings, i64, Option<Checkpoint>), VerifyError> {
+        let unavailable = |cluster| VerifyError::Unavailable { offset: from, cluster };
+        let copy =
+            new.fetch(scope.partition, from, FETCH, READ_COMMITTED)?.filter(|copy| !copy.records.is_empty());
+        let Some(copy) = copy else {
+            // The target's start follows the source's, so it has to be read first.
+            let copy_start = new.offset(scope.partition, OffsetSpec::Earliest)?;
+            return Err(match copy_start.zip(old.offset(scope.partition, OffsetSpec::Earliest)?) {
+                Some((copy_start, start)) if start < copy_start => VerifyError::BelowStart(start..copy_start),
+                _ => unavailable("target"),
+            });
+        };
+        let original =
+            old.fetch(scope.partition, from, FETCH, READ_COMMITTED)?.ok_or(unavailable("source"))?;
+        let to = scope.offsets.end.min(original.last_stable_offset);
+        // A slow read from tiered storage is empty too.
+        if to <= from || original.records.is_empty() && !(self.stays_empty() && scope.is_compacted) {
+            return Err(unavailable("source"));
+        }
+        let answers = Answers { original: &original.records, aborted: original.aborted, copy: &copy.records };
+        let compared = compare(answers, from, to)?;
+        if compared.end <= from {
+            return Err(unavailable("source"));
+        }
+        let mut last = None;
+        for batch in iter_batches(&original.records).tolerate_cut_tail() {
+            let batch = batch?;
+            if batch.next_offset() <= compared.end {
+                last = Some(Checkpoint::after(&batch));
+            }
+        }
+        let extra = compared.extra.into_iter().filter(|_| !scope.is_compacted);
+        let wrong = compared
+            .wrong
+            .into_iter()
+            .map(|offset| (offset, "is missing or different in the target cluster"));
+        let mut different: Vec<_> =
+            wrong.chain(extra.map(|offset| (offset, "exists only in the target cluster"))).collect();
+        different.sort_unstable();
+        Ok((Findings { same: compared.same, different }, compared.end, last))
+    }
+
+    /// Whether the source still has the checkpoint's batch, or has deleted everything up to it.
+    fn is_checkpoint_intact(&mut self, old: &mut Cluster, scope: &Scope<'_>) -> Result<bool, VerifyError> {
+        let Some(checkpoint) = self.checkpoint.filter(|checkpoint| checkpoint.end > scope.offsets.start)
+        else {
+            return Ok(true);
+        };
+        let offset = checkpoint.end - 1;
+        let unavailable = VerifyError::Unavailable { offset, cluster: "source" };
+        let Some(fetched) = old.fetch(scope.partition, offset, FIRST_BATCH, READ_UNCOMMITTED)? else {
+            return match old.offset(scope.partition, OffsetSpec::Latest)? {
+                Some(end) if end < checkpoint.end => Ok(false),
+                _ => Err(unavailable),
+            };
+        };
+        match iter_batches(&fetched.records).tolerate_cut_tail().next() {
+            Some(batch) => Ok(Checkpoint::after(&batch?) == checkpoint),
+            None if self.stays_empty() => Ok(false),
+            None => Err(unavailable),
+        }
+    }
+
+    /// Counts an empty response; returns whether there have been too many.
+    fn stays_empty(&mut self) -> bool {
+        self.empty_responses += 1;
+        self.is_stalled()
+    }
+
+    /// Whether the source keeps returning nothing, although it is not throttling.
+    pub fn is_stalled(&self) -> bool {
+        self.empty_responses >= EMPTY_RESPONSES_MAX
+    }
+}
