@@ -30,6 +30,7 @@ mod migrate;
 mod monitoring;
 mod moves;
 mod neighbours;
+mod offset_topic_ids;
 mod old_versions;
 mod operations;
 mod process;

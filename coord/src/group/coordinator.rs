@@ -115,6 +115,7 @@ impl GroupCoordinator {
         match timer {
             Timer::OffsetExpiry => self.expire_offsets(),
             Timer::DeletedTopics => self.forget_deleted_topics(),
+            Timer::TopicIds => self.scan_topic_ids(),
             Timer::ClassicSession(group_id, member_id) => {
                 let output =
                     self.classic_operation(&group_id, |operation, _| operation.session_over(&member_id));
@@ -342,6 +343,7 @@ impl Coordinator for GroupCoordinator {
             }
         }
         output.extend(self.consumer_groups_loaded());
+        self.schedule_topic_id_scan();
         self.timers
             .schedule(Timer::OffsetExpiry, now.monotonic + self.config.offsets_retention_check_interval_ms);
         output
@@ -374,7 +376,7 @@ impl Coordinator for GroupCoordinator {
             refused.extend(self.restore_replaced_group(record, code));
             self.share_append_refused(record);
         }
-        for timer in [Timer::OffsetExpiry, Timer::DeletedTopics] {
+        for timer in [Timer::OffsetExpiry, Timer::DeletedTopics, Timer::TopicIds] {
             if self.timers.deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now.monotonic) {
                 self.timers.schedule(timer, now.monotonic + REFUSED_REST_MS);
             }

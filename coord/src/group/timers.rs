@@ -9,6 +9,8 @@ pub enum Timer {
     OffsetExpiry,
     /// Offsets of deleted topics remain to be removed.
     DeletedTopics,
+    /// The topic ids of committed offsets are compared with the metadata.
+    TopicIds,
     /// A classic group's session with a member (or with one that was given an id and has not come back with it).
     ClassicSession(Rc<str>, Rc<str>),
     /// A classic group waits for its members to rejoin.

@@ -127,7 +127,12 @@ pub async fn read<H: CoordinatorHost<C>, C: Coordinator, R>(
     look: impl FnOnce(&C) -> R,
 ) -> Result<R, ErrorCode> {
     let partition = host.coordinators().partition(partition)?;
-    let found = look(partition.state.borrow_mut().active()?);
+    let found = {
+        let mut state = partition.state.borrow_mut();
+        let coordinator = state.active()?;
+        host.inform_before_read(coordinator);
+        look(coordinator)
+    };
     until_safe(host, partition.last_appended()).await?;
     host.coordinators().resumed().await;
     Ok(found)

@@ -21,6 +21,9 @@ pub trait CoordinatorHost<C: Coordinator>: AppendHost {
     /// Tells a coordinator what it has to know of the cluster. It is told before each decision, so this has to be quick when there is no news.
     fn inform(&self, coordinator: &mut C, now: Now) -> OutputOf<C>;
 
+    /// The same before a read, which appends nothing. Only a kind whose reads depend on the metadata needs it.
+    fn inform_before_read(&self, _coordinator: &mut C) {}
+
     /// Counts what was appended.
     fn count_appended(&self, records: &[C::Record<'static>]);
 

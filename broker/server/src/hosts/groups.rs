@@ -24,6 +24,11 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
         self.groups.knowledge.tell(&Shard::image(self), coordinator, now)
     }
 
+    fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
+        let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
+        debug_assert!(output.is_empty(), "a group coordinator only takes note of the metadata");
+    }
+
     fn count_appended(&self, records: &[GroupRecord<'static>]) {
         self.groups.metrics.count_records(records);
     }

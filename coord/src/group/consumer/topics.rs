@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ahash::AHashMap;
+use ahash::{AHashMap, AHashSet};
+use storage::data_dir::FormatVersion;
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
@@ -23,11 +24,19 @@ pub struct TopicView {
 }
 
 /// The topics of a metadata image. The shell makes one for each image and shares it between all coordinators of a shard.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicsView {
     version: i64,
     topics: BTreeMap<Arc<str>, TopicView>,
     names: AHashMap<Uuid, Arc<str>>,
+    deleted: AHashSet<Uuid>,
+    format_version: FormatVersion,
+}
+
+impl Default for TopicsView {
+    fn default() -> Self {
+        TopicsView::new(0, [])
+    }
 }
 
 impl TopicsView {
@@ -35,7 +44,19 @@ impl TopicsView {
     pub fn new(version: i64, topics: impl IntoIterator<Item = (Arc<str>, TopicView)>) -> Self {
         let topics: BTreeMap<_, _> = topics.into_iter().collect();
         let names = topics.iter().map(|(name, topic)| (topic.id, name.clone())).collect();
-        TopicsView { version, topics, names }
+        TopicsView { version, topics, names, deleted: AHashSet::new(), format_version: FormatVersion::V1 }
+    }
+
+    /// The same view, with the ids of the topics whose deletion the metadata has recorded.
+    #[must_use]
+    pub fn with_deleted(self, topic_ids: impl Iterator<Item = Uuid>) -> Self {
+        TopicsView { deleted: topic_ids.collect(), ..self }
+    }
+
+    /// The same view, with the cluster's format version.
+    #[must_use]
+    pub fn with_format_version(self, format_version: FormatVersion) -> Self {
+        TopicsView { format_version, ..self }
     }
 
     /// The view of an image's topics.
@@ -62,6 +83,18 @@ impl TopicsView {
             (topic.name.clone(), view)
         });
         TopicsView::new(image.next_offset(), topics)
+            .with_deleted(image.deleted_topics())
+            .with_format_version(image.format_version())
+    }
+
+    /// See [`MetadataImage::is_deleted`].
+    pub fn is_deleted(&self, id: Uuid) -> bool {
+        self.deleted.contains(&id)
+    }
+
+    /// The cluster's format version, which decides how offsets are stored.
+    pub fn format_version(&self) -> FormatVersion {
+        self.format_version
     }
 
     /// The version of the image.

@@ -25,7 +25,7 @@ const KNOWS_GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 const RECORDS_RESERVED_MAX: usize = 1_024;
 
 impl GroupCoordinator {
-    /// OffsetCommit, versions 2-10. That the topics exist is for the caller to check, who may also fill in their ids: offsets remember
+    /// OffsetCommit, versions 2-10. That the topics exist is for the caller to check, who also fills in their ids: offsets remember
     /// them, so that a later topic of the same name does not inherit them.
     pub fn offset_commit(
         &mut self,
@@ -150,17 +150,15 @@ impl GroupCoordinator {
             topic: commit.topic.to_owned().into(),
             partition: commit.partition,
         };
-        let value = OffsetCommitValue {
+        let offset = OffsetAndMetadata {
             offset: commit.offset,
-            // The layout that has room for the time of expiry has none for the epoch.
-            leader_epoch: if expire_timestamp < 0 { commit.leader_epoch } else { -1 },
-            metadata: commit.metadata.to_owned().into(),
-            commit_timestamp: self.now.wall.0,
-            expire_timestamp,
+            leader_epoch: commit.leader_epoch,
+            metadata: commit.metadata.into(),
+            commit_timestamp_ms: self.now.wall.0,
+            expire_timestamp_ms: (expire_timestamp >= 0).then_some(expire_timestamp),
             topic_id: commit.topic_id,
-            ..OffsetCommitValue::default()
         };
-        Ok(GroupRecord::OffsetCommit(key, Some(value)))
+        Ok(GroupRecord::OffsetCommit(key, Some(offset.into_value(self.topics().format_version()))))
     }
 
     pub(in crate::group) fn replay_offset_commit(

@@ -1,6 +1,5 @@
 //! OffsetDelete, and what becomes of the offsets of deleted topics.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use protocol::ErrorCode;
@@ -8,7 +7,7 @@ use protocol::messages::group_log::OffsetCommitKey;
 use protocol::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-use super::TombstoneBudget;
+use super::BatchBudget;
 use super::store::{GroupOffsets, OffsetKey};
 use crate::group::api::{GroupReply, Output, RequestContext};
 use crate::group::coordinator::GroupCoordinator;
@@ -84,8 +83,15 @@ impl GroupCoordinator {
     /// Forgets the committed offsets of topics that were deleted: some at once, the rest in later ticks. Offsets that are committed
     /// meanwhile, to new topics of the same names, stay.
     pub fn topics_deleted(&mut self, topics: &[&str]) -> Output {
-        mark_deleted(self.offsets.groups(), topics, &mut self.cleanup.deleted);
-        mark_deleted(self.pending.groups(), topics, &mut self.cleanup.deleted);
+        let mut keys = keys_of(self.offsets.groups(), topics);
+        keys.append(&mut keys_of(self.pending.groups(), topics));
+        // A tombstone removes the committed offset and all pending ones, so none of them may belong to another topic.
+        keys.retain(|(group_id, topic, partition)| {
+            let committed = self.offsets.get(group_id, topic, *partition);
+            let mut offsets = committed.into_iter().chain(self.pending.get(group_id, topic, *partition));
+            offsets.all(|offset| offset.topic_id.is_nil() || self.topics().is_deleted(offset.topic_id))
+        });
+        self.cleanup.deleted.extend(keys);
         self.forget_deleted_topics()
     }
 
@@ -97,7 +103,7 @@ impl GroupCoordinator {
     /// The next batch of tombstones for offsets of deleted topics. They are crossed out when they are replayed.
     pub(in crate::group) fn forget_deleted_topics(&mut self) -> Output {
         let mut output = Output::default();
-        let mut budget = TombstoneBudget::default();
+        let mut budget = BatchBudget::default();
         for (group_id, topic, partition) in &self.cleanup.deleted {
             if !budget.take(group_id, topic) {
                 break;
@@ -113,16 +119,17 @@ impl GroupCoordinator {
     }
 }
 
-/// Notes what groups have of the topics.
-fn mark_deleted<'a, V: 'a>(
+/// The keys of the groups' offsets of these topics.
+fn keys_of<'a, V: 'a>(
     groups: impl Iterator<Item = (&'a Rc<str>, &'a GroupOffsets<V>)>,
     topics: &[&str],
-    deleted: &mut BTreeSet<OffsetKey>,
-) {
+) -> Vec<OffsetKey> {
+    let mut keys = Vec::new();
     for (group_id, offsets) in groups {
         for topic in topics {
             let Some((topic, partitions)) = offsets.get_key_value(*topic) else { continue };
-            deleted.extend(partitions.keys().map(|partition| (group_id.clone(), topic.clone(), *partition)));
+            keys.extend(partitions.keys().map(|partition| (group_id.clone(), topic.clone(), *partition)));
         }
     }
+    keys
 }

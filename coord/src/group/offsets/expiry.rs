@@ -7,7 +7,7 @@ use std::rc::Rc;
 use storage::clock::{ProvenWallClockMs, WallClockMs};
 use tracing::debug;
 
-use super::TombstoneBudget;
+use super::BatchBudget;
 use super::delete::offset_tombstone;
 use super::store::{OffsetAndMetadata, OffsetKey};
 use crate::group::api::Output;
@@ -17,13 +17,15 @@ use crate::group::either::Group;
 use crate::group::timers::Timer;
 
 /// Offsets looked at in one tick; a group counts as one more.
-const LOOKED_AT_PER_TICK: usize = 20_000;
+pub(super) const LOOKED_AT_PER_TICK: usize = 20_000;
 
 /// Removals that take more than one tick.
 #[derive(Debug, Default)]
 pub(in crate::group) struct Cleanup {
     /// Where the search for expired offsets goes on.
     next_groups: Option<Bound<Rc<str>>>,
+    /// Where the scan of topic ids continues.
+    pub(super) next_topic_id_groups: Option<Bound<Rc<str>>>,
     /// Offsets of deleted topics that remain to be removed.
     pub(super) deleted: BTreeSet<OffsetKey>,
 }
@@ -96,7 +98,7 @@ impl GroupCoordinator {
     /// Looks for expired offsets and groups without content: some groups in each tick, all of them in each round.
     pub(in crate::group) fn expire_offsets(&mut self) -> Output {
         let mut output = Output::default();
-        let mut budget = TombstoneBudget::default();
+        let mut budget = BatchBudget::default();
         let mut looked_at = 0;
         let range = (self.cleanup.next_groups.take().unwrap_or(Bound::Unbounded), Bound::Unbounded);
         for (group_id, group) in self.groups.range::<Rc<str>, _>(range) {
@@ -118,6 +120,9 @@ impl GroupCoordinator {
             None => self.config.offsets_retention_check_interval_ms.max(1),
         };
         self.timers.schedule(Timer::OffsetExpiry, self.now.monotonic + rest_ms);
+        if self.cleanup.next_groups.is_none() {
+            self.schedule_topic_id_scan();
+        }
         output
     }
 
@@ -125,7 +130,7 @@ impl GroupCoordinator {
         &self,
         group_id: &str,
         group: &Group,
-        budget: &mut TombstoneBudget,
+        budget: &mut BatchBudget,
         output: &mut Output,
     ) -> Outcome {
         if let Group::Share(_) = group {

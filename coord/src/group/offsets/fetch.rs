@@ -44,7 +44,7 @@ impl GroupCoordinator {
                     return OffsetFetchResponsePartitions { error_code, ..respond(partition, None) };
                 }
                 let offset = committed.and_then(|committed| committed.get(&partition));
-                respond(partition, offset.filter(|offset| !offset.is_of_another_topic(topic_id)))
+                respond(partition, offset.filter(|offset| self.applies_to(offset, name, topic_id)))
             });
             OffsetFetchResponseTopics {
                 name: name.to_owned().into(),
@@ -64,7 +64,18 @@ impl GroupCoordinator {
             None => self
                 .partitions_with_offsets(&request.group_id)
                 .into_iter()
-                .map(|(topic, partitions)| respond_topic(topic, Uuid::nil(), &mut partitions.into_iter()))
+                .map(|(topic, partitions)| {
+                    let is_listed = |partition: &i32| {
+                        let committed = self.offsets.get(&request.group_id, topic, *partition);
+                        let pending = self.pending.get(&request.group_id, topic, *partition);
+                        committed
+                            .into_iter()
+                            .chain(pending)
+                            .any(|offset| self.applies_to(offset, topic, Uuid::nil()))
+                    };
+                    respond_topic(topic, Uuid::nil(), &mut partitions.into_iter().filter(is_listed))
+                })
+                .filter(|topic| !topic.partitions.is_empty())
                 .collect(),
         };
         OffsetFetchResponseGroup { group_id, topics, ..OffsetFetchResponseGroup::default() }

@@ -8,6 +8,7 @@
 //! | [`pending`] | offsets of open transactions |
 //! | `txn_commit` | TxnOffsetCommit, and replay of its records and of the markers that end transactions |
 //! | `delete` | OffsetDelete, and what becomes of the offsets of deleted topics |
+//! | `topic_ids` | which topic an offset belongs to |
 //! | [`expiry`] | offsets that nobody needs any more (KIP-211) |
 
 mod commit;
@@ -18,6 +19,7 @@ pub mod pending;
 pub mod store;
 #[cfg(test)]
 mod tests;
+mod topic_ids;
 mod txn_commit;
 
 pub use pending::PendingOffsets;
@@ -26,20 +28,25 @@ pub use store::{OffsetAndMetadata, Offsets};
 pub(super) use delete::offset_tombstone;
 pub(super) use expiry::Cleanup;
 
-/// Bytes of keys in one batch of tombstones: well below the largest batch of any topic config.
-const TOMBSTONE_BATCH_BYTES: usize = 256 << 10;
+/// The size of one batch of cleanup records: well below the largest batch of any topic config.
+const CLEANUP_BATCH_BYTES: usize = 256 << 10;
 
-/// Counts what goes into one batch of tombstones.
+/// Limits the size of one batch of cleanup records.
 #[derive(Debug, Default)]
-struct TombstoneBudget {
+struct BatchBudget {
     bytes: usize,
 }
 
-impl TombstoneBudget {
-    /// Counts one more tombstone; returns whether there is room for it. There is always room for the first.
+impl BatchBudget {
+    /// Counts one more tombstone; returns whether there is room for it.
     fn take(&mut self, group_id: &str, topic: &str) -> bool {
+        self.take_bytes(group_id.len() + topic.len())
+    }
+
+    /// Counts a record with `bytes` of content; returns whether there is room for it. There is always room for the first.
+    fn take_bytes(&mut self, bytes: usize) -> bool {
         let is_first = self.bytes == 0;
-        self.bytes += group_id.len() + topic.len() + 32;
-        is_first || self.bytes <= TOMBSTONE_BATCH_BYTES
+        self.bytes += bytes + 32;
+        is_first || self.bytes <= CLEANUP_BATCH_BYTES
     }
 }

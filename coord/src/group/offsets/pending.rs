@@ -52,6 +52,16 @@ impl PendingOffsets {
         self.offsets.get(group_id, topic, partition).is_some()
     }
 
+    /// The pending offsets of one partition.
+    pub(super) fn get(
+        &self,
+        group_id: &str,
+        topic: &str,
+        partition: i32,
+    ) -> impl Iterator<Item = &OffsetAndMetadata> {
+        self.offsets.get(group_id, topic, partition).into_iter().flatten().map(|(_, offset)| offset)
+    }
+
     /// A transaction has an offset for a partition, in place of an earlier one of its own.
     pub(super) fn add(&mut self, producer_id: i64, key: OffsetKey, offset: OffsetAndMetadata) {
         let (group_id, topic, partition) = &key;

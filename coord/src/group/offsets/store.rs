@@ -1,12 +1,18 @@
 //! What is committed.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::rc::Rc;
 
 use protocol::messages::group_log::OffsetCommitValue;
+use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
 use crate::group::memory;
+
+/// The tagged field of `OffsetCommitValue` version 4 that holds the expiry time as an int64. Kafka does not have it: only its version 1 has an
+/// expiry time, and only version 4 a topic id.
+const EXPIRE_TIMESTAMP_TAG: u32 = 10_000;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,24 +27,49 @@ pub struct OffsetAndMetadata {
     pub commit_timestamp_ms: i64,
     /// When the offset expires, if the commit said so (versions 2-4 of OffsetCommit), in ms since the epoch.
     pub expire_timestamp_ms: Option<i64>,
-    /// Id of the topic, nil if the commit did not tell.
+    /// Id of the topic; nil if the offset was stored without one.
     pub topic_id: Uuid,
 }
 
 impl From<&OffsetCommitValue<'_>> for OffsetAndMetadata {
     fn from(value: &OffsetCommitValue<'_>) -> Self {
+        let tagged =
+            value.unknown_tagged_fields.get(EXPIRE_TIMESTAMP_TAG).and_then(|bytes| bytes.try_into().ok());
+        let expire_timestamp = tagged.map_or(value.expire_timestamp, i64::from_be_bytes);
         OffsetAndMetadata {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
             metadata: (&*value.metadata).into(),
             commit_timestamp_ms: value.commit_timestamp,
-            expire_timestamp_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
+            expire_timestamp_ms: (expire_timestamp >= 0).then_some(expire_timestamp),
             topic_id: value.topic_id,
         }
     }
 }
 
 impl OffsetAndMetadata {
+    /// The value of the offset's record. Before format version 3, an expiry time displaces the topic id and the leader epoch.
+    pub(super) fn into_value(self, format: FormatVersion) -> OffsetCommitValue<'static> {
+        let mut value = OffsetCommitValue {
+            offset: self.offset,
+            leader_epoch: self.leader_epoch,
+            metadata: self.metadata.into_string().into(),
+            commit_timestamp: self.commit_timestamp_ms,
+            topic_id: self.topic_id,
+            ..OffsetCommitValue::default()
+        };
+        match self.expire_timestamp_ms {
+            None => {}
+            Some(expiry) if format >= FormatVersion::V3 => {
+                value.unknown_tagged_fields.insert(EXPIRE_TIMESTAMP_TAG, expiry.to_be_bytes().to_vec());
+            }
+            Some(expiry) => {
+                (value.expire_timestamp, value.leader_epoch, value.topic_id) = (expiry, -1, Uuid::nil())
+            }
+        }
+        value
+    }
+
     /// Whether the offset belongs to a topic of the same name that was deleted since.
     pub fn is_of_another_topic(&self, topic_id: Uuid) -> bool {
         !topic_id.is_nil() && !self.topic_id.is_nil() && topic_id != self.topic_id
@@ -120,6 +151,14 @@ impl<V: Footprint> ByPartition<V> {
     /// All groups that have some.
     pub fn groups(&self) -> impl Iterator<Item = (&Rc<str>, &GroupOffsets<V>)> {
         self.groups.iter()
+    }
+
+    /// The same, from a group id on.
+    pub(super) fn groups_from(
+        &self,
+        from: Bound<Rc<str>>,
+    ) -> impl Iterator<Item = (&Rc<str>, &GroupOffsets<V>)> {
+        self.groups.range::<Rc<str>, _>((from, Bound::Unbounded))
     }
 
     pub(super) fn set(&mut self, group_id: &str, topic: &str, partition: i32, value: V) {

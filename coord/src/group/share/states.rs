@@ -279,6 +279,6 @@ impl GroupCoordinator {
 
     /// The records that remove a group's state of deleted topics. Nothing else of a share group expires.
     pub(in crate::group) fn obsolete_share_states(&self, group_id: &str) -> Vec<GroupRecord<'static>> {
-        self.share.tombstones(group_id, |id| self.topics().name(id.topic_id).is_none())
+        self.share.tombstones(group_id, |id| self.topics().is_deleted(id.topic_id))
     }
 }

@@ -27,7 +27,8 @@ pub async fn handle(call: Call) -> Answer {
         return call.respond(&failed(&request, refused));
     }
     let image = call.shard.image();
-    let names = TopicNames::resolve(&image, request.topics.iter().map(|topic| topic.topic_id));
+    let names =
+        TopicNames::resolve(&image, request.topics.iter().map(|topic| (topic.topic_id, &*topic.name)));
     let request = with_names(request, &names);
     let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
     let are_known = |topic: &OffsetCommitRequestTopic<'_>| {
@@ -72,7 +73,7 @@ async fn commit(
 }
 
 fn with_names<'a>(mut request: OffsetCommitRequest<'a>, names: &TopicNames) -> OffsetCommitRequest<'a> {
-    request.topics.iter_mut().for_each(|topic| names.fill(topic.topic_id, &mut topic.name));
+    request.topics.iter_mut().for_each(|topic| names.fill(&mut topic.topic_id, &mut topic.name));
     request
 }
 

@@ -33,7 +33,8 @@ pub async fn handle(call: Call) -> Answer {
     let version = call.version;
     let submitted = CoordinatorRequest::of(&call);
     let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
-    let topic_names = TopicNames::resolve(&call.shard.image(), topics.map(|topic| topic.topic_id));
+    let topic_names =
+        TopicNames::resolve(&call.shard.image(), topics.map(|topic| (topic.topic_id, &*topic.name)));
     let request = with_names(request, &topic_names);
     let look = move |coordinator: &GroupCoordinator, places: &[usize]| {
         let request = with_names(in_groups(submitted.decode(), version), &topic_names);
@@ -99,7 +100,7 @@ fn only_described<'a>(
 
 fn with_names<'a>(mut request: OffsetFetchRequest<'a>, names: &TopicNames) -> OffsetFetchRequest<'a> {
     for topic in request.groups.iter_mut().flat_map(|group| group.topics.iter_mut().flatten()) {
-        names.fill(topic.topic_id, &mut topic.name);
+        names.fill(&mut topic.topic_id, &mut topic.name);
     }
     request
 }

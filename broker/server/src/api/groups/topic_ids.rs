@@ -1,4 +1,4 @@
-//! Topic ids in offset requests. Offsets and ACLs are stored by topic name, so handlers resolve the ids first.
+//! Topic ids in offset requests. A request has either names or ids. ACLs need the name and offsets need both, so handlers resolve the other first.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,20 +11,32 @@ use uuid::Uuid;
 
 use crate::api::call::Call;
 
-/// The names of a request's topic ids. They go to the coordinator with the request, because its shard may have another image.
+/// The names and ids of a request's topics. They go to the coordinator with the request, because its shard may have another image.
 #[derive(Debug, Clone)]
-pub(crate) struct TopicNames(BTreeMap<Uuid, Arc<str>>);
+pub(crate) struct TopicNames {
+    names: BTreeMap<Uuid, Arc<str>>,
+    ids: BTreeMap<Arc<str>, Uuid>,
+}
 
 impl TopicNames {
-    /// Empty for request versions with names, whose ids are nil.
-    pub fn resolve(image: &MetadataImage, ids: impl Iterator<Item = Uuid>) -> Self {
-        TopicNames(ids.filter_map(|id| Some((id, image.topic_by_id(id)?.name.clone()))).collect())
+    /// Looks up each topic by its id, or by its name if the id is nil.
+    pub fn resolve<'a>(image: &MetadataImage, topics: impl Iterator<Item = (Uuid, &'a str)>) -> Self {
+        let mut found = TopicNames { names: BTreeMap::new(), ids: BTreeMap::new() };
+        for (id, name) in topics {
+            match id.is_nil() {
+                true => found.ids.extend(image.topic(name).map(|topic| (topic.name.clone(), topic.id))),
+                false => found.names.extend(image.topic_by_id(id).map(|topic| (id, topic.name.clone()))),
+            }
+        }
+        found
     }
 
-    /// Sets the name of a known id. That of an unknown one stays empty.
-    pub fn fill(&self, id: Uuid, name: &mut Cow<'_, str>) {
-        if let Some(known) = self.0.get(&id) {
+    /// Sets the name of a known id, or the id of a known name. An unknown topic is left unchanged.
+    pub fn fill(&self, id: &mut Uuid, name: &mut Cow<'_, str>) {
+        if let Some(known) = self.names.get(id) {
             *name = known.to_string().into();
+        } else if let Some(known) = self.ids.get(&**name) {
+            *id = *known;
         }
     }
 }

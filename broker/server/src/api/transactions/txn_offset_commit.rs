@@ -45,7 +45,10 @@ pub async fn handle(call: Call) -> Answer {
         let topics = failed(&request, refused);
         return call.respond(&TxnOffsetCommitResponse { topics, ..Default::default() });
     }
-    let names = TopicNames::resolve(&call.shard.image(), request.topics.iter().map(|topic| topic.topic_id));
+    let names = TopicNames::resolve(
+        &call.shard.image(),
+        request.topics.iter().map(|topic| (topic.topic_id, &*topic.name)),
+    );
     let request = with_names(request, &names);
     let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
     let (known, topics) = split(&call.shard.image(), &request, may_read);
@@ -116,7 +119,7 @@ fn refusal(why: NotAdmitted, version: i16) -> ErrorCode {
 }
 
 fn with_names<'a>(mut request: TxnOffsetCommitRequest<'a>, names: &TopicNames) -> TxnOffsetCommitRequest<'a> {
-    request.topics.iter_mut().for_each(|topic| names.fill(topic.topic_id, &mut topic.name));
+    request.topics.iter_mut().for_each(|topic| names.fill(&mut topic.topic_id, &mut topic.name));
     request
 }
 

@@ -3,4 +3,5 @@
 mod commit;
 mod expiry;
 mod pending;
+mod topic_ids;
 mod txn_commit;
