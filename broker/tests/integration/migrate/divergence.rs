@@ -265,6 +265,19 @@ fn verify_lists_every_partition_that_differs() {
 }
 
 #[test]
+fn finish_names_a_source_topic_that_is_deleted_while_it_waits() {
+    let clusters = Clusters::start("");
+    clusters.migrate("--once");
+    clusters.produce("101\n");
+    let (target, line) = (clusters.new.kafka, clusters.line("finish --quiet 50"));
+    let finishing = std::thread::spawn(move || run(target, &line));
+    wait_until(|| bounds(&clusters.new, "t") == [(0, 101)]);
+    brokerctl(clusters.old(), "topic delete t --yes", "");
+    let (_, message) = finishing.join().expect("no panic");
+    assert!(message.starts_with("1 topic was deleted (t)"), "{message}");
+}
+
+#[test]
 fn a_recreated_source_topic_fails_every_step() {
     let clusters = Clusters::start("");
     clusters.migrate("--once");

@@ -21,6 +21,7 @@ use crate::ctl::schema;
 use crate::ctl::table::count_text;
 
 const LOOK: Duration = Duration::from_millis(100);
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Copies that do not grow for so long will not.
 const STALLED: Duration = Duration::from_secs(60);
 
@@ -88,7 +89,7 @@ pub fn run(
     }
     access.require_complete()?;
     migration.copy_while(|migration| {
-        let quiet_since = wait_until_still(migration, args, cutover, &mut telling)?;
+        let quiet_since = wait_until_still(migration, &planned, args, cutover, &mut telling)?;
         let with_schemas = (!args.no_schemas).then_some(&names[..]);
         import_schemas(migration, with_schemas, schema::Stage::BeforeSwitch, &mut telling)?;
         switch(migration, &planned, &copies, quiet_since, cutover, &mut telling)?;
@@ -110,6 +111,7 @@ fn import_schemas(
 /// Waits until the originals do not change any more, their copies have everything and nobody reads them. Answers since when they stand still.
 fn wait_until_still(
     migration: &mut Migration<'_>,
+    planned: &[Planned],
     args: &FinishArgs,
     cutover: &mut Cutover,
     telling: &mut Telling<'_>,
@@ -118,7 +120,7 @@ fn wait_until_still(
     let (quiet, wait) = (Duration::from_secs(args.quiet), Duration::from_secs(args.wait));
     // While nobody uses the old topics any more and the copies grow, nobody has to be waited for.
     let (mut waits_since, mut copied) = (begun, 0);
-    let mut is_confirming = false;
+    let (mut is_confirming, mut topics_checked) = (false, begun);
     loop {
         telling.warn_of_deleted(&migration.board)?;
         if migration.is_interrupted() {
@@ -133,6 +135,14 @@ fn wait_until_still(
         let open = topics_where(migration, |one| one.stable < one.end);
         let behind = topics_where(migration, |one| one.copied != Some(one.end));
         let unverified = topics_where(migration, |one| one.copied == Some(one.end) && !one.is_verified());
+        // A deleted source topic would stay unverified until the timeout.
+        if !unverified.is_empty() && topics_checked.elapsed() >= TOPIC_CHECK_INTERVAL {
+            match source_changes::check_topics(migration, planned, *cutover) {
+                Err(CtlError::Client(error)) if error.is_retriable() => migration.old.reset(),
+                result => drop(result?),
+            }
+            topics_checked = Instant::now();
+        }
         let mut reasons = Vec::new();
         let mut add = |topics: &BTreeSet<String>, one: &str, many: &str| {
             if !topics.is_empty() {

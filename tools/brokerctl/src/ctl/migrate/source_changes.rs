@@ -12,17 +12,27 @@ use crate::ctl::CtlError;
 
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
 pub fn check(migration: &mut Migration<'_>, planned: &[Planned], cutover: Cutover) -> Result<(), CtlError> {
-    let mut current = source_topics::list(&mut migration.old)?;
-    current.retain(|_, topic| migration.selection.has_topic(topic));
-    let names = planned.iter().map(|topic| topic.old.name.as_str());
-    source_topics::add_unlisted(&mut migration.old, &mut current, names)?;
-    check_metadata(planned, &current, cutover)?;
+    let current = check_topics(migration, planned, cutover)?;
     let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
     let copied: Vec<&Topic> = copied.iter().filter_map(|topic| current.get(&topic.old.name)).collect();
     check_end_offsets(migration, &copied)?;
     let names: Vec<&str> = others.iter().map(|topic| topic.old.name.as_str()).collect();
     skipped::check(&mut migration.old, &mut migration.new, &names)
+}
+
+/// Fails if the selected source topics differ from `planned`, and otherwise returns them.
+pub fn check_topics(
+    migration: &mut Migration<'_>,
+    planned: &[Planned],
+    cutover: Cutover,
+) -> Result<BTreeMap<String, Topic>, CtlError> {
+    let mut current = source_topics::list(&mut migration.old)?;
+    current.retain(|_, topic| migration.selection.has_topic(topic));
+    let names = planned.iter().map(|topic| topic.old.name.as_str());
+    source_topics::add_unlisted(&mut migration.old, &mut current, names)?;
+    check_metadata(planned, &current, cutover)?;
+    Ok(current)
 }
 
 /// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
