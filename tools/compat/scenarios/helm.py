@@ -144,7 +144,7 @@ def service_accounts(api: ApiServer) -> None:
     templates = []
     for role in ("first", AWKWARD):
         annotations = {"eks.amazonaws.com/role-arn": role}
-        release.apply({"serviceAccount": {"create": True, "annotations": annotations}, "podLabels": {"azure.workload.identity/use": "true"}})
+        release.apply({"serviceAccount": {"create": True, "annotations": annotations}, "podLabels": {"azure.workload.identity/use": "true"}, "auth": {"users": [{"name": "a"}]}})
         templates.append(release.broker_template())
         check(annotations.items() <= release.get("serviceaccounts/broker")["metadata"]["annotations"].items(), "a service account is created with its annotations")
     check(templates[0] != templates[1], "changing them restarts the pods")
