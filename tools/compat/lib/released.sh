@@ -1,5 +1,5 @@
 # A released build, made from its commit, once; it stays in tools/compat/.work. Source it after suite.sh.
-# RELEASED   the commit of a release: a8a1f2a (0.1.0, the default) or d5df5e2 (0.2.0)
+# RELEASED   the commit of a release: a8a1f2a (0.1.0, the default), d5df5e2 (0.2.0) or c19e58af (0.3.0)
 RELEASED=${RELEASED:-a8a1f2aa481a700a13a66a4e312c02120c70564d}
 
 # build_released: sets OLD to the program of the released build.
