@@ -53,6 +53,7 @@ impl<D: Disk> LogInner<D> {
         state: &mut LogState,
         to: Offset,
     ) -> Result<CommitSeq, StorageError> {
+        assert!(state.log_start < to && to <= state.log_end, "{}: the log cannot start at {to}", self.id);
         let shared = &self.shared;
         let entry = EntryHeader {
             kind: EntryKind::LogStartOffset,

@@ -246,12 +246,14 @@ impl<D: Disk> ShardStore<D> {
         mut checkpoint: PartitionCheckpoint,
         former: Option<FormerLog>,
     ) -> Result<(), StorageError> {
+        assert!(checkpoint.is_truncated && checkpoint.flushed_end == left.end, "{}: not announced", log.id);
         let shared = &self.shared;
         let before = log.state.borrow().segments.clone();
         shared.files.remove_log(log.index);
         shared.read_ahead.borrow_mut().forget(log.index);
         let kept = left.segments.len();
         for segment in before[kept..].iter().rev() {
+            assert!(kept == 0 || segment.base_offset >= left.end, "{}: the segment is in the log", log.id);
             remove_segment(&shared.disk, &log.directory(), segment.base_offset).await?;
         }
         if let Some(active) = left.segments.last_mut().filter(|_| left.is_last_shorter) {

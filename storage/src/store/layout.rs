@@ -68,6 +68,7 @@ impl Layout {
 
     /// Removes what another generation than this one has left behind.
     pub async fn remove_others<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+        assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
         let shards = data_dir.join("shards");
         let own = self.generation.to_string();
         for entry in disk.list(&shards).await? {

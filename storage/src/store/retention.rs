@@ -162,7 +162,15 @@ impl<D: Disk> ShardStore<D> {
         if let Some(commit) = commit {
             self.durable(commit).await?;
         }
-        let segment = log.state.borrow_mut().first_segment_deleted();
+        let segment = {
+            let mut state = log.state.borrow_mut();
+            assert!(
+                state.segments[1].base_offset <= state.log_start,
+                "{}: the segment is in the log",
+                log.id
+            );
+            state.first_segment_deleted()
+        };
         tracing::info!(
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
             base_offset = segment.base_offset.0, bytes = segment.size, ?reason, "segment deleted"

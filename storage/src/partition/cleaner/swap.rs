@@ -120,6 +120,10 @@ async fn complete<D: Disk>(
     goes_too: bool,
 ) -> Result<(), StorageError> {
     for offset in doomed {
+        assert!(
+            *offset == base || (base..end).contains(offset),
+            "segment {offset} is not replaced by {base} to {end}"
+        );
         remove_segment(disk, directory, *offset).await?;
     }
     disk.sync_dir(directory).await?;
