@@ -12,6 +12,9 @@ use crate::config::{TopicDefaults, replication_config};
 use crate::metadata::names::is_internal;
 use crate::metadata::{BrokerRegistration, PartitionImage, TopicImage};
 
+/// What an operator is told about a node that has committed metadata which the quorum has lost.
+pub const DIVERGED_ADVICE: &str = "keep its data directory, which may hold the only copy, stop all nodes, and run 'brokerctl quorum recover' on it; see \"A voter was rolled back\" in docs/cluster.md";
+
 /// A class of problems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
@@ -21,6 +24,10 @@ pub enum ProblemKind {
     BrokerDown,
     /// A voter does not answer the leader, or its vote does not count.
     VoterSilent,
+    /// A node has committed metadata that the quorum has lost.
+    Diverged,
+    /// A broker keeps partition directories that the metadata does not account for.
+    Strays,
     /// The quorum needs both of its voters, although an observer could be the third.
     TwoVoters,
     /// Partitions have no leader.
@@ -45,10 +52,11 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// The kinds that the active controller can see. Each broker has a metric of its own for its coordinators.
-    pub const OF_CONTROLLER: [ProblemKind; 10] = [
+    pub const OF_CONTROLLER: [ProblemKind; 11] = [
         Self::NoController,
         Self::BrokerDown,
         Self::VoterSilent,
+        Self::Diverged,
         Self::TwoVoters,
         Self::Offline,
         Self::UnderReplicated,
@@ -64,6 +72,8 @@ impl ProblemKind {
             Self::NoController => "no_controller",
             Self::BrokerDown => "broker_down",
             Self::VoterSilent => "voter_silent",
+            Self::Diverged => "diverged",
+            Self::Strays => "strays",
             Self::TwoVoters => "two_voters",
             Self::Offline => "offline",
             Self::UnderReplicated => "under_replicated",
@@ -102,6 +112,15 @@ impl Problem {
         }
     }
 
+    /// A broker has `count` directories in `strays/`.
+    pub fn strays(broker: i32, count: usize) -> Problem {
+        let text = format!(
+            "broker {broker} keeps {} in strays/ that the metadata does not assign to it; see \"Stray partitions\" in docs/deletion.md",
+            counted(count, "partition")
+        );
+        Problem { kind: ProblemKind::Strays, text }
+    }
+
     /// A broker runs without `count` of its data directories.
     pub fn directories_offline(broker: i32, count: usize) -> Problem {
         let what =
@@ -121,6 +140,9 @@ impl Problem {
 /// Why a node is not a working member of its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Exclusion {
+    /// It has left the quorum, because the leader lacks entries that it has committed.
+    #[error("this node has committed metadata that the quorum has lost: {DIVERGED_ADVICE}")]
+    Diverged,
     /// Its votes do not count.
     #[error("the cluster knows this node with another data directory")]
     OtherDirectory,
@@ -247,6 +269,8 @@ pub struct Member {
     pub is_voter: bool,
     /// Whether the leader has heard from it recently.
     pub is_responding: bool,
+    /// Whether it has committed entries that the leader lacks.
+    pub has_diverged: bool,
 }
 
 /// What is known about a cluster at one moment.
@@ -303,11 +327,18 @@ impl Observation {
         if self.lacks_controller {
             add(ProblemKind::NoController, "the metadata quorum has no leader".to_owned());
         }
-        for id in &self.brokers_down {
+        let diverged: Vec<i32> =
+            self.members.iter().filter(|member| member.has_diverged).map(|member| member.id).collect();
+        for id in &diverged {
+            let text =
+                format!("node {id} has committed metadata that the quorum has lost: {DIVERGED_ADVICE}");
+            add(ProblemKind::Diverged, text);
+        }
+        for id in self.brokers_down.iter().filter(|id| !diverged.contains(id)) {
             add(ProblemKind::BrokerDown, format!("broker {id} is down"));
         }
         for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding) {
-            if !self.brokers_down.contains(id) {
+            if !self.brokers_down.contains(id) && !diverged.contains(id) {
                 add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
             }
         }
@@ -363,6 +394,7 @@ mod tests {
             id,
             is_voter: code.eq_ignore_ascii_case(&'v'),
             is_responding: code.is_uppercase(),
+            has_diverged: false,
         };
         let observation = Observation {
             members: (1..).zip(members.chars()).map(member).collect(),

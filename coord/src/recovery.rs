@@ -3,9 +3,13 @@
 //! The lost voters may have committed entries that this log lacks. Every counter therefore jumps past anything they can have
 //! reached, so that no epoch or producer id is used twice and other nodes replace their logs with this one.
 
+use storage::data_dir::FormatVersion;
 use uuid::{Builder, Version};
 
-use crate::metadata::{MetadataImage, MetadataRecord, PartitionImage, decode_entry, encode_entry};
+use crate::metadata::deletions::DELETIONS_MAX;
+use crate::metadata::{
+    MetadataImage, MetadataRecord, PartitionImage, TopicImage, decode_entry, encode_entry,
+};
 use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
 use crate::quorum::{JournalRecord, LogPosition, Members, Recovered};
 use crate::types::{BrokerId, LeaderEpoch};
@@ -23,6 +27,20 @@ pub const RECOVERED_ID: Version = Version::Sha1;
 /// How many recoveries precede the entry at `index`.
 pub fn recoveries_before(index: u64) -> u64 {
     index >> INDEX_BITS
+}
+
+/// A topic of `earlier` whose creation or later changes are missing from `later`, which therefore does not continue its history.
+pub fn find_lost_topic<'a>(earlier: &'a MetadataImage, later: &MetadataImage) -> Option<&'a str> {
+    // With a margin, because an id leaves the set when it is created again.
+    let knows_all_deletions =
+        earlier.format_version() >= FormatVersion::V3 && later.deleted_topics().len() < DELETIONS_MAX / 2;
+    let is_lost = |topic: &TopicImage| match later.topic_by_id(topic.id) {
+        None => knows_all_deletions && !later.is_deleted(topic.id),
+        Some(found) => topic.indexed_partitions().any(|(index, state)| {
+            found.partition(index).is_none_or(|found| found.partition_epoch < state.partition_epoch)
+        }),
+    };
+    earlier.topics().find(|topic| is_lost(topic)).map(|topic| &*topic.name)
 }
 
 /// What a node's metadata log holds, including entries that it does not know to be committed.
@@ -172,6 +190,26 @@ mod tests {
             (survivor.last.index, survivor.image.topic_count(), survivor.conflict.is_some()),
             (2, 1, true)
         );
+    }
+
+    #[test]
+    fn a_topic_is_lost_if_a_later_image_has_neither_its_changes_nor_its_deletion() {
+        let after = |image: &MetadataImage, record: MetadataRecord| {
+            let mut image = image.clone();
+            image.replay(&record).unwrap();
+            image
+        };
+        let (topic_id, empty) = (Uuid::from_u128(2), MetadataImage::new());
+        let unfinalized = Survivor::read(&log()).unwrap().image;
+        let feature = crate::metadata::decide::FORMAT_VERSION.to_owned();
+        let image = after(&unfinalized, MetadataRecord::FeatureLevel { feature, level: 3 });
+        assert_eq!(find_lost_topic(&image, &empty), Some("t"));
+        assert_eq!(find_lost_topic(&unfinalized, &empty), None, "its snapshots omit deletions");
+        assert_eq!(find_lost_topic(&image, &after(&image, MetadataRecord::RemoveTopic { topic_id })), None);
+        let partitions = image.topic("t").unwrap().partitions.clone();
+        let first_partition = crate::types::PartitionId(1);
+        let grown = after(&image, MetadataRecord::Partitions { topic_id, first_partition, partitions });
+        assert_eq!((find_lost_topic(&image, &grown), find_lost_topic(&grown, &image)), (None, Some("t")));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use broker_engine::controller::{CONTROLLER_SHARD, contact};
 use broker_runtime::memory;
 use broker_runtime::metrics::Samples;
 use broker_server::shard::figures::ShardFigures;
-use coord::health::Problem;
+use coord::health::{Exclusion, Problem};
 use hyper::Method;
 use serde_json::json;
 use tokio::time::timeout;
@@ -60,7 +60,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
         ["metrics", "clients"] => return client_metrics(admin).await,
         ["health", "live"] => timeout(PATIENCE, live(admin)).await,
         ["health", "ready"] if admin.is_ready() => timeout(PATIENCE, ready(admin)).await,
-        ["health", "ready"] => return Response::text(503, "not ready: starting or stopping\n"),
+        ["health", "ready"] => return not_ready(admin).await,
         ["v1", "node"] => return Response::json(&node(admin)),
         ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await,
         _ => return Response::text(404, "not found; GET / lists the available routes\n"),
@@ -71,6 +71,17 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
 async fn live(admin: &Admin) -> Response {
     admin.shards.call_all(|_| std::future::ready(())).await;
     Response::text(200, "live\n")
+}
+
+/// A broker that has diverged from the quorum never finishes its start.
+async fn not_ready(admin: &Admin) -> Response {
+    let has_diverged = admin.shards.call(CONTROLLER_SHARD, |shard| {
+        std::future::ready(shard.metadata.quorum().is_some_and(|quorum| quorum.has_diverged()))
+    });
+    match timeout(Duration::from_millis(200), has_diverged).await {
+        Ok(true) => Response::text(503, format!("not ready: {}\n", Exclusion::Diverged)),
+        _ => Response::text(503, "not ready: starting or stopping\n"),
+    }
 }
 
 /// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.

@@ -49,4 +49,6 @@ pub struct MemberStatus {
     pub matched: u64,
     /// Whether the leader has heard from it lately.
     pub is_active: bool,
+    /// Whether it has committed entries that the leader lacks, and has therefore stopped following.
+    pub has_diverged: bool,
 }

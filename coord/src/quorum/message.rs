@@ -8,6 +8,9 @@
 //!            | request_snapshot i64 | reject bool | reject_hint i64 | priority i64 | context bytes
 //!            | entries list | snapshot bool, then the snapshot
 //! ```
+//!
+//! The context of an append is the index u64 and the checksum u64 of the last entry up to `index` that is not empty, or only the index of
+//! the snapshot if there is no such entry after it.
 
 use raft::eraftpb::{Message, MessageType};
 use thiserror::Error;
@@ -17,6 +20,7 @@ use super::journal::{
     unsigned,
 };
 use super::log::{broker_id, from_raft_entry, from_raft_snapshot, raft_id, to_raft_entry, to_raft_snapshot};
+use super::output::QuorumSnapshot;
 use crate::metadata::RecordError;
 use crate::metadata::codec::{Reader, Writer};
 use crate::types::BrokerId;
@@ -26,7 +30,7 @@ const VERSION: u8 = 1;
 const MIN_ENTRY_BYTES: usize = 21;
 
 /// The kinds that travel, at the index of their number. Proposals do not: commands go to the active controller before they are decided.
-const KINDS: [MessageType; 10] = [
+const KINDS: [MessageType; 11] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,
@@ -37,7 +41,11 @@ const KINDS: [MessageType; 10] = [
     MessageType::MsgTimeoutNow,
     MessageType::MsgRequestPreVote,
     MessageType::MsgRequestPreVoteResponse,
+    DIVERGED,
 ];
+
+/// The response of a diverged node to a heartbeat. The crate never sends this kind. Releases before 0.4.0 reject it and close the link.
+pub(super) const DIVERGED: MessageType = MessageType::MsgUnreachable;
 
 /// Why a message was not taken.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -61,6 +69,9 @@ pub enum MessageError {
         /// What there is.
         last: u64,
     },
+    /// The leader lacks an entry that this node has committed. The node takes no further part in the quorum.
+    #[error("the leader's metadata log differs at entry {0}")]
+    Diverged(u64),
 }
 
 /// A message from one controller to another.
@@ -85,6 +96,17 @@ impl QuorumMessage {
     /// Whether it holds a whole image: tell the sender what became of it ([`QuorumNode::snapshot_sent`](super::QuorumNode::snapshot_sent)).
     pub fn is_snapshot(&self) -> bool {
         self.raft.get_msg_type() == MessageType::MsgSnapshot
+    }
+
+    /// The snapshot that it holds.
+    pub fn snapshot(&self) -> Option<QuorumSnapshot> {
+        let snapshot = self.is_snapshot().then(|| from_raft_snapshot(self.raft.get_snapshot()))?;
+        Some(QuorumSnapshot { position: snapshot.position, data: snapshot.data })
+    }
+
+    /// Whether the sender is a candidate that asks for a vote or a pre-vote.
+    pub fn is_vote_request(&self) -> bool {
+        matches!(self.raft.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
     }
 
     /// Whether it gives a vote or acknowledges something: what a node that has lost its disk must not do.

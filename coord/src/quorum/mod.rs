@@ -8,6 +8,7 @@
 //! | `log` | entries and snapshot in memory, as Raft reads them |
 //! | [`message`] | what controllers say to each other, in an encoding with limits |
 //! | [`membership`] | adding and removing controllers |
+//! | `pre_votes`, `divergence` | preventing and detecting the loss of committed entries after a voter was rolled back |
 //!
 //! The algorithm is the crate `raft`'s, and nothing outside this module knows of it. It runs with pre-vote (a controller that was cut off does not
 //! disturb the others when it comes back) and check-quorum (a leader that does not hear from a majority steps down). Time is ticks that the shell counts. A
@@ -17,12 +18,14 @@
 //! leaves that would promise them. The crate draws election time-outs from a generator of the thread; they are replaced after every input by a function of
 //! (seed, node, term, role), so that a simulation replays.
 
+mod divergence;
 pub mod journal;
 mod log;
 pub mod membership;
 pub mod message;
 pub mod node;
 pub mod output;
+mod pre_votes;
 #[cfg(test)]
 mod tests;
 

@@ -1,19 +1,23 @@
 //! One controller's side of the quorum.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType, HardState, MessageType};
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType, HardState, Message, MessageType,
+};
 use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
 use thiserror::Error;
 
+use super::divergence;
 use super::journal::{JournalRecord, JournalSnapshot, Recovered};
 use super::log::{Log, broker_id, from_raft_entry, from_raft_snapshot, members, raft_id, vote_of};
 use super::membership::{MemberChange, MemberStatus, Members};
-use super::message::{MessageError, QuorumMessage};
+use super::message::{DIVERGED, MessageError, QuorumMessage};
 use super::output::{
     CommittedEntry, ConfirmedRead, LeaderChange, LogPosition, Output, Persist, QuorumSnapshot,
 };
+use super::pre_votes::{PreVotes, UNVERIFIED};
 use crate::metadata::RecordError;
 use crate::metadata::codec::{Reader, Writer};
 use crate::types::BrokerId;
@@ -84,11 +88,19 @@ pub struct QuorumNode {
     persist_done: u64,
     applied: LogPosition,
     known_leader: LeaderChange,
-    /// A change of members has been committed, and the disk does not know it yet.
+    /// The commit index has passed an entry that a restart must know to be committed.
     must_note_commit: bool,
     rewrite: Option<Persist>,
     /// The number of the last read.
     reads: u64,
+    pre_votes: PreVotes,
+    /// The last term whose leader has shown that it has all entries committed here. `None` since the start.
+    verified_term: Option<u64>,
+    has_diverged: bool,
+    /// Members that have told this leader that they have diverged.
+    diverged_members: BTreeSet<BrokerId>,
+    /// Messages that do not come from the crate.
+    outbox: Vec<Message>,
 }
 
 impl QuorumNode {
@@ -127,6 +139,11 @@ impl QuorumNode {
             must_note_commit: false,
             rewrite: None,
             reads: 0,
+            pre_votes: PreVotes::default(),
+            verified_term: None,
+            has_diverged: false,
+            diverged_members: BTreeSet::new(),
+            outbox: Vec::new(),
         };
         node.draw_election_timeout();
         Ok(node)
@@ -153,8 +170,12 @@ impl QuorumNode {
 
     /// A tick has passed.
     pub fn tick(&mut self) {
-        if !self.is_restoring() {
+        if !self.is_restoring() && !self.has_diverged {
             self.raft.tick();
+            if self.raft.raft.state == StateRole::PreCandidate && self.raft.raft.election_elapsed == 0 {
+                self.pre_votes.begin_round();
+            }
+            self.release_pre_votes();
             self.stand_alone();
         }
         self.draw_election_timeout();
@@ -176,28 +197,109 @@ impl QuorumNode {
     }
 
     /// A message has come from `from`.
-    pub fn receive(&mut self, from: BrokerId, mut message: QuorumMessage) -> Result<(), MessageError> {
+    pub fn receive(&mut self, from: BrokerId, message: QuorumMessage) -> Result<(), MessageError> {
         if message.to() != self.config.me {
             return Err(MessageError::NotForMe(message.to()));
         }
         if message.from() != from {
             return Err(MessageError::NotFromThere(message.from()));
         }
-        if self.is_restoring() && message.raft.get_msg_type() == MessageType::MsgTimeoutNow {
-            return Ok(());
+        if message.is_answer() {
+            self.diverged_members.remove(&from);
         }
-        // A deposed leader may remember an earlier disk of this node.
-        if message.raft.get_msg_type() == MessageType::MsgHeartbeat && message.raft.term >= self.term() {
-            message.raft.commit = self.verified_commit(&message.raft)?;
+        let (is_vote_request, message) = (message.is_vote_request(), message.raft);
+        let their_commit = LogPosition { term: message.commit_term, index: message.commit };
+        match message.get_msg_type() {
+            MessageType::MsgHeartbeat if self.has_diverged => {
+                let (to, from, term) = (message.from, message.to, message.term);
+                let mut response = Message { to, from, term, ..Message::default() };
+                response.set_msg_type(DIVERGED);
+                self.outbox.push(response);
+            }
+            _ if self.has_diverged => {}
+            DIVERGED => self.diverged_members.extend(self.leads().then_some(from)),
+            MessageType::MsgTimeoutNow if self.is_restoring() => {}
+            _ if is_vote_request
+                && divergence::excludes_committed(&self.raft.raft.raft_log, their_commit) => {}
+            // A deposed leader may have other entries, and may remember an earlier disk of this node.
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+                if message.term >= self.term() =>
+            {
+                self.follow(message)?
+            }
+            MessageType::MsgRequestPreVoteResponse if self.raft.raft.state == StateRole::PreCandidate => {
+                if let Some(response) = self.pre_votes.receive(message, self.verified_term.is_some()) {
+                    self.step(response);
+                }
+                self.release_pre_votes();
+            }
+            MessageType::MsgHeartbeatResponse
+                if self.leads() && message.term == self.term() && message.commit > self.last_index() =>
+            {
+                // The member has committed more than this log holds. It notices that once it has an entry to compare.
+                let _ = self.raft.propose(Vec::new(), Vec::new());
+                self.step(message);
+            }
+            _ => self.step(message),
         }
-        // An answer from somebody who has left the quorum is of no use, and no harm.
-        let _ = self.raft.step(message.raft);
-        self.draw_election_timeout();
         Ok(())
     }
 
+    fn step(&mut self, message: Message) {
+        // An answer from somebody who has left the quorum is of no use, and no harm.
+        let _ = self.raft.step(message);
+        self.draw_election_timeout();
+    }
+
+    fn release_pre_votes(&mut self) {
+        if self.raft.raft.state != StateRole::PreCandidate {
+            return;
+        }
+        let has_timed_out = self.raft.raft.election_elapsed >= self.config.election_ticks / 2;
+        for vote in self.pre_votes.release(self.members.voters.len().saturating_sub(1), has_timed_out) {
+            self.step(vote);
+        }
+    }
+
+    /// Takes a message from the leader, unless its log contradicts this one.
+    fn follow(&mut self, mut message: Message) -> Result<(), MessageError> {
+        let log = &self.raft.raft.raft_log;
+        if let Some(index) = divergence::find_conflict(log, &message) {
+            self.diverge();
+            return Err(MessageError::Diverged(index));
+        }
+        let (is_covered, shown_end) =
+            (divergence::covers_committed(log, &message), divergence::shown_end(&message));
+        if message.get_msg_type() == MessageType::MsgHeartbeat {
+            message.commit = self.verified_commit(&message)?;
+        }
+        let queued = self.raft.raft.msgs.len();
+        self.step(message);
+        for response in &mut self.raft.raft.msgs[queued..] {
+            if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {
+                response.index = response.index.min(shown_end.unwrap_or(u64::MAX));
+            }
+        }
+        if is_covered {
+            self.note_verified();
+        }
+        Ok(())
+    }
+
+    fn note_verified(&mut self) {
+        (self.verified_term, self.pre_votes) = (Some(self.term()), PreVotes::default());
+    }
+
+    /// Leaves the quorum until the next start, because the leader lacks entries that are committed here. The log stays as it is.
+    pub fn diverge(&mut self) {
+        self.has_diverged = true;
+        let term = self.term();
+        self.raft.raft.become_follower(term, INVALID_ID);
+        self.draw_election_timeout();
+    }
+
     /// The commit index of a heartbeat. The crate takes it on trust, but a restored log may lack that entry or have another.
-    fn verified_commit(&self, heartbeat: &raft::eraftpb::Message) -> Result<u64, MessageError> {
+    fn verified_commit(&self, heartbeat: &Message) -> Result<u64, MessageError> {
         let (log, acknowledged) = (&self.raft.raft.raft_log, heartbeat.commit);
         if acknowledged > log.last_index() {
             return Err(MessageError::LostEntries { acknowledged, last: log.last_index() });
@@ -330,6 +432,7 @@ impl QuorumNode {
     pub fn output(&mut self) -> Output {
         let mut output = Output::default();
         output.persist.extend(self.rewrite.take());
+        output.messages = travelling(std::mem::take(&mut self.outbox));
         loop {
             self.release(&mut output);
             if !self.raft.has_ready() {
@@ -387,8 +490,7 @@ impl QuorumNode {
             let number = read.request_ctx.try_into().expect("the context is a read's number");
             output.read = Some(ConfirmedRead { number: u64::from_be_bytes(number), index: read.index });
         }
-        // A commit index alone is found again after a restart, and not worth a sync; unless it is what makes this node know its quorum.
-        if ready.must_sync() || std::mem::take(&mut self.must_note_commit) {
+        if std::mem::take(&mut self.must_note_commit) || ready.must_sync() {
             let state = self.hard_state();
             records.push(JournalRecord::Vote(vote_of(&state)));
         }
@@ -397,12 +499,15 @@ impl QuorumNode {
             output.persist.push(Persist { number: self.persist_given, rewrites: false, records });
         }
         for mut message in travelling(ready.take_messages()) {
-            if message.raft.get_msg_type() == MessageType::MsgHeartbeat {
-                message.raft.commit_term = self.raft.raft.raft_log.term(message.raft.commit).unwrap_or(0);
-            }
+            divergence::add_evidence(&self.raft.raft.raft_log, &mut message.raft);
             output.messages.push(message);
         }
-        let messages = travelling(ready.take_persisted_messages());
+        let mut messages = travelling(ready.take_persisted_messages());
+        for QuorumMessage { raft } in messages.iter_mut().filter(|_| self.verified_term.is_none()) {
+            if raft.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !raft.reject {
+                raft.reject_hint = UNVERIFIED;
+            }
+        }
         self.waiting.push_back(Waiting { ready: ready.number(), after: self.persist_given, messages });
         self.raft.advance_append_async(ready);
     }
@@ -417,6 +522,8 @@ impl QuorumNode {
             let mut data = Bytes::new();
             if entry.get_entry_type() == EntryType::EntryNormal {
                 data = entry.data.clone();
+                // Otherwise a leader that has lost the entry could overwrite it after a restart. Nothing can in a quorum of one.
+                self.must_note_commit |= !data.is_empty() && self.members.voters != [self.config.me];
             } else {
                 let change = decode_change(&entry.context).expect("only well-formed changes are proposed");
                 let conf_state = self.raft.apply_conf_change(&raft_change(change));
@@ -433,6 +540,10 @@ impl QuorumNode {
     fn note_leader(&mut self, output: &mut Output) {
         let leader = LeaderChange { leader: self.leader(), term: self.term() };
         if leader != self.known_leader {
+            self.diverged_members.clear();
+            if self.leads() {
+                self.note_verified();
+            }
             self.known_leader = leader;
             output.leader = Some(leader);
         }
@@ -453,6 +564,16 @@ impl QuorumNode {
     /// Whether this node leads and has replayed everything that was decided before: it may decide.
     pub fn may_decide(&self) -> bool {
         self.leads() && self.applied.term == self.term()
+    }
+
+    /// Whether the current leader is known to have all entries that are committed here.
+    pub fn is_verified(&self) -> bool {
+        self.leader().is_some() && self.verified_term == Some(self.term())
+    }
+
+    /// See [`QuorumNode::diverge`].
+    pub fn has_diverged(&self) -> bool {
+        self.has_diverged
     }
 
     /// The last entry that has come out as committed.
@@ -485,6 +606,7 @@ impl QuorumNode {
             is_voter: self.members.voters.contains(&broker_id(*id)),
             matched: progress.matched,
             is_active: progress.recent_active,
+            has_diverged: self.diverged_members.contains(&broker_id(*id)),
         };
         let mut members: Vec<MemberStatus> = self.raft.raft.prs().iter().map(status).collect();
         members.sort_by_key(|member| member.id);
@@ -504,7 +626,7 @@ impl QuorumNode {
     }
 }
 
-fn travelling(messages: Vec<raft::eraftpb::Message>) -> Vec<QuorumMessage> {
+fn travelling(messages: Vec<Message>) -> Vec<QuorumMessage> {
     messages.into_iter().filter(QuorumMessage::travels).map(|raft| QuorumMessage { raft }).collect()
 }
 

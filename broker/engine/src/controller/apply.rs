@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use coord::health::DIVERGED_ADVICE;
 use coord::metadata::MetadataImage;
 use coord::recovery::recoveries_before;
 use futures::FutureExt;
@@ -173,6 +174,6 @@ fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
 
 fn not_replayed(error: coord::metadata::ReplayError) -> ControllerError {
     ControllerError::Failed(format!(
-        "{error}; if the cluster has an active controller, delete this node's metadata.log, and otherwise see 'brokerctl quorum recover'"
+        "{error}; this node's metadata log may have diverged from the quorum's: {DIVERGED_ADVICE}"
     ))
 }

@@ -44,6 +44,9 @@ pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<Exclusion> {
     if config.is_standalone() {
         return None;
     }
+    if metadata.quorum().is_some_and(|quorum| quorum.has_diverged()) {
+        return Some(Exclusion::Diverged);
+    }
     if image.node(shard.broker_id()).is_some_and(|node| node.directory != metadata.directory_id.get()) {
         return Some(Exclusion::OtherDirectory);
     }

@@ -26,6 +26,7 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
         id: member.id.0,
         is_voter: member.is_voter,
         is_responding: member.is_active,
+        has_diverged: member.has_diverged,
     });
     observation.members = members.collect();
     let full = shard.metadata().controller.get()?.look(|_, sessions| sessions.full().brokers());

@@ -106,17 +106,21 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
     Ok(())
 }
 
-/// The first start in a cluster, after a recovery of its quorum, or after a restore of the primary directory alone, deletes no partition.
+/// A start that cannot compare its history with the quorum's does not trust reassignments, and sets their partitions aside: the first one in
+/// a cluster, and those after a recovery of the quorum, the loss of the metadata log, or a restore of the primary directory alone.
 pub(super) async fn keep_strays<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,
     mut known: Identity,
+    has_lost_log: bool,
 ) -> Result<Identity, Error> {
     let recoveries = recoveries_before(shard.metadata().applied.index());
     let failed =
         |position| move |error| Error::storage(position, "cannot set aside stray partitions", &error);
-    let lacks_history =
-        known.cluster_id.is_none() || known.recoveries != recoveries || shard.is_primary_outdated();
+    let lacks_history = has_lost_log
+        || known.cluster_id.is_none()
+        || known.recoveries != recoveries
+        || shard.is_primary_outdated();
     if known.strays == 0 && lacks_history {
         for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
             known.strays = known.strays.max(next_strays(disk, data_dir).await.map_err(failed(position))?);

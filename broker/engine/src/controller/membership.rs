@@ -90,9 +90,16 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
     let membership = &shard.metadata().membership;
     membership.incarnation_id.set(rejoin::next_incarnation(&**shard));
     let began_ms = shard.now_ms();
-    let mut is_told = false;
+    let (mut is_told, mut is_verified) = (false, is_new);
     loop {
-        match try_to_register(shard, is_new).await {
+        let attempt = async {
+            if !is_verified {
+                rejoin::verify_log(shard).await?;
+                is_verified = true;
+            }
+            try_to_register(shard, is_new).await
+        };
+        match attempt.await {
             Ok((Ok(broker_epoch), index)) => {
                 rejoin::confirm_incarnation(&**shard, membership.incarnation_id.get(), broker_epoch);
                 membership.broker_epoch.set(broker_epoch);

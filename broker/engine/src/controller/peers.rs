@@ -40,6 +40,8 @@ pub struct Peers {
 struct Queue {
     messages: RefCell<VecDeque<QuorumMessage>>,
     arrived: Notify,
+    /// Ends the pause before the next dial.
+    redial: Notify,
     /// Whether there is a link at the moment.
     is_linked: Cell<bool>,
     /// Since when nobody listens at the member's address.
@@ -61,6 +63,13 @@ impl Peers {
         }
         messages.push_back(message);
         queue.arrived.notify_one();
+    }
+
+    /// Dials a member at once if the last attempt has failed: it has just sent a request that cannot wait.
+    pub fn redial(&self, member: BrokerId) {
+        if let Some(queue) = self.queues.borrow().get(&member) {
+            queue.redial.notify_waiters();
+        }
     }
 
     /// The members that there is a link to.
@@ -128,7 +137,10 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
                 if backoff.is_first() {
                     broker_log::info!(node = to.0, %error, "cannot reach metadata quorum member; retrying");
                 }
-                shard.sleep(pause).await;
+                let redial = std::pin::pin!(queue.redial.notified());
+                if let Either::Left(_) = select(redial, shard.sleep(pause)).await {
+                    continue;
+                }
             }
         }
         let Some(quorum) = quorum.upgrade() else { return };

@@ -11,17 +11,20 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use coord::health::Exclusion;
 use coord::metadata::decode_entry;
 use coord::quorum::{
     ConfirmedRead, LeaderChange, LogPosition, MemberChange, MemberStatus, Members, MessageError, Persist,
     QuorumConfig, QuorumError, QuorumMessage, QuorumNode, Recovered,
 };
+use coord::recovery::{find_lost_topic, recoveries_before};
 use coord::types::BrokerId;
 use futures::future::{Either, select};
 use storage::MonotonicMs;
 use tokio::sync::{Notify, mpsc, oneshot};
 use uuid::Uuid;
 
+use super::apply::Stage;
 use super::config::millis;
 use super::host::{ControllerHost, QuorumEvent, fail};
 use super::journal::{JournalSize, decode_image};
@@ -102,6 +105,8 @@ pub struct Quorum<H: ControllerHost> {
     strangers: RefCell<BTreeSet<Uuid>>,
     /// The leader counts on entries that are not here, which was told.
     has_lost_entries: Watched<bool>,
+    /// Whether the leader's log has been compared with this one, and lacks nothing.
+    is_verified: Watched<bool>,
     /// When each member last answered, unless its link has ended since.
     heard_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
 }
@@ -141,6 +146,7 @@ impl<H: ControllerHost> Quorum<H> {
             is_open: Cell::new(false),
             strangers: RefCell::default(),
             has_lost_entries: Watched::default(),
+            is_verified: Watched::default(),
             heard_ms: RefCell::default(),
         };
         Ok((Rc::new(quorum), persists))
@@ -192,9 +198,25 @@ impl<H: ControllerHost> Quorum<H> {
             }
             self.heard_ms.borrow_mut().insert(from, self.shard().now_ms());
         }
+        if message.is_vote_request() {
+            self.peers.redial(from);
+        }
+        if let Some((index, topic)) = self.topic_lost_by(&message) {
+            self.input(QuorumNode::diverge);
+            self.shard().witness_quorum(QuorumEvent::Rejected(&MessageError::Diverged(index)));
+            self.report_divergence(
+                from,
+                &format!("the leader's snapshot lacks topic {topic}, or changes of it"),
+            );
+            return true;
+        }
         let taken = self.input(|node| node.receive(from, message));
         if let Err(error) = &taken {
             self.shard().witness_quorum(QuorumEvent::Rejected(error));
+        }
+        if let Err(error @ MessageError::Diverged(_)) = &taken {
+            self.report_divergence(from, &error.to_string());
+            return true;
         }
         if let Err(error @ MessageError::LostEntries { .. }) = &taken {
             if self.has_lost_entries.set(true) {
@@ -206,6 +228,38 @@ impl<H: ControllerHost> Quorum<H> {
             broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
         }
         taken.is_ok()
+    }
+
+    /// If the message is a snapshot that would replace a history which it does not continue: its index, and a topic that shows it. After a
+    /// recovery of the quorum, the operator has chosen the snapshot's history.
+    fn topic_lost_by(&self, message: &QuorumMessage) -> Option<(u64, String)> {
+        let snapshot = message.snapshot().filter(|_| !self.has_diverged())?;
+        let (theirs, own) = (snapshot.position.index, self.applied().index);
+        if theirs < own || recoveries_before(theirs) != recoveries_before(own) {
+            return None;
+        }
+        let (earlier, later) = (self.shard().image(), decode_image(&snapshot.data).ok()?);
+        find_lost_topic(&earlier, &later).map(|topic| (theirs, topic.to_owned()))
+    }
+
+    /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops: it must not lead partitions by
+    /// metadata that the cluster does not have.
+    fn report_divergence(&self, leader: BrokerId, evidence: &str) {
+        let shard = self.shard();
+        broker_log::error!(leader = leader.0, evidence, "{}", Exclusion::Diverged);
+        if shard.controller_config().is_broker && shard.metadata().applied.stage() != Stage::Loading {
+            shard.fail(Exclusion::Diverged.to_string());
+        }
+    }
+
+    /// Whether this node has left the quorum, because the leader lacks entries that it has committed.
+    pub fn has_diverged(&self) -> bool {
+        self.node.borrow().has_diverged()
+    }
+
+    /// Waits until the leader is known to lack nothing that this node has committed.
+    pub(super) async fn verified(&self) {
+        select(pin!(self.is_verified.wait_for(|is_verified| is_verified)), pin!(self.entries_lost())).await;
     }
 
     /// Waits until the leader turns out to count on entries that this node does not have.
@@ -360,6 +414,8 @@ impl<H: ControllerHost> Quorum<H> {
 
     fn note_leader(&self) {
         let node = self.node.borrow();
+        // A log of at most the bootstrap entry has nothing to lose.
+        self.is_verified.set(node.is_verified() || node.last_index() <= 1);
         let now = LeaderChange { leader: node.leader(), term: node.term() };
         if self.leadership.set(now) {
             self.shard().witness_quorum(QuorumEvent::Leader(now));

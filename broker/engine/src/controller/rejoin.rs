@@ -1,16 +1,17 @@
 //! A node whose data directory was replaced, or restored from a backup. A voter must not found a new cluster, and its vote does not count, because it has forgotten
 //! what it promised. It removes its former self from the quorum, catches up as an observer, and adds itself again. Runs on shard 0.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use broker_config::identity::Identity;
-use broker_transport::cluster::{LinkError, Verdict};
+use broker_transport::cluster::{BACKOFF_MAX, LinkError, Verdict};
 use coord::metadata::DecideContext;
 use coord::metadata::names::CLUSTER_METADATA_TOPIC;
 use coord::recovery::RECOVERED_ID;
 use coord::types::BrokerId;
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
 use protocol::ErrorCode;
 use protocol::messages::describe_quorum::{PartitionQuery, TopicQuery};
 use protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest};
@@ -75,6 +76,31 @@ pub(super) async fn without_log<H: ControllerHost>(shard: &Rc<H>, why: &str) {
     }
     // The node is stopping.
     std::future::pending().await
+}
+
+/// Waits until the leader has been seen to have all entries that this node has committed. A registration with a quorum that has lost some
+/// would mark this directory as restored from a backup, although it is the intact one. Fails if there is no active controller.
+pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
+    let quorum = shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
+    // The leader sends nothing to a node that is no longer a member.
+    let not_contacted = async {
+        describe_self(shard).await?;
+        shard.sleep(BACKOFF_MAX + 2 * shard.controller_config().election_timeout).await;
+        Ok(())
+    };
+    let outcome = match select(pin!(quorum.verified()), pin!(not_contacted)).await {
+        Either::Left(_) => Ok(()),
+        Either::Right((outcome, _)) => outcome,
+    };
+    halt_if_diverged(&**shard).await;
+    outcome
+}
+
+/// Never returns on a node that has diverged. It has reported that, and stays as it is until an operator stops it.
+pub(super) async fn halt_if_diverged(shard: &impl ControllerHost) {
+    if shard.metadata().quorum().is_some_and(|quorum| quorum.has_diverged()) {
+        std::future::pending().await
+    }
 }
 
 fn draw_directory_id(shard: &impl ControllerHost) {

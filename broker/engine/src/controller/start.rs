@@ -38,6 +38,9 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
     }
     if shard.shard_id() == CONTROLLER_SHARD {
         join(shard, disk.clone(), known).await?;
+        if shard.controller_config().is_broker {
+            rejoin::halt_if_diverged(&**shard).await;
+        }
         // What is committed from here on waits until all shards can take it.
         if let Some(quorum) = shard.metadata().quorum() {
             shard.metadata().applied.enter(Stage::Opening, &quorum);
@@ -183,7 +186,8 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         .map_err(broken)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
     quorum.synced().await;
-    let known = keep_strays(shard, &disk, read_identity(shard)?.unwrap_or(known)).await?;
+    let known = read_identity(shard)?.unwrap_or(known);
+    let known = keep_strays(shard, &disk, known, has_only_partitions).await?;
     settle_identity(shard, known)?;
     if shard.controller_config().is_broker {
         shard.spawn(Box::pin(rejoin::become_voter(Rc::clone(shard))));

@@ -106,6 +106,7 @@ async fn observe(operator: Operator<'_>, view: &View) -> Observation {
             id: member.id,
             is_voter: member.is_voter,
             is_responding: quorum.is_responding(member),
+            has_diverged: member.has_diverged,
         });
         observation.members = members.collect();
     }

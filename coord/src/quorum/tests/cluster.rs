@@ -24,6 +24,8 @@ pub(super) struct Cluster {
     seed: u64,
     /// Nothing gets to it or away from it.
     pub(super) cut_off: Option<BrokerId>,
+    /// A voter was rolled back, so Raft no longer guarantees agreement.
+    pub(super) may_diverge: bool,
     pub(super) committed: BTreeMap<u64, CommittedEntry>,
     pub(super) leaders: BTreeMap<u64, BrokerId>,
     /// The last confirmed read of each controller.
@@ -49,6 +51,7 @@ impl Cluster {
             network: Vec::new(),
             seed,
             cut_off: None,
+            may_diverge: false,
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -199,7 +202,10 @@ impl Cluster {
         }
         let message = QuorumMessage::decode(&bytes).expect("it was encoded here");
         let is_snapshot = message.is_snapshot();
-        self.receive(to, from, message).expect("it is for this node and from that one");
+        match self.receive(to, from, message) {
+            Err(MessageError::Diverged(_) | MessageError::LostEntries { .. }) if self.may_diverge => {}
+            received => received.expect("it is for this node and from that one"),
+        }
         if is_snapshot {
             self.input(from, |node| node.snapshot_sent(to, true));
         }
@@ -247,20 +253,20 @@ impl Cluster {
                 controller.image.extend(decode_image(&entry.data));
             }
             let known = self.committed.entry(entry.position.index).or_insert_with(|| entry.clone());
-            assert_eq!(*known, entry, "all agree about every entry");
+            assert!(*known == entry || self.may_diverge, "all agree about every entry");
         }
         if let Some(change) = output.leader
             && change.leader.is_some()
         {
             let known = *self.leaders.entry(change.term).or_insert(change.leader);
-            assert_eq!(known, change.leader, "a term has one leader");
+            assert!(known == change.leader || self.may_diverge, "a term has one leader");
         }
         let expected: Vec<u64> = self
             .committed
             .range(..=controller.node.as_ref().expect("it is up").applied().index)
             .flat_map(|(_, entry)| decode_image(&entry.data))
             .collect();
-        assert_eq!(controller.image, expected, "the image is a function of the log");
+        assert!(controller.image == expected || self.may_diverge, "the image is a function of the log");
         for message in output.messages {
             let bytes = message.encode();
             self.messages_sent += 1;

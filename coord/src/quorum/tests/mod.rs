@@ -1,6 +1,7 @@
 //! Several controllers in one thread: their journals, the messages between them, and what must hold.
 
 mod cluster;
+mod rollback;
 mod schedule;
 
 use bytes::Bytes;

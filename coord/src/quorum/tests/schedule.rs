@@ -3,10 +3,10 @@
 use super::cluster::Cluster;
 use crate::types::BrokerId;
 
-struct Random(u64);
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
-    fn below(&mut self, limit: usize) -> usize {
+    pub(super) fn below(&mut self, limit: usize) -> usize {
         self.0 = super::super::node::mix(self.0);
         (self.0 % limit.max(1) as u64) as usize
     }

@@ -67,6 +67,8 @@ pub struct QuorumMember {
     pub caught_up_ms: Option<i64>,
     /// When it last fetched from the leader, in ms since the epoch.
     pub last_fetch_ms: Option<i64>,
+    /// Whether it has committed entries that the leader lacks. Apache Kafka never reports that.
+    pub has_diverged: bool,
 }
 
 impl<T: Transport> Client<T> {
@@ -92,6 +94,7 @@ impl<T: Transport> Client<T> {
         let member = |is_voter: bool| {
             move |state: &ReplicaState| QuorumMember {
                 id: state.replica_id,
+                has_diverged: state.has_diverged,
                 directory: state.replica_directory_id,
                 is_voter,
                 log_end_offset: state.log_end_offset,

@@ -102,6 +102,7 @@ fn quorum(image: &MetadataImage, status: &QuorumStatus, now_ms: WallClockMs) -> 
             replica_id: member.id.0,
             replica_directory_id: image.node(member.id).map_or(Uuid::nil(), |node| node.directory),
             log_end_offset: offset(member.matched),
+            has_diverged: member.has_diverged,
             last_fetch_timestamp: heard_ms,
             last_caught_up_timestamp: if member.matched >= status.committed { heard_ms } else { -1 },
             ..Default::default()
@@ -169,7 +170,13 @@ mod tests {
         });
         let request = DescribeQuorumRequest { topics: topics.collect(), ..Default::default() };
         let image = MetadataImage::new();
-        let member = MemberStatus { id: BrokerId(7), is_voter: true, matched: 9, is_active: true };
+        let member = MemberStatus {
+            id: BrokerId(7),
+            is_voter: true,
+            matched: 9,
+            is_active: true,
+            has_diverged: false,
+        };
         let status =
             QuorumStatus { leader: BrokerId(7), term: 2, committed: 9, last: 9, members: vec![member] };
         let answer = response(&image, &status, WallClockMs(1), &request);

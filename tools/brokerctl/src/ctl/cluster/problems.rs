@@ -109,6 +109,7 @@ impl Cluster {
                 id: member.id,
                 is_voter: member.is_voter,
                 is_responding: quorum.is_responding(member),
+                has_diverged: member.has_diverged,
             })
         });
         let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);

@@ -1,5 +1,6 @@
 //! `brokerctl quorum recover`: works on the data directory of a stopped node.
 
+use std::borrow::Borrow;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
@@ -17,7 +18,9 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
 Stop all surviving nodes, and run the command on each of them without --execute. Then run it with --execute on only one: the one \
-with the highest term and, among those, the highest index. That node becomes the only voter.";
+with the highest term and, among those, the highest index. That node becomes the only voter.
+
+If a node reports that it has committed metadata that the quorum has lost, choose that node, whatever its term.";
 
 const LOG_FILE: &str = "metadata.log";
 const NAMES_SHOWN: usize = 20;
@@ -87,6 +90,11 @@ fn replace(path: &Path, backup: &Path, records: &[JournalRecord]) -> io::Result<
     File::open(path.with_file_name("."))?.sync_all()
 }
 
+fn first_names(names: &[impl Borrow<str>]) -> String {
+    let more = if names.len() > NAMES_SHOWN { ", and more: see --json" } else { "" };
+    names[..names.len().min(NAMES_SHOWN)].join(", ") + more
+}
+
 /// What the operator needs to choose a node and to decide.
 struct Report<'a> {
     survivor: &'a Survivor,
@@ -112,12 +120,16 @@ impl<'a> Report<'a> {
         Report { survivor, me, other_voters, at_risk }
     }
 
+    fn topic_names(&self) -> Vec<&str> {
+        self.survivor.image.topics().filter(|topic| !topic.is_internal()).map(|topic| &*topic.name).collect()
+    }
+
     fn json(&self, is_executed: bool) -> serde_json::Value {
         let Survivor { last, image, .. } = self.survivor;
         json!({
             "node": self.me.0, "cluster_id": protocol::uuid_text(image.cluster_id()), "term": last.term, "index": last.index,
             "topics": image.topic_count(), "other_voters": self.other_voters, "partitions_at_risk": self.at_risk,
-            "executed": is_executed,
+            "topic_names": self.topic_names(), "executed": is_executed,
         })
     }
 
@@ -130,9 +142,10 @@ impl<'a> Report<'a> {
             "node {}   cluster {cluster}   term {}   index {}   {topics}",
             self.me, last.term, last.index
         )?;
+        writeln!(out, "topics: {}", first_names(&self.topic_names()))?;
         if let Some(why) = &self.survivor.conflict {
             writeln!(out, "later entries are dropped: {why}")?;
-            writeln!(out, "other nodes may have them too: delete their metadata.log before you start them")?;
+            writeln!(out, "other nodes may have them too: rename their metadata.log before you start them")?;
         }
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
         writeln!(
@@ -149,12 +162,8 @@ impl<'a> Report<'a> {
         )?;
         if !self.at_risk.is_empty() {
             let count = count_text(self.at_risk.len(), "partition");
-            let names = self.at_risk[..self.at_risk.len().min(NAMES_SHOWN)].join(", ");
-            let more = if self.at_risk.len() > NAMES_SHOWN { ", and more: see --json" } else { "" };
-            writeln!(
-                out,
-                "- Records of {count} with no in-sync replica outside those voters: {names}{more}."
-            )?;
+            let names = first_names(&self.at_risk);
+            writeln!(out, "- Records of {count} with no in-sync replica outside those voters: {names}.")?;
             writeln!(
                 out,
                 "  They stay offline until one of those nodes returns, or until an unclean election."

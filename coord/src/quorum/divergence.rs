@@ -1,0 +1,136 @@
+//! Detects a leader that lacks entries which this node has committed.
+//!
+//! Raft rules that out as long as no voter forgets. A voter that is rolled back to a backup does, and can then elect a leader together
+//! with a voter that is behind. The crate `raft` assumes that committed entries match, and would acknowledge them unseen.
+
+use std::cmp::Ordering;
+
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{GetEntriesContext, RaftLog};
+
+use super::log::{Log, from_raft_entry};
+use super::node::mix;
+use super::output::LogPosition;
+
+/// An index at which the sender of `message`, a leader of this node's term or a later one, contradicts `log`.
+pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64> {
+    let conflict =
+        |term: u64, index: u64| excludes_committed(log, LogPosition { term, index }).then_some(index);
+    // A rolled-back voter can also vote twice in one term, so equal positions do not prove equal entries.
+    let differs = |theirs: &Entry| {
+        let own = entry_at(log, theirs.index).filter(|own| own.term == theirs.term)?;
+        (from_raft_entry(&own) != from_raft_entry(theirs)).then_some(own.index)
+    };
+    match message.get_msg_type() {
+        MessageType::MsgHeartbeat => conflict(message.commit_term, message.commit),
+        MessageType::MsgSnapshot => {
+            let snapshot = message.get_snapshot().get_metadata();
+            conflict(snapshot.term, snapshot.index)
+        }
+        MessageType::MsgAppend => {
+            let previous_differs = || {
+                let theirs = LastContent::decode(&message.context)?;
+                let is_comparable = log.match_term(message.index, message.log_term);
+                (is_comparable && LastContent::find(log, message.index).contradicts(theirs))
+                    .then_some(message.index)
+            };
+            let of_entry = |entry: &Entry| conflict(entry.term, entry.index).or_else(|| differs(entry));
+            conflict(message.log_term, message.index)
+                .or_else(previous_differs)
+                .or_else(|| message.get_entries().iter().find_map(of_entry))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a log with an entry at `theirs` cannot also hold all entries that `log` has committed.
+pub(super) fn excludes_committed(log: &RaftLog<Log>, theirs: LogPosition) -> bool {
+    let snapshot_index = log.first_index() - 1;
+    let own_term = log.term(theirs.index.clamp(snapshot_index, log.committed)).unwrap_or(0);
+    match theirs.index {
+        _ if theirs.term == 0 || own_term == 0 => false,
+        // Terms never decrease within a log.
+        index if index < snapshot_index => theirs.term > own_term,
+        index if index > log.committed => theirs.term < own_term,
+        _ => theirs.term != own_term,
+    }
+}
+
+/// The last index of the leader's log that an append or a snapshot shows. A follower acknowledges no more than it was able to compare.
+pub(super) fn shown_end(message: &Message) -> Option<u64> {
+    match message.get_msg_type() {
+        MessageType::MsgAppend => Some(message.index + message.get_entries().len() as u64),
+        MessageType::MsgSnapshot => Some(message.get_snapshot().get_metadata().index),
+        _ => None,
+    }
+}
+
+/// Whether a leader's message without a conflict shows that the leader has all entries that `log` has committed.
+pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
+    match message.get_msg_type() {
+        MessageType::MsgHeartbeat => message.commit >= log.committed,
+        MessageType::MsgAppend if !log.match_term(message.index, message.log_term) => false,
+        _ => shown_end(message).is_some_and(|end| end >= log.committed),
+    }
+}
+
+/// Adds to a leader's message what [`find_conflict`] compares.
+pub(super) fn add_evidence(log: &RaftLog<Log>, message: &mut Message) {
+    match message.get_msg_type() {
+        MessageType::MsgHeartbeat => message.commit_term = log.term(message.commit).unwrap_or(0),
+        MessageType::MsgAppend => message.context = LastContent::find(log, message.index).encode().into(),
+        _ => {}
+    }
+}
+
+fn entry_at(log: &RaftLog<Log>, index: u64) -> Option<Entry> {
+    if !(log.first_index()..=log.last_index()).contains(&index) {
+        return None;
+    }
+    log.slice(index, index + 1, None, GetEntriesContext::empty(false)).ok()?.pop()
+}
+
+/// The last entry up to some index that is not empty. Empty ones are the same in every history.
+#[derive(Debug, Clone, Copy)]
+struct LastContent {
+    index: u64,
+    /// `None` if the search has ended at the snapshot. Its algorithm is part of the protocol between nodes.
+    checksum: Option<u64>,
+}
+
+impl LastContent {
+    fn find(log: &RaftLog<Log>, mut index: u64) -> LastContent {
+        while let Some(entry) = entry_at(log, index) {
+            let data = from_raft_entry(&entry).data;
+            if !data.is_empty() {
+                let word = |bytes: &[u8]| bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+                let checksum = data.chunks(8).fold(data.len() as u64, |sum, bytes| mix(sum ^ word(bytes)));
+                return LastContent { index, checksum: Some(checksum) };
+            }
+            index -= 1;
+        }
+        LastContent { index, checksum: None }
+    }
+
+    /// Whether two searches from the same index were made in different histories.
+    fn contradicts(self, other: LastContent) -> bool {
+        match self.index.cmp(&other.index) {
+            Ordering::Greater => self.checksum.is_some(),
+            Ordering::Less => other.checksum.is_some(),
+            Ordering::Equal => self.checksum.zip(other.checksum).is_some_and(|(own, theirs)| own != theirs),
+        }
+    }
+
+    fn encode(self) -> Vec<u8> {
+        std::iter::once(self.index).chain(self.checksum).flat_map(u64::to_be_bytes).collect()
+    }
+
+    /// `None` for the empty context of releases before 0.4.0.
+    fn decode(context: &[u8]) -> Option<LastContent> {
+        let (index, checksum) = context.split_first_chunk()?;
+        Some(LastContent {
+            index: u64::from_be_bytes(*index),
+            checksum: checksum.try_into().ok().map(u64::from_be_bytes),
+        })
+    }
+}
