@@ -30,6 +30,9 @@ pub const PRODUCE_REFUSAL_CONFIG: &str = "broker.produce.refusal";
 /// Like [`PRODUCE_REFUSAL_CONFIG`], for the reason that tiered storage is failing on a broker.
 pub const TIERING_FAILURE_CONFIG: &str = "broker.tiering.failure";
 
+/// Like [`PRODUCE_REFUSAL_CONFIG`], for the number of partition directories that a broker has set aside.
+pub const STRAY_PARTITIONS_CONFIG: &str = "broker.stray.partitions";
+
 /// One partition of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {

@@ -145,16 +145,8 @@ pub enum StorageError {
     /// The store is being closed.
     #[error("the store is closing")]
     Closing,
-    /// The journal holds data of a partition that is not wanted, and the metadata does not say that its topic is gone.
-    #[error(
-        "the journal contains data for partition {id}, which is not in the metadata: the metadata log may be missing or outdated"
-    )]
-    UnknownPartition {
-        /// The partition.
-        id: TopicIdPartition,
-    },
-    /// The directory of a new partition belongs to another topic that the metadata does not call gone.
-    #[error("{} belongs to topic id {topic_id}, which is not marked as deleted in the metadata", path.display())]
+    /// The directory of a new partition belongs to another topic that exists.
+    #[error("{} belongs to topic id {topic_id}, which exists under another name", path.display())]
     ForeignDirectory {
         /// The directory.
         path: PathBuf,

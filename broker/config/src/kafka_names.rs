@@ -96,6 +96,13 @@ pub fn tiering_failure(cause: String) -> BrokerSetting {
     )
 }
 
+/// How many partition directories this broker has set aside, in the manner of [`produce_refusal`].
+pub fn stray_partitions(count: usize) -> BrokerSetting {
+    let name = protocol::client::STRAY_PARTITIONS_CONFIG;
+    let documentation = "The number of partition directories in strays/.";
+    BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
+}
+
 /// Why this broker refuses produce, for who asks for [`PRODUCE_REFUSAL_CONFIG`]: no setting, but the way in which every client can ask.
 pub fn produce_refusal(cause: String) -> BrokerSetting {
     let documentation = "The reason that the broker is currently rejecting produce requests.";

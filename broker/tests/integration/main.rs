@@ -43,6 +43,7 @@ mod records;
 mod repair;
 mod replication;
 mod resilience;
+mod rollback;
 mod schemas;
 mod security;
 mod shards;

@@ -7,14 +7,14 @@ use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, replica_counts
 use crate::harness::cluster::{RunningCluster, SECRET, free_ports, node_flags};
 use crate::harness::{RunningBroker, wait_until};
 
-const SETTINGS: [&str; 4] = [
+pub const SETTINGS: [&str; 4] = [
     "controller_quorum_election_timeout_ms=1000",
     "offsets_topic_num_partitions=3",
     "journal_file_bytes=4MiB",
     "low_space_bytes=1MiB",
 ];
 
-fn recover(data_dir: &Path, flags: &[&str]) -> Result<String, String> {
+pub fn recover(data_dir: &Path, flags: &[&str]) -> Result<String, String> {
     let words = [&["brokerctl", "quorum", "recover", data_dir.to_str().unwrap()], flags].concat();
     let (cli, mut out) = (clap::Parser::try_parse_from(words).unwrap(), Vec::new());
     brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).map_err(|error| error.to_string())?;
@@ -75,8 +75,8 @@ fn a_broker_keeps_the_partitions_that_the_recovered_metadata_lacks() {
     recover(&cluster.data_dir(3), &["--execute"]).unwrap();
     cluster.restart(3);
     let broker = cluster.join_in(dir, 4, &[]);
-    brokerctl(&broker, "cluster --wait 60", "");
-    assert_eq!(brokerctl(&broker, "consume early", ""), numbers(1..=10));
+    wait_until(|| try_brokerctl(&broker, "consume early", "") == Ok(numbers(1..=10)));
+    assert!(try_brokerctl(&broker, "cluster --check", "").unwrap_err().1.contains("in strays/"));
     assert!(try_brokerctl(&broker, "topic describe late", "").is_err());
     let files = std::fs::read_dir(strays)
         .unwrap()

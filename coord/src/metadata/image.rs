@@ -390,7 +390,11 @@ impl MetadataImage {
             MetadataRecord::Topic { topic_id, name, configs, partitions } => {
                 self.add_topic(*topic_id, name, configs, partitions)
             }
-            MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
+            MetadataRecord::RemoveTopic { topic_id } => {
+                ensure(self.forget_topic(*topic_id), || format!("topic id {topic_id} does not exist"))?;
+                self.add_deletions([*topic_id]);
+                Ok(())
+            }
             MetadataRecord::DeletedTopics { topic_ids } => {
                 self.add_deletions(topic_ids.iter().copied());
                 Ok(())
@@ -543,16 +547,16 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn remove_topic(&mut self, id: Uuid) -> Result<(), String> {
-        let topic = self.topics.remove(&id).ok_or_else(|| format!("topic id {id} does not exist"))?;
+    /// Removes a topic without recording a deletion, from an image that a snapshot is about to replace. Returns whether it existed.
+    pub fn forget_topic(&mut self, id: Uuid) -> bool {
+        let Some(topic) = self.topics.remove(&id) else { return false };
         self.topic_ids.remove(&topic.name);
         self.topic_names.remove(&topic.name);
         self.partition_count -= topic.partitions.len();
         if let Some(key) = names::collision_key(&topic.name) {
             self.collisions.remove(&key);
         }
-        self.add_deletions([id]);
-        Ok(())
+        true
     }
 
     fn add_deletions(&mut self, topic_ids: impl IntoIterator<Item = Uuid>) {

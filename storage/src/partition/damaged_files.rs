@@ -11,7 +11,7 @@ use crate::{
     disk::{Disk, DiskFile, OpenMode, remove_slowly},
     error::StorageError,
     partition::{
-        directory::{METADATA_FILE, copy_segment, write_metadata},
+        directory::{METADATA_FILE, copy_segment, copy_segment_as, write_metadata},
         error::{AppendError, ReadError},
         log::{LogInner, PartitionLog},
         segment::parse_file_name,
@@ -129,7 +129,7 @@ impl<D: Disk> PartitionLog<D> {
         Ok(batches.map(|batch| Offset(batch.base_offset())).find(|base| *base >= end))
     }
 
-    /// Deletes the files that were set aside for a repair.
+    /// Deletes the files that were set aside for a repair, unless the log is damaged.
     ///
     /// # Errors
     /// The log is not available, or the disk fails.
@@ -138,6 +138,10 @@ impl<D: Disk> PartitionLog<D> {
         let _lock = log.shared.maintenance.lock().await;
         log.state.borrow().check_available()?;
         for path in log.files_named(|name| name.ends_with(DAMAGED_ENDING)).await? {
+            // Damage may have been found since the caller looked.
+            if log.state.borrow().is_damaged() {
+                return Ok(());
+            }
             remove_slowly(&log.shared.disk, &path).await?;
         }
         log.state.borrow_mut().damaged_files_changed(false);
@@ -210,17 +214,25 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Gives a segment's file a second name, so that it outlives its replacement. Earlier files that were kept stay.
-    pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) {
-        let path = self.segment_file(base_offset, "log");
+    pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) -> Result<(), StorageError> {
+        let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         self.state.borrow_mut().damaged_files_changed(true);
         for number in 0..KEPT_VERSIONS_MAX {
             let suffix = if number == 0 { format!("log{ending}") } else { format!("log.{number}{ending}") };
-            match self.shared.disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
+            match disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                Err(error) => return tracing::warn!(%error, "cannot keep a damaged file"),
-                Ok(()) => return,
+                Err(error) if error.is_not_found() => break,
+                // The file system may lack hard links.
+                Err(_) => {
+                    let file = disk.open(&path, OpenMode::READ).await?;
+                    let bytes = file.len().await?;
+                    file.close().await?;
+                    return copy_segment_as(disk, &self.directory(), base_offset, bytes, &suffix).await;
+                }
+                Ok(()) => break,
             }
         }
+        Ok(())
     }
 
     /// Keeps the active segment's file as it is, and gives the log a copy of the part that it knows.
@@ -229,7 +241,7 @@ impl<D: Disk> LogInner<D> {
         base_offset: Offset,
         size: u64,
     ) -> Result<(), StorageError> {
-        self.keep_as(base_offset, DAMAGED_ENDING).await;
+        self.keep_as(base_offset, DAMAGED_ENDING).await?;
         copy_segment(&self.shared.disk, &self.directory(), base_offset, size).await?;
         self.shared.files.remove_log(self.index);
         Ok(())

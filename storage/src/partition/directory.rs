@@ -135,6 +135,17 @@ pub(crate) async fn copy_segment<D: Disk>(
     bytes: u64,
 ) -> Result<(), StorageError> {
     remove_index(disk, directory, base_offset).await?;
+    copy_segment_as(disk, directory, base_offset, bytes, "log").await
+}
+
+/// Copies a segment's first `bytes` bytes to the file with this `suffix`, durably.
+pub(crate) async fn copy_segment_as<D: Disk>(
+    disk: &D,
+    directory: &Path,
+    base_offset: Offset,
+    bytes: u64,
+    suffix: &str,
+) -> Result<(), StorageError> {
     let path = directory.join(file_name(base_offset, "log"));
     // Until it has its name nobody wants it.
     let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_ENDING}")));
@@ -158,7 +169,7 @@ pub(crate) async fn copy_segment<D: Disk>(
     to.truncate(bytes).await?;
     to.sync_data().await?;
     to.close().await?;
-    disk.rename(&copy, &path).await?;
+    disk.rename(&copy, &directory.join(file_name(base_offset, suffix))).await?;
     Ok(disk.sync_dir(directory).await?)
 }
 
@@ -170,12 +181,16 @@ pub(crate) fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
     }
 }
 
-/// Moves a partition's directory out of the way of a new partition of the same name, durably, and removes it.
+/// Moves a partition's directory out of the way of a new partition of the same name, durably, and removes it. A directory of
+/// another topic stays.
 pub(crate) async fn remove_directory<D: Disk>(
     disk: &D,
     directory: &Path,
     topic_id: Uuid,
 ) -> Result<(), StorageError> {
+    if matches!(read_metadata(disk, directory).await, Ok(Some(owner)) if owner != topic_id) {
+        return Ok(());
+    }
     let parent = directory.parent().expect("a partition's directory has a parent").to_owned();
     let name = directory.file_name().and_then(|n| n.to_str()).unwrap_or("partition");
     let suffix = format!(".{}{DELETED_SUFFIX}", topic_id.simple());

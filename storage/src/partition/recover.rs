@@ -8,14 +8,14 @@ use crate::{
         aborted,
         cleaner::swap,
         damaged_files::{DAMAGED_ENDING, is_salvaged},
-        directory::{METADATA_FILE, parse_metadata, remove_directory, remove_index, remove_segment},
+        directory::{METADATA_FILE, parse_metadata, remove_index, remove_segment},
         log::LogInner,
         recycle::MARK_FILE,
         scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
     },
     store::{checkpoint::PartitionCheckpoint, config::TopicStatus},
-    types::Offset,
+    types::{Offset, TopicIdPartition},
 };
 use protocol::uuid_text;
 use std::{
@@ -182,7 +182,7 @@ impl<D: Disk> LogInner<D> {
         Ok(scanned_bytes)
     }
 
-    /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted topic out of the way.
+    /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted or unknown topic out of the way.
     async fn list_segments(
         &self,
         found: Surveyed,
@@ -192,10 +192,11 @@ impl<D: Disk> LogInner<D> {
         let directory = self.directory();
         // The checkpoint says whose segments these are.
         let is_known = checkpoint.is_some_and(|checkpoint| checkpoint.active.is_some());
+        let status = |topic_id| (self.shared.config.topic_status)(TopicIdPartition { topic_id, ..self.id });
         match found.content.and_then(|bytes| parse_metadata(&bytes)) {
             Some(id) if id == self.id.topic_id => {}
-            Some(other) if !is_known && (self.shared.config.topic_status)(other) == TopicStatus::Gone => {
-                remove_directory(disk, &directory, other).await?;
+            Some(other) if !is_known && status(other) != TopicStatus::Live => {
+                self.shared.free_name(&directory, self.id).await?;
                 return Ok(Vec::new());
             }
             None if is_known => self.restore_directory().await?,
@@ -357,7 +358,7 @@ impl<D: Disk> LogInner<D> {
         }
         for stray in strays {
             if is_kept {
-                self.keep_as(stray, DAMAGED_ENDING).await;
+                self.keep_as(stray, DAMAGED_ENDING).await?;
             }
             remove_segment(&self.shared.disk, &self.directory(), stray).await?;
         }

@@ -306,7 +306,7 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         }
         self.fill(self.rest.end, follows_damage, source).await?;
         if (has_damage || segment.is_corrupt) && local.has_content().await? {
-            log.keep_as(segment.base_offset, DAMAGED_ENDING).await;
+            log.keep_as(segment.base_offset, DAMAGED_ENDING).await?;
         }
         Ok(true)
     }

@@ -11,14 +11,14 @@ use crate::{
 use std::{path::PathBuf, rc::Rc, sync::Arc};
 use uuid::Uuid;
 
-/// What the cluster's metadata says of a topic id that the disk holds data of.
+/// What the cluster's metadata says about a partition that the disk holds data of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicStatus {
-    /// The topic exists.
+    /// The partition exists. If it is not wanted here, it has been reassigned, and the data here may go.
     Live,
-    /// The topic existed and was deleted: its data may go.
+    /// The deletion of its topic is recorded: its data may go.
     Gone,
-    /// The metadata knows nothing. Data of such a topic is never touched.
+    /// The metadata does not account for it. Its data is moved to `strays/`, and never deleted.
     Unknown,
 }
 
@@ -97,12 +97,12 @@ pub struct StoreConfig {
     /// When the store is opened: what a crash has left in the journal counts as appended then, for segments whose records have no timestamps. Unless it is
     /// given they are kept.
     pub opened: WallClockMs,
-    /// What the metadata says of a topic id.
-    pub topic_status: Rc<dyn Fn(Uuid) -> TopicStatus>,
+    /// What the metadata says about a partition.
+    pub topic_status: Rc<dyn Fn(TopicIdPartition) -> TopicStatus>,
 }
 
 impl StoreConfig {
-    /// The defaults for shard `shard` of `shards`. The metadata is taken to know nothing: data of topics that are not wanted is an error.
+    /// The defaults for shard `shard` of `shards`. The metadata is taken to know nothing: data of partitions that are not wanted is set aside.
     pub fn new(data_dir: impl Into<PathBuf>, shard: u32, shards: u32, new_journal_id: Uuid) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -197,6 +197,8 @@ pub struct StoreStats {
     pub partitions: usize,
     /// Partitions that are damaged.
     pub offline_partitions: usize,
+    /// See [`ShardStore::stray_partitions`](crate::ShardStore::stray_partitions).
+    pub stray_partitions: usize,
     /// Bytes of all logs.
     pub log_bytes: u64,
     /// Bytes of commit buffers in memory.

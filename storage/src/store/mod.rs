@@ -24,7 +24,7 @@
 //! | `format` | the format version; keeping older releases out |
 //! | `layout` | generations of shards |
 //! | `move_out`, `move_in` | copying a log to another data directory, and taking it over there |
-//! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted ones |
+//! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted or unknown ones |
 
 mod bypass;
 pub mod cache;

@@ -15,8 +15,9 @@ use crate::{
     store::{
         ShardStore,
         checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
-        config::PartitionSpec,
+        config::{PartitionSpec, TopicStatus},
         layout::remove_tree,
+        strays::set_aside,
     },
     types::{PartitionId, TopicIdPartition},
 };
@@ -95,6 +96,18 @@ impl<D: Disk> ShardStore<D> {
         &self.shared.disk
     }
 
+    /// Gives up a copy in this store's data directory. It is set aside unless the metadata accounts for its partition: the original may be gone.
+    ///
+    /// # Errors
+    /// [`StorageError::Disk`].
+    pub async fn abandon_staged(&self, staged: StagedLog) -> Result<(), StorageError> {
+        let (disk, config) = (&self.shared.disk, &self.shared.config);
+        match (config.topic_status)(staged.id) {
+            TopicStatus::Unknown => set_aside(disk, &config.data_dir, &staged.path(&config.data_dir)).await,
+            TopicStatus::Live | TopicStatus::Gone => remove_staged(disk, &config.data_dir, staged.id).await,
+        }
+    }
+
     /// Takes over the complete copy of a partition that this store does not have; `None` if there is no such copy. The loops of
     /// [`run`](Self::run) are running, and a change of the number of shards is [finished](Self::finish_migration).
     ///
@@ -117,6 +130,7 @@ impl<D: Disk> ShardStore<D> {
         let journal_from = shared.durable.get();
         let checkpoint = read_handover(&shared.disk, &staged, &id).await?;
         let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });
+        shared.free_name(&log.directory(), id).await?;
         remove_directory(&shared.disk, &log.directory(), id.topic_id).await?;
         if let Some(checkpoint) = &checkpoint {
             let mut record = RecordBuilder::new();

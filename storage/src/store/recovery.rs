@@ -309,7 +309,7 @@ impl<'a, D: Disk> Replay<'a, D> {
                     self.shared.dirty.borrow_mut().remove(log.index);
                     self.salvage.remove(&log.index);
                 }
-                self.apply_entry(entry)?;
+                self.apply_entry(entry);
             }
             commit.after_damage.into_iter().for_each(|entry| self.salvage_entry(entry));
             // A copy: a slice would keep a larger piece of the file in memory.
@@ -344,10 +344,13 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// none. `last` is the last commit of the shard's own journal.
     pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let waits = self.may_wait();
-        if let Some(target) = &self.shared.config.strays {
-            for (id, batches) in &self.strays {
-                super::strays::write_stray_batches(&self.shared.disk, target, *id, batches).await?;
-            }
+        for (id, batches) in &self.strays {
+            let (disk, config) = (&self.shared.disk, &self.shared.config);
+            let target = match &config.strays {
+                Some(target) => target.clone(),
+                None => super::strays::latest_strays(disk, &config.data_dir).await?,
+            };
+            super::strays::write_stray_batches(disk, &target, *id, batches).await?;
         }
         if self.shared.format_version.get() >= FormatVersion::V2 {
             if let Some(why) = &self.unattributed_damage {
@@ -403,7 +406,8 @@ impl<'a, D: Disk> Replay<'a, D> {
         let journal = &self.shared.config.journal;
         // Every start takes a new file: a broker that is killed again and again must not let the ring grow for ever.
         let is_short = self.shared.journal.pressure().used_files <= journal.max_files / 2;
-        let is_sound = !self.is_damaged && self.faults.is_empty() && self.salvage.is_empty();
+        let is_sound =
+            !self.is_damaged && self.faults.is_empty() && self.salvage.is_empty() && self.strays.is_empty();
         is_short && is_sound && !self.report.is_migrating && self.shared.dirty.borrow().oldest().is_some()
     }
 
@@ -451,22 +455,15 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
     }
 
-    fn apply_entry(&mut self, entry: ScannedEntry) -> Result<(), StorageError> {
+    fn apply_entry(&mut self, entry: ScannedEntry) {
         let header = entry.header;
         assert!(header.base_offset <= header.last_offset, "the journal takes no other entry: {header:?}");
         let Some(log) = self.shared.log_by_id(&header.partition) else {
-            // While the number of shards changes, most of them are other shards' partitions.
-            let is_stray = !self.report.is_migrating
-                || self.shared.config.shard == 0
-                    && (self.shared.config.topic_status)(header.partition.topic_id) == TopicStatus::Gone;
-            let is_batch = matches!(header.kind, EntryKind::Batch | EntryKind::BatchAfterGap);
-            if is_stray && is_batch && self.shared.config.strays.is_some() {
-                self.strays.entry(header.partition).or_default().push((header.base_offset, entry.payload));
-            }
-            return self.apply_unwanted(&header.partition);
+            self.apply_unwanted(entry);
+            return;
         };
         if self.commit <= log.state.borrow().journal_from {
-            return Ok(());
+            return;
         }
         let is_offline = matches!(log.state.borrow().availability, Availability::Offline(_));
         match header.kind {
@@ -497,7 +494,6 @@ impl<'a, D: Disk> Replay<'a, D> {
                 self.faults.entry(log.index).or_insert(why);
             }
         }
-        Ok(())
     }
 
     fn apply_batch(&mut self, log: &Rc<LogInner<D>>, entry: ScannedEntry) {
@@ -562,21 +558,29 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 
     /// An entry of a partition that is not ours.
-    fn apply_unwanted(&mut self, id: &TopicIdPartition) -> Result<(), StorageError> {
-        match (self.shared.config.topic_status)(id.topic_id) {
-            TopicStatus::Gone => self.report.dropped_entries += 1,
+    fn apply_unwanted(&mut self, entry: ScannedEntry) {
+        let (header, config) = (entry.header, &self.shared.config);
+        let is_kept = match (config.topic_status)(header.partition) {
+            TopicStatus::Gone => false,
             // After a change of the number of shards every shard reads all journals.
-            TopicStatus::Live | TopicStatus::Unknown if self.report.is_migrating => {}
+            TopicStatus::Live if self.report.is_migrating => return,
+            TopicStatus::Unknown if self.report.is_migrating && config.shard > 0 => return,
             // The metadata has given it to others while this broker was down.
             TopicStatus::Live => {
-                self.report.dropped_entries += 1;
-                self.shared.moved.borrow_mut().insert(*id);
+                self.shared.moved.borrow_mut().insert(header.partition);
+                config.strays.is_some()
             }
-            TopicStatus::Unknown => {
-                return Err(StorageError::UnknownPartition { id: *id });
+            TopicStatus::Unknown => true,
+        };
+        self.report.dropped_entries += 1;
+        match header.kind {
+            EntryKind::Batch | EntryKind::BatchAfterGap if is_kept => {
+                self.strays.entry(header.partition).or_default().push((header.base_offset, entry.payload));
             }
+            // This broker has applied the deletion, whether or not the metadata still records it.
+            EntryKind::PartitionDeleted => drop(self.strays.remove(&header.partition)),
+            _ => {}
         }
-        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
     partition::{
         config::LogConfig,
-        directory::{METADATA_FILE, read_metadata, remove_directory, write_file},
+        directory::{remove_directory, write_file},
         log::{LogInner, PartitionLog, directory_name},
         read_cold,
         recover::{Evidence, LogFault},
@@ -62,7 +62,7 @@ impl<D: Disk> ShardStore<D> {
     /// `data_dir` exists and is locked ([`crate::data_dir::open`]).
     ///
     /// # Errors
-    /// A failing disk, damage that cannot be assigned to partitions, a newer format, or journal data of a topic that the metadata does not know.
+    /// A failing disk, damage that cannot be assigned to partitions, or a newer format.
     pub async fn open(
         disk: D,
         config: StoreConfig,
@@ -211,41 +211,19 @@ impl<D: Disk> ShardStore<D> {
     /// Adds an empty partition. Cheap: directory and files come with its first flush. One that exists already is left as it is.
     ///
     /// # Errors
-    /// A directory of that name that belongs to another topic which the metadata does not call gone.
+    /// A directory of that name that belongs to another topic which exists.
     pub async fn create_partition(&self, spec: PartitionSpec) -> Result<PartitionLog<D>, StorageError> {
         if let Some(log) = self.partition(&spec.id()) {
             return Ok(log);
         }
         let directory = self.shared.topics_dir().join(directory_name(&spec.topic, spec.partition));
-        let files = match self.shared.disk.list(&directory).await {
-            Err(error) if error.is_not_found() => Vec::new(),
-            listed => listed?,
-        };
-        let owner =
-            if files.is_empty() { None } else { read_metadata(&self.shared.disk, &directory).await? };
-        if owner.is_none()
-            && files.iter().any(|file| !file.name.starts_with(METADATA_FILE))
-            && self.partition(&spec.id()).is_none()
-        {
-            super::strays::set_aside_unidentified(
-                &self.shared.disk,
-                &self.shared.config.data_dir,
-                &directory,
-            )
-            .await?;
-        }
-        if let Some(other) = owner.filter(|id| *id != spec.topic_id) {
-            if (self.shared.config.topic_status)(other) != TopicStatus::Gone {
-                return Err(StorageError::ForeignDirectory { path: directory, topic_id: other });
-            }
-            remove_directory(&self.shared.disk, &directory, other).await?;
-        }
+        let has_directory = self.shared.free_name(&directory, spec.id()).await?;
         // Somebody else may have created it meanwhile.
         if let Some(log) = self.partition(&spec.id()) {
             return Ok(log);
         }
         let log = insert_log(&self.shared, &spec);
-        if owner == Some(spec.topic_id) {
+        if has_directory {
             adopt(&log).await?;
         }
         Ok(PartitionLog { inner: log })
@@ -258,9 +236,37 @@ impl<D: Disk> ShardStore<D> {
     /// away at the next start.
     pub async fn delete_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
+        let status = (self.shared.config.topic_status)(*id);
+        assert_ne!(status, TopicStatus::Unknown, "{id} was neither deleted nor reassigned");
+        log.state.borrow_mut().deleted();
+        self.remove_log(&log).await
+    }
+
+    /// Takes a partition out of the store, and moves its directory with all its records to `strays/`. Nothing may append to it any more.
+    ///
+    /// # Errors
+    /// [`StorageError::Disk`], [`StorageError::Journal`]: the next start sets aside what is left.
+    pub async fn set_aside_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
+        let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
+        {
+            let _lock = log.lock_flushed().await?;
+            let _writing = log.writing().await;
+            log.state.borrow_mut().deleted();
+            let (disk, directory) = (&self.shared.disk, log.directory());
+            match disk.list(&directory).await {
+                Ok(_) => super::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?,
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.remove_log(&log).await
+    }
+
+    /// Records the end of a log that is marked as deleted, and removes its directory if it has one.
+    async fn remove_log(&self, log: &LogInner<D>) -> Result<(), StorageError> {
+        let id = &log.id;
         let (leader_epoch, log_end) = {
-            let mut state = log.state.borrow_mut();
-            state.deleted();
+            let state = log.state.borrow();
             (state.leader_epochs.latest().unwrap_or_default(), state.log_end)
         };
         self.shared.by_id.borrow_mut().remove(id);
@@ -492,6 +498,7 @@ impl<D: Disk> ShardStore<D> {
         let pressure = shared.journal.pressure();
         let read_ahead = shared.read_ahead.borrow().stats();
         let mut stats = StoreStats {
+            stray_partitions: self.stray_partitions(),
             cache_bytes: shared.cache.borrow().retained_bytes(),
             pinned_bytes: shared.cache.borrow().pinned_bytes(),
             max_producers: shared.config.max_producers,

@@ -161,6 +161,8 @@ pub(crate) struct Shared<D: Disk> {
     pub written: Notify,
     /// Partitions that recovery has found in the journal, and that other brokers hold now.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
+    /// The directories in `strays/` when they were last counted.
+    pub stray_partitions: Cell<usize>,
     /// Set if the broker has a bucket.
     pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
     pub tiering_changed: Rc<crate::WakeSignal>,
@@ -217,6 +219,7 @@ impl<D: Disk> Shared<D> {
             frozen: Notify::default(),
             written: Notify::default(),
             moved: RefCell::default(),
+            stray_partitions: Cell::new(0),
             downloads: RefCell::default(),
             tiering_changed: crate::WakeSignal::new(),
         })

@@ -1,11 +1,14 @@
-//! Directories in which no partition of this broker lives: those of deleted topics go at a start.
+//! Partition directories that belong to no log of this broker.
+//!
+//! Those of a topic whose deletion is recorded are removed. Those that the metadata does not account for are moved to `strays/<number>/`,
+//! where only an operator deletes them.
 
 use crate::{
     disk::Disk,
     error::StorageError,
-    partition::directory::{DELETED_SUFFIX, is_doomed_name, read_metadata, remove_directory, write_file},
+    partition::directory::{METADATA_FILE, is_doomed_name, read_metadata, remove_directory, write_file},
     partition::segment::file_name,
-    store::config::TopicStatus,
+    store::{ShardStore, config::TopicStatus, shared::Shared},
     types::{Offset, TopicIdPartition},
 };
 use bytes::Bytes;
@@ -17,13 +20,13 @@ use uuid::Uuid;
 pub struct StrayReport {
     /// Directories of deleted topics, removed.
     pub removed: Vec<String>,
-    /// Directories of topics that the metadata does not know; left alone.
-    pub unknown: Vec<String>,
+    /// Directories without a topic id; left alone.
+    pub unidentified: Vec<String>,
 }
 
-/// Removes the directories of partitions whose topic the metadata says is gone, and what earlier deletions left behind. Directories of topics
-/// that it does not know are reported and left alone, and those with the name of a partition that is wanted are not looked at: its store does
-/// that. For the whole data directory: call it once at start, before the shards' stores open.
+/// Removes the directories of deleted topics and what earlier deletions left behind, and sets aside those of unknown partitions.
+/// `status` gets a directory's name and topic id. Directories with the name of a wanted partition are left to its store. For the whole data
+/// directory: call it once at start, before the shards' stores open.
 ///
 /// # Errors
 /// [`StorageError::Disk`].
@@ -31,7 +34,7 @@ pub async fn remove_gone_partitions<D: Disk>(
     disk: &D,
     data_dir: &Path,
     is_wanted: impl Fn(&str) -> bool,
-    topic_status: impl Fn(Uuid) -> TopicStatus,
+    status: impl Fn(&str, Uuid) -> TopicStatus,
 ) -> Result<StrayReport, StorageError> {
     let mut report = StrayReport::default();
     let topics = data_dir.join("topics");
@@ -41,23 +44,83 @@ pub async fn remove_gone_partitions<D: Disk>(
     };
     for entry in entries.into_iter().filter(|e| e.is_dir) {
         let directory = topics.join(&entry.name);
-        if entry.name.ends_with(DELETED_SUFFIX) && entry.name.contains('.') && is_doomed_name(&entry.name) {
+        if is_doomed_name(&entry.name) {
             disk.give_back(&directory).await?;
             continue;
         }
         if is_wanted(&entry.name) {
             continue;
         }
-        match read_metadata(disk, &directory).await? {
-            Some(id) if topic_status(id) == TopicStatus::Gone => {
+        match read_metadata(disk, &directory).await?.map(|id| (id, status(&entry.name, id))) {
+            Some((id, TopicStatus::Gone)) => {
                 remove_directory(disk, &directory, id).await?;
                 report.removed.push(entry.name);
             }
-            Some(id) if topic_status(id) == TopicStatus::Live => {}
-            _ => report.unknown.push(entry.name),
+            Some((_, TopicStatus::Unknown)) => set_aside(disk, data_dir, &directory).await?,
+            Some((_, TopicStatus::Live)) => {}
+            None => report.unidentified.push(entry.name),
         }
     }
     Ok(report)
+}
+
+impl<D: Disk> Shared<D> {
+    /// Frees the name of a directory for partition `id`, if another topic has it or its topic id cannot be read. Returns whether the
+    /// directory exists and belongs to `id`.
+    pub(crate) async fn free_name(
+        &self,
+        directory: &Path,
+        id: TopicIdPartition,
+    ) -> Result<bool, StorageError> {
+        let (disk, data_dir) = (&self.disk, &self.config.data_dir);
+        let files = match disk.list(directory).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            listed => listed?,
+        };
+        let owner = if files.is_empty() { None } else { read_metadata(disk, directory).await? };
+        let status = |topic_id| (self.config.topic_status)(TopicIdPartition { topic_id, ..id });
+        match owner {
+            Some(owner) if owner == id.topic_id => return Ok(true),
+            Some(other) => match status(other) {
+                TopicStatus::Gone => remove_directory(disk, directory, other).await?,
+                TopicStatus::Unknown => set_aside(disk, data_dir, directory).await?,
+                TopicStatus::Live => {
+                    return Err(StorageError::ForeignDirectory {
+                        path: directory.to_owned(),
+                        topic_id: other,
+                    });
+                }
+            },
+            // A log that was created meanwhile may be writing its first files.
+            None if self.log_by_id(&id).is_some() => {}
+            None if files.iter().all(|file| file.name.starts_with(METADATA_FILE)) => {}
+            None => set_aside(disk, data_dir, directory).await?,
+        }
+        Ok(false)
+    }
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// The number of partition directories in `strays/` at the last [count](Self::count_strays).
+    pub fn stray_partitions(&self) -> usize {
+        self.shared.stray_partitions.get()
+    }
+
+    /// Counts the data directory's strays again, which an operator may have deleted. Only its first shard does.
+    ///
+    /// # Errors
+    /// [`StorageError::Disk`].
+    pub async fn count_strays(&self) -> Result<(), StorageError> {
+        let Shared { disk, config, stray_partitions, .. } = &*self.shared;
+        if config.shard == 0 {
+            let (strays, mut count) = (config.data_dir.join(STRAYS), 0);
+            for name in directories(disk, &strays).await? {
+                count += directories(disk, &strays.join(name)).await?.len();
+            }
+            stray_partitions.set(count);
+        }
+        Ok(())
+    }
 }
 
 const STRAYS: &str = "strays";
@@ -76,18 +139,29 @@ pub async fn next_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<u64, Stor
     Ok(names.iter().filter_map(|name| name.parse::<u32>().ok()).max().map_or(1, |last| u64::from(last) + 1))
 }
 
-/// Moves a partition directory without a readable topic id to a new [`strays_directory`], because a partition needs its name.
-pub(super) async fn set_aside_unidentified<D: Disk>(
+/// The newest [`strays_directory`], or the first one.
+pub(super) async fn latest_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<PathBuf, StorageError> {
+    let number = (next_strays(disk, data_dir).await? - 1).max(1);
+    Ok(data_dir.join(STRAYS).join(number.to_string()))
+}
+
+/// Moves a directory to the newest [`strays_directory`], or to a new one if its name is taken there. Durable when it returns.
+pub(super) async fn set_aside<D: Disk>(
     disk: &D,
     data_dir: &Path,
     directory: &Path,
 ) -> Result<(), StorageError> {
-    let parent = data_dir.join(STRAYS).join(next_strays(disk, data_dir).await?.to_string());
-    let target = parent.join(directory.file_name().expect("a partition directory has a name"));
+    let name = directory.file_name().expect("a partition directory has a name");
+    let mut parent = latest_strays(disk, data_dir).await?;
+    if directories(disk, &parent).await?.iter().any(|taken| name == taken.as_str()) {
+        parent = data_dir.join(STRAYS).join(next_strays(disk, data_dir).await?.to_string());
+    }
+    let target = parent.join(name);
     disk.create_dir_all(&parent).await?;
     disk.rename(directory, &target).await?;
-    tracing::warn!(path = %target.display(), "set aside a partition directory without a valid partition.metadata");
-    sync_moves(disk, data_dir, &parent).await
+    tracing::warn!(path = %target.display(), "set aside a partition directory that the metadata does not account for");
+    sync_moves(disk, data_dir, &parent).await?;
+    Ok(disk.sync_dir(directory.parent().expect("it is in the data directory")).await?)
 }
 
 async fn sync_moves<D: Disk>(disk: &D, data_dir: &Path, target: &Path) -> Result<(), StorageError> {

@@ -30,6 +30,7 @@ mod replica;
 mod reservations;
 mod shards;
 mod slowing;
+mod strays;
 mod time_rules;
 mod transactions;
 mod trim;

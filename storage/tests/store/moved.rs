@@ -7,7 +7,7 @@ use storage::{
     disk::{SimDisk, sim::Survival},
 };
 
-fn wanted(partitions: &[i32]) -> Vec<PartitionSpec> {
+pub fn wanted(partitions: &[i32]) -> Vec<PartitionSpec> {
     partitions.iter().map(|partition| spec(*partition, &Rc::new(small_log_config()))).collect()
 }
 
@@ -17,7 +17,7 @@ fn is_held(held: &[i32]) -> impl Fn(&str) -> bool {
 }
 
 /// A store whose journal holds batches of partitions 0 and 1; those of 0 are in a segment, too, if `is_flushed`.
-fn with_both(is_flushed: bool) -> SimDisk {
+pub fn with_both(is_flushed: bool) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut run = Run::open(&disk, small_store_config(0, 1), wanted(&[0, 1])).unwrap();
     for partition in wanted(&[0, 1]) {

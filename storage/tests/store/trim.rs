@@ -154,26 +154,28 @@ fn a_deleted_partition_is_gone_and_a_new_one_of_the_name_begins_at_zero() {
     drop(run);
     let disk = disk.crash(Survival::Nothing, 5);
     let mut config = small_store_config(0, 1);
-    config.topic_status = Rc::new(|id| if id.as_u128() == 7 { TopicStatus::Gone } else { TopicStatus::Live });
+    config.topic_status =
+        Rc::new(|id| if id.topic_id.as_u128() == 7 { TopicStatus::Gone } else { TopicStatus::Live });
     let mut run = Run::open(&disk, config, vec![again.clone()]).unwrap();
     let log = run.log(&again);
     assert_eq!(run.read_all(&log, Offset(0), 100), stored(&bytes, Offset(0)));
 }
 
 #[test]
-fn directories_of_gone_topics_are_removed_and_unknown_ones_left_alone() {
-    for (status, left) in [(TopicStatus::Gone, 0), (TopicStatus::Unknown, 1), (TopicStatus::Live, 1)] {
+fn directories_of_gone_topics_are_removed_and_unknown_ones_set_aside() {
+    for (status, left) in [(TopicStatus::Gone, 0), (TopicStatus::Unknown, 0), (TopicStatus::Live, 1)] {
         let disk = SimDisk::new(6);
         let (run, _, _) = filled(&disk, small_log_config());
         run.shutdown();
         let look = |is_wanted: bool| {
-            let looked = remove_gone_partitions(&disk, DATA.as_ref(), move |_| is_wanted, |_| status);
+            let looked = remove_gone_partitions(&disk, DATA.as_ref(), move |_| is_wanted, |_, _| status);
             futures::executor::block_on(looked).unwrap()
         };
         assert_eq!(look(true), StrayReport::default());
         let found = look(false);
-        assert_eq!(found.removed.len(), 1 - left);
-        assert_eq!(found.unknown.len(), usize::from(status == TopicStatus::Unknown));
+        assert_eq!(found.removed.len(), usize::from(status == TopicStatus::Gone));
+        let is_set_aside = disk.files().iter().any(|f| f.starts_with("/data/strays/1/orders-0"));
+        assert_eq!(is_set_aside, status == TopicStatus::Unknown);
         let files = disk.files().iter().filter(|f| f.starts_with("/data/topics")).count();
         assert_eq!(files > 0, left > 0, "{status:?}");
     }

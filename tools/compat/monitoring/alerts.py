@@ -36,6 +36,7 @@ FIRING: dict[str, dict[str, str]] = {
     "PartitionsDamaged": {'broker_log_offline_partitions{shard="0"}': ONE},
     "DiskFull": {'broker_disk_low_space{shard="0"}': ONE},
     "DiskAlmostFull": {'broker_disk_free_bytes{shard="0"}': f"2000000000+0x{MINUTES}"},
+    "StrayPartitions": {'broker_log_stray_partitions{shard="0"}': ONE},
     "JournalFull": {'broker_journal_used_ratio{shard="0"}': f"0.9+0x{MINUTES}"},
     "JournalSlow": {
         'broker_journal_commit_time_ms_sum{shard="0"}': f"0+3000x{MINUTES}",

@@ -104,6 +104,12 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
         records: Arc<[MetadataRecord]>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
 
+    /// Removes the topics that the `next` image lacks, with their logs.
+    fn drop_topics(
+        self: &Rc<Self>,
+        next: Arc<MetadataImage>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
+
     /// Replaces the shard's image, and creates or deletes logs to match.
     fn take_image(
         self: &Rc<Self>,

@@ -26,6 +26,10 @@ pub async fn image_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     image: MetadataImage,
 ) -> Result<(), ControllerError> {
+    // One shard may still be writing to a directory whose name a new topic needs on another one.
+    let next = Arc::new(image.clone());
+    let drop_topics = move |shard: &Rc<H>| shard.drop_topics(next);
+    shard.mesh().call_all(drop_topics).await.into_iter().collect::<Result<(), _>>()?;
     let take = move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
         async move { shard.take_image(image).await }

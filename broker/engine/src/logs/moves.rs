@@ -122,7 +122,7 @@ pub async fn resume<H: LogsHost + ControllerHost>(shard: Rc<H>) {
             }
             None => false,
         };
-        if !is_resumed && let Err(error) = remove_staged(disk, path, id).await {
+        if !is_resumed && let Err(error) = shard.store().abandon_staged(staged).await {
             broker_log::warn!(partition = %id, %error, "cannot remove the copy of a replica");
         }
     }

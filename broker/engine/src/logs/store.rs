@@ -64,6 +64,7 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
         "logs opened"
     );
     table::begin(shard, &store).await.map_err(unusable)?;
+    count_strays(&store).await;
     Ok(store)
 }
 
@@ -99,6 +100,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
             broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
+        count_strays(shard.store()).await;
         let batches = shard.store().appended_batches();
         shard
             .info()
@@ -119,6 +121,12 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
             }
             replicas::log_starts_moved(&shard);
         }
+    }
+}
+
+async fn count_strays(store: &Store) {
+    if let Err(error) = store.count_strays().await {
+        broker_log::debug!(%error, "cannot count stray partitions");
     }
 }
 

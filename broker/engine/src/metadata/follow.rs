@@ -10,6 +10,7 @@ use broker_config::authorizer::affects_rules;
 use coord::config::ConfigResourceType;
 use coord::metadata::{MetadataImage, MetadataRecord};
 use storage::StorageError;
+use uuid::Uuid;
 
 use super::backlog::Batch;
 use super::error::ControllerError;
@@ -72,15 +73,35 @@ fn removed_topic<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Opti
     host.image().topic_by_id(*topic_id).map(|topic| Rc::from(&*topic.name))
 }
 
-/// Takes an image in the place of its own: logs of new partitions are made before it shows them, those of partitions that others have now go afterwards.
-pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> Result<(), ControllerError> {
-    let missing_in = |known: &MetadataImage, of: &MetadataImage| -> Vec<_> {
-        of.topics().map(|topic| topic.id).filter(|id| known.topic_by_id(*id).is_none()).collect()
-    };
-    // Deleted topics go as they do with records: a new one may have the name, and the directories, of one of them.
-    let deleted = missing_in(&image, &host.image());
+/// The ids of the topics of `of` that `known` lacks.
+fn missing_in(known: &MetadataImage, of: &MetadataImage) -> Vec<Uuid> {
+    of.topics().map(|topic| topic.id).filter(|id| known.topic_by_id(*id).is_none()).collect()
+}
+
+/// Removes the topics that the `next` image lacks. Those whose deletion it records go as they do with records. The logs of the others are set
+/// aside, and groups keep their offsets of them unless another topic has taken the name.
+pub async fn drop_topics<H: MetadataHost>(host: &Rc<H>, next: &MetadataImage) -> Result<(), ControllerError> {
+    let missing = missing_in(next, &host.image());
+    let (deleted, unknown): (Vec<_>, Vec<_>) = missing.into_iter().partition(|id| next.is_deleted(*id));
     let deleted = deleted.into_iter().map(|topic_id| MetadataRecord::RemoveTopic { topic_id });
     take_records(host, &deleted.collect::<Vec<_>>()).await?;
+    for topic_id in unknown {
+        let Some(name) = removed_topic(host, &MetadataRecord::RemoveTopic { topic_id }) else { continue };
+        host.shard_image().forget_topic(topic_id);
+        host.groups().knowledge.image_replaced();
+        replicas::forget_topic(host, topic_id);
+        host.tell_coordinators(Change::TopicDeleted(&name));
+        if next.topic(&name).is_some() {
+            groups::topics_deleted(host, vec![name]);
+        }
+    }
+    table::remove_others(host).await.map_err(|error| store_failed(&**host, &error))
+}
+
+/// Takes an image in the place of its own: logs of new partitions are made before it shows them, those of partitions that others have now go afterwards.
+pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> Result<(), ControllerError> {
+    // A new topic may have the name, and the directories, of one of them.
+    drop_topics(host, &image).await?;
     let created = missing_in(&host.image(), &image);
     table::create_missing(host, &image).await.map_err(|error| store_failed(&**host, &error))?;
     host.shard_image().replace(Rc::new(image));

@@ -186,7 +186,8 @@ fn is_replicated(partition: &PartitionImage) -> bool {
     partition.replicas.len() > 1
 }
 
-fn forget_topic<H: MetadataHost>(host: &Rc<H>, topic_id: Uuid) {
+/// Stops the replicas of a topic that has left the image.
+pub(super) fn forget_topic<H: MetadataHost>(host: &Rc<H>, topic_id: Uuid) {
     for id in host.replicas().partitions() {
         if id.topic_id == topic_id {
             host.replicas().forget(&id);

@@ -22,6 +22,11 @@ impl ShardImage {
         Rc::make_mut(&mut self.0.borrow_mut()).replay(record)
     }
 
+    /// See [`MetadataImage::forget_topic`].
+    pub(super) fn forget_topic(&self, topic_id: uuid::Uuid) {
+        Rc::make_mut(&mut self.0.borrow_mut()).forget_topic(topic_id);
+    }
+
     /// Puts another image in the place of this one.
     pub fn replace(&self, image: Rc<MetadataImage>) {
         self.0.replace(image);

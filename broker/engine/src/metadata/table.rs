@@ -21,25 +21,35 @@ const LOGGER: &str = "broker::data::logs::table";
 
 // ---- at the start
 
-/// Removes what deletions have left behind that a crash interrupted. To be called before any shard opens its logs.
-pub async fn remove_deleted(
+/// Removes the directories of deleted topics from the data directory at `position`, and sets aside those of unknown partitions. To be called
+/// before any shard opens its logs.
+pub async fn remove_deleted<H: MetadataHost>(
+    host: &Rc<H>,
     disk: &impl Disk,
+    position: usize,
     data_dir: &Path,
-    image: &MetadataImage,
 ) -> Result<(), StorageError> {
-    let is_wanted = |name: &str| partition_named(image, name).is_some();
-    let status = |topic_id| topic_status(image, topic_id);
+    let image = host.image();
+    let is_wanted = |name: &str| {
+        partition_named(&image, name).is_some_and(|state| host.directory_of(state) == Some(position))
+    };
+    let status = |name: &str, topic_id| match id_named(&image, name) {
+        Some(id) if id.topic_id == topic_id => status(host, id),
+        _ if image.is_deleted(topic_id) => TopicStatus::Gone,
+        _ => TopicStatus::Unknown,
+    };
     let found = storage::store::remove_gone_partitions(disk, data_dir, is_wanted, status).await?;
     for directory in found.removed {
         broker_log::info!(directory, "removed the directory of a deleted partition");
     }
-    for directory in found.unknown {
-        broker_log::warn!(directory, "ignoring a directory that belongs to no known topic");
+    for directory in found.unidentified {
+        broker_log::warn!(directory, "ignoring a directory without a valid partition.metadata");
     }
     Ok(())
 }
 
-/// Moves the partitions that `image` does not give to this directory to `target`: the entries that did may be lost.
+/// Moves the partitions that `image` does not give to this directory to `target`: the entries that did may be lost. Those of
+/// deleted topics stay for [`remove_deleted`].
 pub async fn set_aside_strays(
     disk: &impl Disk,
     data_dir: &Path,
@@ -48,7 +58,8 @@ pub async fn set_aside_strays(
     target: &Path,
 ) -> Result<(), StorageError> {
     let is_held = |name: &str, topic_id| {
-        image.topic_by_id(topic_id).is_some() && partition_named(image, name).is_some_and(&is_here)
+        image.is_deleted(topic_id)
+            || image.topic_by_id(topic_id).is_some() && partition_named(image, name).is_some_and(&is_here)
     };
     for path in storage::store::set_aside_strays(disk, data_dir, target, is_held).await? {
         broker_log::warn!(path = %path.display(), "set aside a partition that the metadata does not assign to this broker");
@@ -93,30 +104,41 @@ async fn follow_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) ->
     }
 }
 
-/// The partition whose directory has this name.
-fn partition_named<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i PartitionImage> {
+/// The partition of an existing topic whose directory has this name.
+fn id_named(image: &MetadataImage, name: &str) -> Option<TopicIdPartition> {
     let (topic, number) = name.rsplit_once('-')?;
     let partition: i32 = number.parse().ok()?;
     // One that we would not have written like this is not ours.
     (partition.to_string() == number).then_some(())?;
-    image.topic(topic)?.partition(PartitionId(partition))
+    Some(TopicIdPartition::new(image.topic(topic)?.id, PartitionId(partition)))
 }
 
-/// What the shard's store asks about topics.
-pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(Uuid) -> TopicStatus> {
+fn partition_named<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i PartitionImage> {
+    state_of(image, id_named(image, name)?)
+}
+
+fn state_of(image: &MetadataImage, id: TopicIdPartition) -> Option<&PartitionImage> {
+    image.topic_by_id(id.topic_id)?.partition(id.partition)
+}
+
+/// What the shard's store asks about partitions.
+pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(TopicIdPartition) -> TopicStatus> {
     // The shard holds the store.
     let host = Rc::downgrade(host);
-    Rc::new(move |topic_id| match host.upgrade() {
-        Some(host) => topic_status(&host.image(), topic_id),
-        None => TopicStatus::Unknown,
-    })
+    Rc::new(move |id| host.upgrade().map_or(TopicStatus::Unknown, |host| status(&host, id)))
 }
 
-/// The metadata log is complete, so a topic that it does not have is gone.
-fn topic_status(image: &MetadataImage, topic_id: Uuid) -> TopicStatus {
-    match image.topic_by_id(topic_id) {
-        Some(_) => TopicStatus::Live,
-        None => TopicStatus::Gone,
+/// Whether the metadata accounts for a partition's data. Absence from the image proves nothing: the quorum may have lost entries.
+fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
+    let image = host.image();
+    // The replica is in a directory that is offline, so a copy in another one may be all that is left of it.
+    let is_offline = |state: &PartitionImage| {
+        state.replicas.contains(&host.broker_id()) && host.directory_of(state).is_none()
+    };
+    match state_of(&image, id) {
+        Some(state) if !is_offline(state) => TopicStatus::Live,
+        None if image.is_deleted(id.topic_id) => TopicStatus::Gone,
+        _ => TopicStatus::Unknown,
     }
 }
 
@@ -268,11 +290,11 @@ pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Re
         MetadataRecord::RemoveTopic { topic_id } => {
             let of_topic = |id: &TopicIdPartition| id.topic_id == *topic_id;
             for id in host.store().partitions().into_iter().filter(of_topic) {
-                delete(host, &id).await?;
+                remove(host, id).await?;
             }
         }
         MetadataRecord::PartitionChange { topic_id, partition, state } if !is_held(host, state) => {
-            delete(host, &TopicIdPartition::new(*topic_id, *partition)).await?;
+            remove(host, TopicIdPartition::new(*topic_id, *partition)).await?;
         }
         MetadataRecord::FeatureLevel { .. } => {
             let version = host.image().format_version();
@@ -291,23 +313,26 @@ pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Re
 /// Removes the logs of everything that the shard's image does not give to it.
 pub async fn remove_others<H: MetadataHost>(host: &Rc<H>) -> Result<(), StorageError> {
     for id in host.store().partitions() {
-        let is_wanted = {
-            let image = host.image();
-            let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
-            state.is_some_and(|state| is_held(host, state))
-        };
-        if !is_wanted {
-            delete(host, &id).await?;
+        if !is_assigned(host, id) {
+            remove(host, id).await?;
         }
     }
     Ok(())
 }
 
-/// Removes a log if it is there.
-async fn delete<H: MetadataHost>(host: &Rc<H>, id: &TopicIdPartition) -> Result<(), StorageError> {
-    if host.store().partition(id).is_some() {
-        host.witness_deleted(id);
-        host.store().delete_partition(id).await?;
+fn is_assigned<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> bool {
+    state_of(&host.image(), id).is_some_and(|state| is_held(host, state))
+}
+
+/// Removes a log if it is there. Its data is deleted if its topic was deleted or the replica was reassigned, and set aside otherwise.
+async fn remove<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<(), StorageError> {
+    if host.store().partition(&id).is_none() {
+        return Ok(());
     }
-    Ok(())
+    assert!(!is_assigned(host, id), "the metadata assigns {id} to this directory");
+    host.witness_deleted(&id);
+    match status(host, id) {
+        TopicStatus::Gone | TopicStatus::Live => host.store().delete_partition(&id).await,
+        TopicStatus::Unknown => host.store().set_aside_partition(&id).await,
+    }
 }

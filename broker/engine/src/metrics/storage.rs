@@ -33,6 +33,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "Number of producer state entries at which new producers are rejected.",
             stats.max_producers as f64,
         ),
+        (
+            "log_stray_partitions",
+            "Partition directories in strays/, which the metadata does not account for.",
+            stats.stray_partitions as f64,
+        ),
         ("log_open_files", "Open segment files.", stats.open_files as f64),
         (
             "journal_used_ratio",

@@ -98,8 +98,15 @@ async fn observe(operator: Operator<'_>, view: &View) -> Observation {
             timeout(HEALTH_TIMEOUT, operator.client().tiering_failure(broker.0)).await.ok()?.ok()??;
         Some(Problem::tiering_failing(broker.0, &cause))
     });
-    let (quorum, (refusals, tiering)) = join(quorum, join(join_all(refusals), join_all(tiering))).await;
+    let strays = view.active().into_iter().map(async |broker| {
+        let count =
+            timeout(HEALTH_TIMEOUT, operator.client().stray_partitions(broker.0)).await.ok()?.ok()??;
+        Some(Problem::strays(broker.0, count))
+    });
+    let ((quorum, strays), (refusals, tiering)) =
+        join(join(quorum, join_all(strays)), join(join_all(refusals), join_all(tiering))).await;
     observation.reported.extend(refusals.into_iter().chain(tiering).flatten());
+    observation.reported.extend(strays.into_iter().flatten());
     observation.lacks_controller = quorum.is_none();
     if let Some(quorum) = quorum {
         let members = quorum.members.iter().map(|member| Member {

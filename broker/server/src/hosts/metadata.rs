@@ -162,6 +162,14 @@ impl ControllerHost for Shard {
         .boxed_local()
     }
 
+    fn drop_topics(
+        self: &Rc<Self>,
+        next: Arc<MetadataImage>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move { follow::drop_topics(&shard, &next).await }.boxed_local()
+    }
+
     fn take_image(
         self: &Rc<Self>,
         image: MetadataImage,
@@ -181,9 +189,8 @@ impl ControllerHost for Shard {
     ) -> LocalBoxFuture<'static, Result<(), broker_engine::node::Error>> {
         let shard = Rc::clone(self);
         async move {
-            let image = shard.image();
             for (position, path) in shard.broker.data_dirs.paths().enumerate() {
-                table::remove_deleted(&disk, path, &image).await.map_err(|error| {
+                table::remove_deleted(&shard, &disk, position, path).await.map_err(|error| {
                     broker_engine::node::Error::storage(position, "cannot remove deleted partitions", &error)
                 })?;
             }

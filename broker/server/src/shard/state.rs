@@ -183,6 +183,11 @@ impl Shard {
         BrokerId(self.config().node_id)
     }
 
+    /// The directories in `strays/` that this shard counts.
+    pub fn stray_partitions(&self) -> usize {
+        self.store.get().map_or(0, |store| store.stray_partitions())
+    }
+
     /// Why this broker takes no records from producers at present, in words; none if it does. Known on shard 0.
     pub fn produce_refusal(&self) -> Option<String> {
         let refusal = self.store.get()?.writable().err();

@@ -150,6 +150,12 @@ impl<T: Transport> Client<T> {
         self.broker_status(broker, protocol::client::TIERING_FAILURE_CONFIG).await
     }
 
+    /// The number of partition directories that a broker has set aside; `None` if there are none.
+    pub async fn stray_partitions(&self, broker: i32) -> Result<Option<usize>, ClientError> {
+        let count = self.broker_status(broker, protocol::client::STRAY_PARTITIONS_CONFIG).await?;
+        Ok(count.and_then(|count| count.parse().ok()))
+    }
+
     async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
         let resource = DescribeConfigsResource {
             resource_type: ResourceKind::Broker.wire(),

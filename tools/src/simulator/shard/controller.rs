@@ -200,6 +200,17 @@ impl ControllerHost for Shard {
         })
     }
 
+    fn drop_topics(
+        self: &Rc<Self>,
+        next: Arc<MetadataImage>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        Box::pin(async move {
+            shard.stop_on_log_error(follow::drop_topics(&shard, &next).await).await;
+            Ok(())
+        })
+    }
+
     fn take_image(
         self: &Rc<Self>,
         image: MetadataImage,
@@ -215,9 +226,9 @@ impl ControllerHost for Shard {
     fn remove_deleted(self: &Rc<Self>, _: SimDisk) -> LocalBoxFuture<'static, Result<(), Error>> {
         let shard = Rc::clone(self);
         Box::pin(async move {
-            let (disk, image) = (&shard.disks.logs, shard.image());
+            let disk = &shard.disks.logs;
             shard.stop_on_log_error(disk.create_dir_all(data_dir()).await).await;
-            shard.stop_on_log_error(table::remove_deleted(disk, data_dir(), &image).await).await;
+            shard.stop_on_log_error(table::remove_deleted(&shard, disk, 0, data_dir()).await).await;
             Ok(())
         })
     }

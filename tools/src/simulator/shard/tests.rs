@@ -263,6 +263,25 @@ fn a_topic_that_is_created_again_under_its_name_begins_with_an_empty_log() {
 }
 
 #[test]
+fn a_topic_that_a_snapshot_merely_lacks_is_set_aside() {
+    let mut broker = Broker::new();
+    let before = broker.committed.clone();
+    broker.commit([topic(1, "lost"), topic(2, "name-taken"), topic(3, "deleted")]);
+    broker.settle();
+    (1..=3).for_each(|id| broker.fill(partition(id)));
+    broker.committed = before;
+    broker.commit_as_snapshot(&[topic(3, "deleted"), remove(3), topic(4, "name-taken")]);
+    broker.settle();
+    assert_eq!(broker.stored(), [partition(4)]);
+    let files = broker.logs.shard().disks.logs.files();
+    let segments: BTreeSet<_> =
+        files.iter().filter(|path| path.extension() == Some("log".as_ref())).collect();
+    let kept = ["lost-0", "name-taken-0"]
+        .map(|name| life::data_dir().join("strays/1").join(name).join("00000000000000000000.log"));
+    assert_eq!(segments, kept.iter().collect());
+}
+
+#[test]
 fn a_partition_that_comes_back_begins_with_an_empty_log() {
     let mut broker = Broker::new();
     broker.commit([topic(1, "t")]);

@@ -23,7 +23,7 @@ use coord::group::GroupConfig;
 use coord::metadata::{MetadataImage, names};
 use coord::security::Operation;
 use protocol::ErrorCode;
-use protocol::client::{PRODUCE_REFUSAL_CONFIG, TIERING_FAILURE_CONFIG};
+use protocol::client::{PRODUCE_REFUSAL_CONFIG, STRAY_PARTITIONS_CONFIG, TIERING_FAILURE_CONFIG};
 use protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -46,6 +46,13 @@ pub async fn handle(call: Call) -> Answer {
         }
         false => None,
     };
+    let strays: usize = match asks_for(&request, STRAY_PARTITIONS_CONFIG) {
+        true => {
+            let count = |shard: &Rc<Shard>| ready(shard.stray_partitions());
+            call.shard.mesh.call_all(count).await.into_iter().sum()
+        }
+        false => 0,
+    };
     let image = call.shard.image();
     let broker = &call.shard.broker;
     let asks_of_brokers =
@@ -58,6 +65,7 @@ pub async fn handle(call: Call) -> Answer {
     };
     settings.extend(refusal.map(kafka_names::produce_refusal));
     settings.extend(tiering_failure.map(kafka_names::tiering_failure));
+    settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
     let known = Known {
         authorize: &|kind, name| check_configs(&call, Operation::DescribeConfigs, kind, name),
         image: &image,

@@ -25,6 +25,8 @@ pub struct Complaints {
     pub denied: Option<String>,
     /// Replicas that are known to be damaged.
     pub damaged: Vec<DamagedReplica>,
+    /// Brokers with directories in `strays/`, and how many.
+    pub strays: Vec<(i32, usize)>,
     /// The number of offline data directories, by broker.
     pub offline_directories: BTreeMap<i32, usize>,
 }
@@ -49,6 +51,7 @@ impl Complaints {
                     complaints.denied = Some(error.to_string());
                 }
                 refusal => {
+                    complaints.strays.extend(client.stray_partitions(id)?.map(|count| (id, count)));
                     complaints.produce_refusals.extend(refusal?.map(|cause| (id, cause)));
                     complaints.tiering_failures.extend(client.tiering_failure(id)?.map(|cause| (id, cause)));
                 }
@@ -95,6 +98,7 @@ impl Complaints {
                 .iter()
                 .map(|(broker, count)| Problem::directories_offline(*broker, *count)),
         );
+        problems.extend(self.strays.iter().map(|(broker, count)| Problem::strays(*broker, *count)));
         let denied = self.denied.iter().map(|why| format!("the cluster cannot be checked completely: {why}"));
         problems.extend(denied.map(|text| Problem { kind: ProblemKind::NotAuthorized, text }));
         problems

@@ -68,6 +68,12 @@ pub static OF_BROKERS: &[Alert] = &[
         "free disk space is below twice the default `low_space_bytes`; produce requests will soon be rejected",
     ),
     alert(
+        "StrayPartitions",
+        "broker_log_stray_partitions > 0",
+        "0s",
+        "partitions that the metadata does not account for were [set aside](deletion.md#stray-partitions), and use disk space until you delete them",
+    ),
+    alert(
         "JournalFull",
         "broker_journal_used_ratio > 0.8",
         "5m",
