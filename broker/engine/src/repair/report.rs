@@ -69,7 +69,9 @@ fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
         let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);
-        if is_startup && is_damaged && log.damage().is_incomplete && !is_planted {
+        // After an unclean election it has led, and is still eligible. It would not catch up as long as it is.
+        let is_replaced = state.leader.is_some() && state.leader != me && state.is_complete(me);
+        if (is_startup || is_replaced) && is_damaged && log.damage().is_incomplete && !is_planted {
             return Some((id, ReplicaCondition::Incomplete));
         }
         let condition = if is_damaged { ReplicaCondition::Damaged } else { ReplicaCondition::Intact };
