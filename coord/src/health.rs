@@ -354,7 +354,7 @@ impl Observation {
             (
                 ProblemKind::Offline,
                 offline,
-                "offline (start their brokers, or see 'brokerctl partition elect --unclean')",
+                "offline (start their brokers, or see 'brokerctl partition elect --unclean TOPIC')",
             ),
             (ProblemKind::UnderReplicated, under_replicated, "under-replicated"),
             (ProblemKind::UnderMinIsr, under_min_isr, "under min.insync.replicas"),

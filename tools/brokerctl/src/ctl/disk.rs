@@ -58,7 +58,7 @@ pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> R
             target,
             Some(DirectoryState::Replaced),
             "The directory is replaced. Mount an empty disk there, or remove it from the configuration, and start the broker.\n\
-             Partitions without another replica stay offline until 'brokerctl partition elect --unclean'.",
+             Partitions without another replica stay offline until 'brokerctl partition elect --unclean TOPIC', also those of internal topics.",
         ),
     };
     // Opening the directory would create it.
