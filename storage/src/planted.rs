@@ -130,8 +130,6 @@ pub enum PlantedBug {
     EvictionMovesLogStart,
     /// A replica that starts at the tiered end knows no earlier producers.
     ReplicaNotSeeded,
-    /// The search for orphans deletes an object that is about to be added.
-    SweepTakesCurrentWriter,
     /// The leader of a clone, or after an unclean election, does not compare its log with the catalog.
     UncleanLeaderSkipsOpen,
     /// The local cleaner compacts a tiered log.
@@ -146,13 +144,19 @@ pub enum PlantedBug {
     OnlyCommitsPaused,
     /// A cluster goes on deleting objects after another was restored from it.
     OldOwnerDeletes,
+    /// A leader takes the offsets between an outdated manifest and its local start for deleted.
+    CatalogGapTakenForDeletion,
+    /// A cluster that was started from a copy of the disks does not check the leases in the bucket.
+    SnapshotDeletes,
+    /// Local retention deletes a segment without looking at its chunks.
+    EvictedUnverified,
     /// The schema registry's log accepts a change that was decided on an outdated state.
     SchemaAppendUnchecked,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [PlantedBug; 70] = [
+    pub const ALL: [PlantedBug; 72] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
         PlantedBug::TruncateToHighWatermark,
@@ -214,7 +218,6 @@ impl PlantedBug {
         PlantedBug::EvictedBeforeUpload,
         PlantedBug::EvictionMovesLogStart,
         PlantedBug::ReplicaNotSeeded,
-        PlantedBug::SweepTakesCurrentWriter,
         PlantedBug::UncleanLeaderSkipsOpen,
         PlantedBug::LocalCleanerOn,
         PlantedBug::CloneReferenceIgnored,
@@ -222,6 +225,9 @@ impl PlantedBug {
         PlantedBug::DataCutBeforeOffsets,
         PlantedBug::OnlyCommitsPaused,
         PlantedBug::OldOwnerDeletes,
+        PlantedBug::CatalogGapTakenForDeletion,
+        PlantedBug::SnapshotDeletes,
+        PlantedBug::EvictedUnverified,
         PlantedBug::SchemaAppendUnchecked,
     ];
 

@@ -155,12 +155,12 @@ impl Bucket for ObjectBucket {
         self.keys.decrypt(ciphertext)
     }
 
-    fn list(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {
         let (store, path) = (Arc::clone(&self.store), self.path(directory));
         run("list", directory, async move {
             Ok(store
                 .list(Some(&path))
-                .map_ok(|object| object.location.filename().unwrap_or_default().to_owned())
+                .map_ok(|object| (object.location.filename().unwrap_or_default().to_owned(), object.size))
                 .try_collect()
                 .await?)
         })

@@ -276,6 +276,13 @@ settings! {
     remote_upload_delay_max_ms: u64 = 21_600_000;
     /// Time that the objects of deleted records stay in the bucket, for reads that are in progress.
     remote_delete_delay_ms: u64 = 600_000;
+    /// Time that objects stay in the bucket if no partition lists them, or if a takeover could still be reversed.
+    remote_quarantine_ms: u64 = 604_800_000;
+    /// Rate at which the broker reads and verifies its objects in the background, in bytes per second. At 0, only
+    /// their existence, sizes and footers are checked.
+    remote_scrub_bytes_per_second: ByteSize = ByteSize(1 << 20);
+    /// Name of this cluster in the list of restore points. Empty: its cluster id.
+    cluster_name: Option<String> = None;
     /// Set `remote.storage.enable=true` on every existing and new topic that does not set it, so that restore points
     /// cover them all. Disabling this leaves them tiered.
     remote_tier_all_topics: bool = false;

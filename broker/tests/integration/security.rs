@@ -492,6 +492,11 @@ fn cases() -> Vec<Case> {
         ListRestorePoints 0 [Cluster Describe "kafka-cluster"] list_restore_points::ListRestorePointsRequest::default();
         RestoreCluster 0 [Cluster Alter "kafka-cluster"] restore_cluster::RestoreClusterRequest::default();
         DescribeTieredLogs 0 [Cluster Describe "kafka-cluster"] describe_tiered_logs::DescribeTieredLogsRequest::default();
+        RebuildLog 0 [Cluster Alter "kafka-cluster"] rebuild_log::RebuildLogRequest { topic: "t".into(), ..Default::default() };
+        VerifyRestorePoint 0 [Cluster Alter "kafka-cluster"] verify_restore_point::VerifyRestorePointRequest::default();
+        RestoreTopic 0 [Cluster Alter "kafka-cluster"] restore_topic::RestoreTopicRequest::default();
+        ReclaimBackup 0 [Cluster Alter "kafka-cluster"] reclaim_backup::ReclaimBackupRequest::default();
+        ListQuarantine 0 [Cluster Describe "kafka-cluster"] list_quarantine::ListQuarantineRequest::default();
         SchemaLog 0 [Cluster Alter "kafka-cluster"] schema_log::SchemaLogRequest::default();
         CloneTopic 0 [Topic Read "t", Topic DescribeConfigs "t", Topic Create "copy", Topic Write "copy"] clone_topic::CloneTopicRequest {
             source: "t".into(),

@@ -12,12 +12,13 @@ pub struct Backup {
     pub id: u64,
     /// This cluster among its owners.
     pub owner: u64,
-    /// Added to metadata offsets, so that the sequences of points still grow after the disks were restored from older copies.
-    pub sequence_base: u64,
+    /// Grows by a random step with each lease, so that copies of the cluster's disks come to differ. The sequence of a point is this
+    /// plus its metadata offset. It is 0 from a takeover until the first lease.
+    pub lease_epoch: u64,
     /// While this is set, no partition but those of the catalog serves.
     pub restoring: Option<Restoring>,
 }
-wire_struct!(Backup: id, owner, sequence_base, restoring);
+wire_struct!(Backup: id, owner, lease_epoch, restoring);
 
 impl Document for Backup {
     const MAGIC: [u8; 4] = *b"BKUP";

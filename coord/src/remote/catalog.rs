@@ -1,7 +1,9 @@
 //! Stores manifests, and fences their writers.
 //!
 //! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again, which also fences its own
-//! commands that are still in flight. An object of an earlier writer that the manifest lacks can therefore never be added.
+//! commands that are still in flight.
+//!
+//! The catalog is an index of the bucket. It can be damaged or rolled back, so what it lacks is unknown, not deleted.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,6 +19,15 @@ use crate::planted::{Planted, PlantedBug};
 
 /// The manifest after a command.
 pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
+
+/// What the catalog has of one partition of a topic, its clones and its restored copies.
+#[derive(Debug, Clone, Default)]
+pub struct Family {
+    /// Those that are not removed.
+    pub manifests: BTreeMap<TopicIdPartition, Manifest>,
+    /// What awaits deletion.
+    pub garbage: BTreeMap<GarbageKey, Garbage>,
+}
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -51,6 +62,7 @@ impl Catalog {
                 Some(Garbage { objects, generations }),
             )
         };
+        let listed = |old: &Manifest| old.extents.iter().map(|extent| extent.object).collect();
         let (next, garbage) = match (command, current) {
             (Command::Clone(topic_id, generation), Some(source)) => {
                 return self.copy(id, source, TopicIdPartition { topic_id, ..id }, generation, token);
@@ -62,7 +74,7 @@ impl Catalog {
             (Command::Open(new), Some(old)) if may_open(&new, old) => match new.tiering_epoch
                 > old.tiering_epoch
             {
-                true => (Some(new), Some(garbage(old, Vec::new(), old.generations()))),
+                true => (Some(new), Some(garbage(old, listed(old), old.generations()))),
                 false => {
                     let Manifest { leader_epoch, tiering_epoch, .. } = new;
                     (
@@ -85,7 +97,7 @@ impl Catalog {
                 (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
             }
             (Command::Remove(known), Some(old)) if known == *old => {
-                (None, Some(garbage(old, Vec::new(), old.generations())))
+                (None, Some(garbage(old, listed(old), old.generations())))
             }
             _ => return Output::reply(token, Err(ErrorCode::FENCED_LEADER_EPOCH)),
         };
@@ -114,27 +126,47 @@ impl Catalog {
         Output { records, ..Output::reply(token, Ok(Some(copy))) }
     }
 
-    /// The manifests that may share objects with the partition, including its own.
-    pub fn relatives(&self, id: TopicIdPartition) -> Vec<Manifest> {
+    /// The manifests and the garbage that may share objects with the partition, including its own.
+    pub fn family(&self, id: TopicIdPartition) -> Family {
         let member = |rest| TopicIdPartition {
             topic_id: uuid::Uuid::from_u64_pair(family_of(id.topic_id), rest),
             ..id
         };
-        let family = if self.planted.has(PlantedBug::CloneReferenceIgnored) {
-            id..=id
-        } else {
-            member(0)..=member(u64::MAX)
+        let (first, last) = (member(0), member(u64::MAX));
+        let keys = GarbageKey { id: first, generation: 0, revision: 0 }..=GarbageKey {
+            id: last,
+            generation: u64::MAX,
+            revision: u64::MAX,
         };
-        self.manifests
-            .range(family)
-            .filter(|(other, _)| other.partition == id.partition)
-            .map(|(_, manifest)| manifest.clone())
-            .collect()
+        let manifests =
+            self.manifests.range(first..=last).filter(|(other, _)| other.partition == id.partition);
+        let garbage = self.garbage.range(keys).filter(|(key, _)| key.id.partition == id.partition);
+        Family {
+            manifests: manifests.map(|(id, manifest)| (*id, manifest.clone())).collect(),
+            garbage: garbage.map(|(key, garbage)| (*key, garbage.clone())).collect(),
+        }
+    }
+
+    /// Drops the manifest of a clone or topic restore that has failed. It has only borrowed the objects of its ancestors.
+    pub fn abandon(&self, id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
+        let unopened =
+            self.manifests.get(&id).filter(|known| known.leader_epoch == storage::LeaderEpoch::UNKNOWN);
+        let records = unopened.into_iter().flat_map(|&Manifest { generation, revision, .. }| {
+            let garbage = Garbage { objects: Vec::new(), generations: vec![generation] };
+            let key = GarbageKey { id, generation, revision };
+            [CatalogRecord::Manifest(id, None), CatalogRecord::Garbage(key, Some(garbage))]
+        });
+        Output { records: records.collect(), ..Output::reply(token, Ok(None)) }
     }
 
     /// The objects of `key` are deleted.
     pub fn collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
         Output { records: vec![CatalogRecord::Garbage(key, None)], ..Output::reply(token, Ok(None)) }
+    }
+
+    /// Changes nothing, but only the current leader can commit it.
+    pub fn barrier(id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
+        Self::collected(GarbageKey { id, generation: 0, revision: 0 }, token)
     }
 }
 

@@ -26,8 +26,10 @@ pub enum Step {
     Fill(i64),
     /// Uploads the stable records of this topic.
     Flush(Uuid),
+    /// Aborts the open transactions that have written to this partition, which has lost its end.
+    AbortTransactions(TopicIdPartition),
 }
-wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic));
+wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic), 9 AbortTransactions(id));
 
 impl Document for Step {
     const MAGIC: [u8; 4] = *b"STEP";
@@ -44,10 +46,10 @@ pub struct PackOrder {
     pub sequence: u64,
     /// That of the point's snapshot.
     pub metadata_offset: i64,
-    /// The owner has no points, so earlier packs may be gone.
-    pub is_first: bool,
+    /// No earlier pack may be used: the owner has no points, or a pack is damaged.
+    pub starts_over: bool,
 }
-wire_struct!(PackOrder: backup, owner, sequence, metadata_offset, is_first);
+wire_struct!(PackOrder: backup, owner, sequence, metadata_offset, starts_over);
 
 /// A partition as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

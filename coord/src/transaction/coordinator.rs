@@ -126,6 +126,14 @@ impl TransactionCoordinator {
         output
     }
 
+    /// Aborts an id's open transaction as its timeout would, so that its producer cannot commit it.
+    pub fn abort(&mut self, transactional_id: &str, token: ReplyToken, now: Now) -> Output {
+        self.advance_clock(now);
+        let mut output = self.time_out(transactional_id);
+        output.replies.push((token, Answer::Refused(ErrorCode::PRODUCER_FENCED)));
+        output
+    }
+
     /// Answers a request, or lets it wait while a transaction ends.
     fn serve(&mut self, id: &str, request: Request, token: ReplyToken, until_ms: MonotonicMs) -> Output {
         // What changes nothing need not wait.

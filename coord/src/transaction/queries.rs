@@ -42,6 +42,19 @@ impl TransactionCoordinator {
         self.ids.values().map(|entry| entry.transaction.state)
     }
 
+    /// The ids whose open transaction includes this partition.
+    pub fn open_in(&self, topic: &str, partition: i32) -> Vec<String> {
+        let includes = |transaction: &super::state::Transaction| {
+            transaction.state == TransactionState::Ongoing
+                && transaction.partitions.get(topic).is_some_and(|indexes| indexes.contains(&partition))
+        };
+        self.ids
+            .iter()
+            .filter(|(_, entry)| includes(&entry.transaction))
+            .map(|(id, _)| id.to_string())
+            .collect()
+    }
+
     /// The producer ids whose commit is decided, but whose markers may be missing.
     pub fn committing(&self) -> impl Iterator<Item = i64> {
         let transactions = self.ids.values().map(|entry| &entry.transaction);

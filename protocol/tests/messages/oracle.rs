@@ -27,6 +27,11 @@ macro_rules! if_in_oracle {
     (list_restore_points $body:block) => {};
     (restore_cluster $body:block) => {};
     (clone_topic $body:block) => {};
+    (verify_restore_point $body:block) => {};
+    (restore_topic $body:block) => {};
+    (reclaim_backup $body:block) => {};
+    (list_quarantine $body:block) => {};
+    (rebuild_log $body:block) => {};
     (describe_tiered_logs $body:block) => {};
     (schema_log $body:block) => {};
     (schema_registry $body:block) => {};

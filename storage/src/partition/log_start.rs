@@ -71,16 +71,15 @@ impl<D: Disk> LogInner<D> {
 
     /// What retention says of the oldest segment.
     pub(crate) fn retention(&self, now_ms: i64) -> RetentionDecision {
-        let mut needed_end = None;
-        let decision = self.assess_retention(now_ms, &mut needed_end);
-        if let Some(end) = needed_end {
-            let mut state = self.state.borrow_mut();
-            (state.tier().needed_end, state.tier().is_wanted) = (end.max(state.tier().needed_end), true);
+        let mut due_end = None;
+        let decision = self.assess_retention(now_ms, &mut due_end);
+        if let Some(end) = due_end {
+            self.eviction_due(end);
         }
         decision
     }
 
-    fn assess_retention(&self, now_ms: i64, needed_end: &mut Option<Offset>) -> RetentionDecision {
+    fn assess_retention(&self, now_ms: i64, due_end: &mut Option<Offset>) -> RetentionDecision {
         let state = self.state.borrow();
         if !state.is_online() {
             return RetentionDecision::Keep;
@@ -105,8 +104,8 @@ impl<D: Disk> LogInner<D> {
                 cleanup_delete: state.config.cleanup_delete && first.size > 0,
                 ..(*state.config).clone()
             };
-            return self.decide_retention(&state, facts, &config, needed_end);
+            return self.decide_retention(&state, facts, &config, due_end);
         }
-        self.decide_retention(&state, facts, &state.config, needed_end)
+        self.decide_retention(&state, facts, &state.config, due_end)
     }
 }

@@ -1,19 +1,21 @@
 //! What a log knows of its remote part, and which local segments that lets go.
 //!
-//! None of it is stored. Whatever a manifest says is tiered stays so, which makes an outdated one safe: without a current one, reads
-//! below the local start wait, and no segment is deleted.
+//! None of it is stored. Without a current manifest, reads below the local start wait. A manifest alone lets no segment go: local
+//! retention notes which one is due, and the engine [evicts](ShardStore::evict) it after it has found its chunks intact.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
 use super::log::{LogInner, PartitionLog};
 use super::retention::{RetentionDecision, RetentionFacts, decide};
+use super::segment::SegmentMeta;
 use super::state::LogFields;
 use crate::disk::Disk;
 use crate::planted::PlantedBug;
 use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError, Seed};
-use crate::{LeaderEpoch, LogConfig, Offset, ReadError, ShardStore, StorageError};
+use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardStore, StorageError};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -23,6 +25,10 @@ pub(crate) struct Tier {
     pub is_wanted: bool,
     /// Local retention waits for the records below this offset to be uploaded.
     pub needed_end: Offset,
+    /// The end of the segment that local retention waits to evict.
+    pub due_end: Offset,
+    /// Set during an eviction: the chunks below this offset have just been verified.
+    pub verified_end: Offset,
     /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that is checked.
     pub is_unverified: bool,
     pub cursors: Cursors,
@@ -58,37 +64,54 @@ impl<D: Disk> LogInner<D> {
         matches!(self.shared.check_writable(false), Err(StorageError::LowSpace { .. }))
     }
 
-    /// [`decide`], but a tiered log goes by its local retention, and keeps what the bucket lacks. In that case `needed_end` is set.
+    /// [`decide`], but a tiered log goes by its local retention, and keeps a segment until its chunks are verified. In that case
+    /// `due_end` is set.
     pub(super) fn decide_retention(
         &self,
         state: &LogFields,
         facts: RetentionFacts<'_>,
         config: &LogConfig,
-        needed_end: &mut Option<Offset>,
+        due_end: &mut Option<Offset>,
     ) -> RetentionDecision {
         let Some(tiering) = &config.tiering else { return decide(facts, config) };
         let (leads, is_low) = (state.led_in.is_some(), self.is_low_on_space());
-        // Followers take the leader's local start.
-        let manifest = state.manifest().filter(|_| leads || is_low);
-        if tiering.is_copy_disabled && leads && manifest.is_some_and(|manifest| manifest.extents.is_empty()) {
-            return decide(facts, config);
-        }
+        let is_deleted = facts.first_end <= state.log_start;
+        // It has values that compaction has erased from the bucket. An active segment is not uploaded early for that.
+        let has_erased = config.cleanup_compact
+            && facts.first.base_offset < state.log_start
+            && (!facts.first_is_active
+                || state.manifest().is_some_and(|manifest| facts.first_end <= manifest.end));
         let retention_ms = if facts.first.is_corrupt { -1 } else { tiering.local_retention_ms };
-        let retention_bytes = if is_low { 0 } else { tiering.local_retention_bytes };
+        let retention_bytes =
+            if is_low || is_deleted || has_erased { 0 } else { tiering.local_retention_bytes };
         let decision = decide(
             facts,
             &LogConfig { cleanup_delete: true, retention_ms, retention_bytes, ..config.clone() },
         );
-        let is_tiered = facts.first_end <= state.log_start
-            || manifest.is_some_and(|manifest| facts.first_end <= manifest.end);
-        if is_tiered
+        if is_deleted
+            || state.tier.as_ref().is_some_and(|tier| facts.first_end <= tier.verified_end)
             || config.planted.has(PlantedBug::EvictedBeforeUpload)
             || matches!(decision, RetentionDecision::Keep | RetentionDecision::NeedTimestamp)
         {
             return decision;
         }
-        *needed_end = (leads || is_low).then_some(facts.first_end);
+        // Followers take the leader's local start.
+        *due_end = (leads || is_low).then_some(facts.first_end);
         RetentionDecision::Keep
+    }
+
+    /// Local retention waits for the segment that ends at `end`.
+    pub(super) fn eviction_due(&self, end: Offset) {
+        let mut state = self.state.borrow_mut();
+        let tier = state.tier();
+        // Otherwise each eviction would cause the next upload at once, however small.
+        if tier.verified_end == Offset::ZERO {
+            tier.needed_end = tier.needed_end.max(end);
+        }
+        tier.is_wanted = true;
+        if std::mem::replace(&mut tier.due_end, end) != end {
+            self.shared.tiering_changed.wake();
+        }
     }
 }
 
@@ -165,13 +188,27 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow_mut().tier().is_unverified = false;
     }
 
-    /// Whether the log has the same history as the bucket, up to the tiered end.
-    pub fn continues(&self, manifest: &Manifest) -> bool {
+    /// Whether the log has the same history as chunks that reach `end`, and whose last record is of this epoch.
+    pub fn continues(&self, end: Offset, last_epoch: Option<LeaderEpoch>) -> bool {
         let state = self.inner.state.borrow();
-        let epoch = state.leader_epochs.epoch_for_offset(Offset(manifest.end.0 - 1));
-        manifest.end <= state.log_start
-            || manifest.end <= state.log_end
-                && (manifest.last_epoch.is_none() || manifest.last_epoch == epoch)
+        let epoch = state.leader_epochs.epoch_for_offset(Offset(end.0 - 1));
+        end <= state.log_start || end <= state.log_end && (last_epoch.is_none() || last_epoch == epoch)
+    }
+
+    /// Below this offset every transaction has its marker, whether or not that is replicated.
+    pub fn decided_end(&self) -> Offset {
+        let state = self.inner.state.borrow();
+        state
+            .transactions
+            .as_ref()
+            .and_then(|transactions| transactions.first_open())
+            .unwrap_or(state.log_end)
+    }
+
+    /// Whether a batch was appended after a gap.
+    pub fn has_gaps(&self) -> bool {
+        let state = self.inner.state.borrow();
+        state.gaps_below > state.log_start
     }
 
     /// The seed for a replica of a tiered log that starts at `start`.
@@ -186,6 +223,68 @@ impl<D: Disk> PartitionLog<D> {
     /// Local retention waits for the records below this offset to be uploaded.
     pub fn needed_tiered_end(&self) -> Offset {
         self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.needed_end)
+    }
+
+    /// The offsets that local retention waits to evict, once the manifest has them all.
+    pub fn due_eviction(&self) -> Option<Range<Offset>> {
+        let state = self.inner.state.borrow();
+        let (end, tiered_end) = (state.tier.as_ref()?.due_end, state.manifest()?.end);
+        (state.log_start < end && end <= tiered_end).then_some(state.log_start..end)
+    }
+
+    /// Forgets the [due eviction](Self::due_eviction) until the next retention check.
+    pub fn postpone_eviction(&self) {
+        self.inner.state.borrow_mut().tier().due_end = Offset::ZERO;
+    }
+
+    /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no others.
+    pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
+        let mut dated = None;
+        loop {
+            let (end, undated) = self.expired_prefix(now_ms);
+            let Some((segment, is_active)) =
+                undated.filter(|(segment, _)| dated != Some(segment.base_offset))
+            else {
+                return Ok(end);
+            };
+            self.inner.undisturbed(async || self.inner.largest_timestamp(&segment, is_active).await).await?;
+            dated = Some(segment.base_offset);
+        }
+    }
+
+    /// Also the next segment and whether it is the active one, if its age has yet to be read.
+    fn expired_prefix(&self, now_ms: i64) -> (Offset, Option<(SegmentMeta, bool)>) {
+        let state = self.inner.state.borrow();
+        let ahead = state.segments_ahead(self.inner.index.into());
+        let segments = ahead.as_ref().unwrap_or(&state.segments);
+        let (mut end, mut total_bytes) = (state.log_start, state.size_bytes());
+        for (index, segment) in segments.iter().enumerate() {
+            let next = segments.get(index + 1);
+            let facts = RetentionFacts {
+                first: segment,
+                first_end: next.map_or(state.log_end, |next| next.base_offset),
+                written_end: state.log_end,
+                first_is_active: next.is_none(),
+                total_bytes,
+                log_start_offset: state.log_start,
+                high_watermark: state.high_watermark,
+                now_ms,
+            };
+            // The age of a damaged segment is unknown.
+            if segment.is_corrupt || state.check_not_missing(segment.base_offset..facts.first_end).is_err() {
+                break;
+            }
+            match decide(facts, &state.config) {
+                RetentionDecision::DeleteFirst(_) => end = end.max(facts.first_end),
+                RetentionDecision::NeedTimestamp => {
+                    let is_active = index + 1 == state.segments.len();
+                    return (end, state.segments.get(index).map(|stored| (*stored, is_active)));
+                }
+                RetentionDecision::Keep | RetentionDecision::NeedFlush => break,
+            }
+            total_bytes = total_bytes.saturating_sub(segment.size);
+        }
+        (end, None)
     }
 
     /// The offset below which records may be uploaded: they are stable, and `remote.copy.lag.*` does not hold them back.
@@ -229,6 +328,31 @@ impl<D: Disk> ShardStore<D> {
     /// Lets tiered logs read from a bucket.
     pub fn set_downloads(&self, downloads: Rc<Downloads>) {
         self.shared.downloads.replace(Some(downloads));
+    }
+
+    /// Applies local retention to a log whose chunks below `verified_end` have just been found intact.
+    pub async fn evict(
+        &self,
+        log: &PartitionLog<D>,
+        verified_end: Offset,
+        now_ms: ProvenWallClockMs,
+    ) -> Result<(), StorageError> {
+        let due = log.due_eviction();
+        log.inner.state.borrow_mut().tier().verified_end = verified_end;
+        let retained = match self.shared.switches.migrating.get() {
+            true => Ok(()),
+            false => self.retain(&log.inner, now_ms.0, &mut Default::default()).await,
+        };
+        log.inner.state.borrow_mut().tier().verified_end = Offset::ZERO;
+        if log.due_eviction() == due {
+            log.postpone_eviction();
+        }
+        retained
+    }
+
+    /// Notes that a restore has left a gap for records whose pack is damaged. Consumers stop there until `log repair`.
+    pub async fn mark_missing(&self, log: &PartitionLog<D>, offsets: Range<Offset>) -> Result<(), ReadError> {
+        self.checkpoint_log(&log.inner, |state| state.records_lost(offsets)).await
     }
 
     /// The logs that are tiered, or whose remote part is to be deleted.

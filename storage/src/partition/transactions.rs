@@ -175,7 +175,7 @@ impl Transactions {
     }
 
     /// First offset of the oldest transaction that has no marker at all.
-    fn first_open(&self) -> Option<Offset> {
+    pub fn first_open(&self) -> Option<Offset> {
         let is_open = |(_, unstable): &(&Offset, &Unstable)| matches!(unstable, Unstable::Open { .. });
         self.unstable.iter().find(is_open).map(|(start, _)| *start)
     }

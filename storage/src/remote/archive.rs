@@ -1,28 +1,15 @@
-//! A backup in the bucket: the restore points of a cluster, and of the clusters that it was restored from.
-//!
-//! Its highest owner alone may delete. An owner lists the points, then the owners, then deletes. A restore adds an owner, then checks
-//! that its point is still kept. So one of the two notices the other.
+//! A backup in the bucket: the restore points of a cluster, and of the clusters that it has taken over from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 
 use super::codec::{Document, FormatError};
-use super::{Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog};
+use super::{Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog, rereading};
 use crate::TopicIdPartition;
 
-const OWNERS: &str = "owners";
 const REQUESTS_AT_ONCE: usize = 8;
-
-/// The highest owner of each backup in the bucket.
-pub async fn backups(bucket: &dyn Bucket) -> Result<BTreeMap<u64, u64>, RemoteError> {
-    let parse = |file: &String| {
-        let (id, owner) = file.split_once('-')?;
-        u64::from_str_radix(id, 16).ok().zip(u64::from_str_radix(owner, 16).ok())
-    };
-    Ok(bucket.list(OWNERS).await?.iter().filter_map(parse).collect::<BTreeSet<_>>().into_iter().collect())
-}
 
 /// See the module.
 #[derive(Clone, Copy)]
@@ -33,13 +20,24 @@ pub struct Archive<'a> {
     pub id: u64,
 }
 
-impl Archive<'_> {
-    fn directory(&self, kind: &str) -> String {
-        format!("{kind}/{:016x}", self.id)
-    }
+/// The sizes of a backup's packs, from a listing.
+#[derive(Debug, Default)]
+pub struct PackSizes(BTreeMap<String, u64>);
 
-    fn owner_name(&self, owner: u64) -> String {
-        format!("{}-{owner:016x}", self.directory(OWNERS))
+/// What a point has of some partitions.
+#[derive(Debug, Default)]
+pub struct SavedLogs {
+    /// As far as the intact indexes tell.
+    pub logs: BTreeMap<TopicIdPartition, SavedLog>,
+    /// Why packs have no readable index. The logs of their shards may be absent, or end too early.
+    pub lost_packs: Vec<RemoteError>,
+    /// For [`Archive::read`].
+    pub sizes: PackSizes,
+}
+
+impl Archive<'_> {
+    pub(super) fn directory(&self, kind: &str) -> String {
+        format!("{kind}/{:016x}", self.id)
     }
 
     /// The name of a point's object.
@@ -52,20 +50,6 @@ impl Archive<'_> {
         format!("{}/{}", self.directory("packs"), id.file())
     }
 
-    /// Fences lower owners.
-    pub async fn claim(&self, owner: u64) -> Result<(), RemoteError> {
-        self.bucket.put(&self.owner_name(owner), Bytes::from_static(b"1\n")).await
-    }
-
-    /// Fails unless `owner` has the highest claim.
-    pub async fn check_owner(&self, owner: u64) -> Result<(), RemoteError> {
-        match backups(self.bucket).await?.get(&self.id) {
-            Some(&highest) if highest > owner => Err(RemoteError::Superseded(self.owner_name(highest))),
-            Some(&highest) if highest == owner => Ok(()),
-            _ => Err(RemoteError::WrongBucket(self.owner_name(owner))),
-        }
-    }
-
     /// Lists its points.
     pub async fn points(&self) -> Result<Points, RemoteError> {
         Ok(Points::new(
@@ -76,10 +60,12 @@ impl Archive<'_> {
     /// Reads one.
     pub async fn point(&self, id: PointId) -> Result<Point, RemoteError> {
         let name = self.point_name(&id);
-        let point = Point::from_bytes(&self.bucket.get(&name).await?);
-        point
-            .and_then(|point| (point.id == id).then_some(point).ok_or(FormatError::Content))
-            .map_err(|error| RemoteError::Corrupt(name, error))
+        rereading(async || {
+            Point::from_bytes(&self.bucket.get(&name).await?)
+                .and_then(|point| (point.id == id).then_some(point).ok_or(FormatError::Content))
+                .map_err(|error| RemoteError::Corrupt(name.clone(), error))
+        })
+        .await
     }
 
     /// A point's snapshot, decrypted.
@@ -99,14 +85,13 @@ impl Archive<'_> {
     async fn packs(&self, point: &Point) -> Result<BTreeSet<PackId>, RemoteError> {
         let mut packs: BTreeSet<_> = point.packs.iter().copied().collect();
         if !point.id.is_complete {
-            let Points { expired, kept } = self.points().await?;
-            for id in expired
-                .into_iter()
-                .chain(kept)
-                .rev()
-                .filter(|id| id.owner == point.id.owner && *id < point.id)
-            {
-                packs.extend(self.point(id).await?.packs);
+            let Points { expired, kept } = self.points().await?.of(point.id.owner);
+            for id in expired.into_iter().chain(kept).rev().filter(|id| *id < point.id) {
+                match self.point(id).await {
+                    // The points before it have most of the same packs.
+                    Err(error) if error.is_damage() => continue,
+                    earlier => packs.extend(earlier?.packs),
+                }
                 if id.is_complete {
                     break;
                 }
@@ -115,43 +100,20 @@ impl Archive<'_> {
         Ok(packs)
     }
 
-    /// Whether all packs of a point exist.
-    pub async fn check_packs(&self, point: &Point) -> Result<(), RemoteError> {
-        let files = BTreeSet::from_iter(self.bucket.list(&self.directory("packs")).await?);
-        let missing = point.packs.iter().find(|pack| !files.contains(&pack.file()));
-        missing.map_or(Ok(()), |pack| Err(RemoteError::Missing(self.pack_name(pack))))
+    /// Lists the packs.
+    pub async fn pack_sizes(&self) -> Result<PackSizes, RemoteError> {
+        Ok(PackSizes(self.bucket.list_sizes(&self.directory("packs")).await?.into_iter().collect()))
     }
 
-    /// Whether all chunks of a point exist. It does not read them. Packs also have obsolete manifests, so `epoch_of` gives the tiering
-    /// epoch of each partition that is tiered.
-    pub async fn check_chunks(
-        &self,
-        point: &Point,
-        downloads: &super::Downloads,
-        epoch_of: impl Fn(TopicIdPartition) -> Option<u64>,
-    ) -> Result<(), RemoteError> {
-        let check = async |(id, log): (TopicIdPartition, SavedLog)| {
-            let mut missing = BTreeSet::new();
-            let manifest = log
-                .manifest
-                .filter(|manifest| epoch_of(id).is_some_and(|epoch| epoch <= manifest.tiering_epoch));
-            for extent in manifest
-                .iter()
-                .flat_map(|manifest| super::manifest::from(&manifest.extents, manifest.log_start))
-            {
-                missing.extend(downloads.chunks(id, extent).await?.iter().map(|chunk| chunk.object));
+    /// Fails unless the pack exists and has at least `bytes`.
+    pub fn check_pack(&self, sizes: &PackSizes, pack: &PackId, bytes: u64) -> Result<(), RemoteError> {
+        match sizes.0.get(&pack.file()) {
+            None => Err(RemoteError::Missing(self.pack_name(pack))),
+            Some(size) if *size < bytes => {
+                Err(RemoteError::Corrupt(self.pack_name(pack), FormatError::Content))
             }
-            for generation in missing.iter().map(|object| object.generation).collect::<BTreeSet<_>>() {
-                let files = self.bucket.list(&super::directory_of(id, generation)).await?;
-                missing = &missing
-                    - &files.iter().filter_map(|file| super::ObjectId::parse(generation, file)).collect();
-            }
-            missing.first().map_or(Ok(()), |object| Err(RemoteError::Missing(object.name(id))))
-        };
-        stream::iter(self.logs(point, |_| true).await?)
-            .map(Ok)
-            .try_for_each_concurrent(4 * REQUESTS_AT_ONCE, check)
-            .await
+            Some(_) => Ok(()),
+        }
     }
 
     /// The names of the points before `horizon` whose writes were interrupted.
@@ -165,9 +127,9 @@ impl Archive<'_> {
             .collect())
     }
 
-    async fn index(&self, pack: PackId) -> Result<(PackId, PackIndex), RemoteError> {
-        let name = self.pack_name(&pack);
-        let read = self.bucket.read(&name, pack.index_position, vec![pack.index_bytes as usize]).await?;
+    /// The index of a pack, or its copy.
+    async fn index(&self, sizes: &PackSizes, pack: PackId) -> Result<PackIndex, RemoteError> {
+        let (name, length) = (&self.pack_name(&pack), u64::from(pack.index_bytes));
         let is_sound = |index: &PackIndex| {
             let mut pieces = index.entries.iter().flat_map(|entry| &entry.pieces);
             let end = pieces.try_fold(0, |end, piece| {
@@ -175,9 +137,19 @@ impl Archive<'_> {
             });
             index.nonce == pack.nonce && end.is_some_and(|end| end <= pack.index_position)
         };
-        let index = PackIndex::from_bytes(&read[0].bytes)
-            .and_then(|index| Some(index).filter(is_sound).ok_or(FormatError::Content));
-        Ok((pack, index.map_err(|error| RemoteError::Corrupt(name, error))?))
+        let read_at = async |position: u64| {
+            self.check_pack(sizes, &pack, position.saturating_add(length))?;
+            let read = self.bucket.read(name, position, vec![length as usize]).await?;
+            PackIndex::from_bytes(&read[0].bytes)
+                .and_then(|index| Some(index).filter(is_sound).ok_or(FormatError::Content))
+                .map_err(|error| RemoteError::Corrupt(name.clone(), error))
+        };
+        match rereading(|| read_at(pack.index_position)).await {
+            Err(first) if first.is_damage() => rereading(|| read_at(pack.bytes()))
+                .await
+                .map_err(|error| if error.is_damage() { first } else { error }),
+            read => read,
+        }
     }
 
     /// What a point has of some partitions.
@@ -185,17 +157,25 @@ impl Archive<'_> {
         &self,
         point: &Point,
         is_wanted: impl Fn(&TopicIdPartition) -> bool,
-    ) -> Result<BTreeMap<TopicIdPartition, SavedLog>, RemoteError> {
-        let mut indexes =
-            stream::iter(self.packs(point).await?).map(|pack| self.index(pack)).buffered(REQUESTS_AT_ONCE);
-        let mut logs = BTreeMap::new();
-        while let Some((pack, index)) = indexes.try_next().await? {
-            index
-                .entries
-                .into_iter()
-                .filter(|entry| is_wanted(&entry.id))
-                .for_each(|entry| entry.apply(pack, &mut logs));
+    ) -> Result<SavedLogs, RemoteError> {
+        let (packs, sizes) = (self.packs(point).await?, self.pack_sizes().await?);
+        let (mut logs, mut lost_packs, mut last_lost) = (BTreeMap::new(), Vec::new(), None);
+        let mut indexes = stream::iter(packs)
+            .map(async |pack| (pack, self.index(&sizes, pack).await))
+            .buffered(REQUESTS_AT_ONCE);
+        while let Some((pack, index)) = indexes.next().await {
+            match index {
+                Err(error) if error.is_damage() => {
+                    lost_packs.push(error);
+                    last_lost = Some(pack);
+                }
+                index => {
+                    let wanted = index?.entries.into_iter().filter(|entry| is_wanted(&entry.id));
+                    wanted.for_each(|entry| entry.apply(pack, last_lost, &mut logs));
+                }
+            }
         }
+        drop(indexes);
         let start = point.id.unused_offset();
         logs.extend(
             point
@@ -204,17 +184,51 @@ impl Archive<'_> {
                 .filter(|id| is_wanted(id))
                 .map(|id| (*id, SavedLog { start, end: start, ..SavedLog::default() })),
         );
-        Ok(logs)
+        Ok(SavedLogs { logs, lost_packs, sizes })
     }
 
-    /// The batches of some pieces, in the order of their positions, with one request.
-    pub async fn read(&self, pack: PackId, pieces: &[Piece]) -> Result<Vec<Bytes>, RemoteError> {
+    /// The batches of some pieces, in the order of their positions, or why each is [damaged](RemoteError::is_damage). Intact
+    /// pieces take one request.
+    pub async fn read(
+        &self,
+        sizes: &PackSizes,
+        pack: PackId,
+        pieces: &[Piece],
+    ) -> Result<Vec<Result<Bytes, RemoteError>>, RemoteError> {
+        match self.read_together(sizes, pack, pieces).await {
+            Err(error) if error.is_damage() => {}
+            read => return Ok(read?.into_iter().map(Ok).collect()),
+        }
+        let mut results = Vec::new();
+        for piece in pieces {
+            results.push(
+                match rereading(|| self.read_together(sizes, pack, std::slice::from_ref(piece))).await {
+                    Err(error) if error.is_damage() => Err(error),
+                    read => Ok(read?.remove(0)),
+                },
+            );
+        }
+        Ok(results)
+    }
+
+    async fn read_together(
+        &self,
+        sizes: &PackSizes,
+        pack: PackId,
+        pieces: &[Piece],
+    ) -> Result<Vec<Bytes>, RemoteError> {
         let (name, mut end) = (self.pack_name(&pack), pieces[0].position);
+        if pieces.iter().any(|piece| piece.bytes == 0) {
+            self.check_pack(sizes, &pack, 0)?;
+            return Err(RemoteError::Corrupt(name, FormatError::Checksum));
+        }
         let gaps_and_pieces = pieces.iter().flat_map(|piece| {
             let gap = piece.position - std::mem::replace(&mut end, piece.position + u64::from(piece.bytes));
             [gap as usize, piece.bytes as usize]
         });
-        let read = self.bucket.read(&name, pieces[0].position, gaps_and_pieces.collect()).await?;
+        let lengths = gaps_and_pieces.collect();
+        self.check_pack(sizes, &pack, end)?;
+        let read = self.bucket.read(&name, pieces[0].position, lengths).await?;
         let verified = read.into_iter().skip(1).step_by(2).zip(pieces).map(|(read, piece)| {
             match read.crc == piece.crc {
                 true => self.decrypted(&name, read.bytes, piece.is_encrypted),
@@ -224,22 +238,39 @@ impl Archive<'_> {
         verified.collect()
     }
 
-    /// The names of the packs that neither the [horizon](Points::horizon) nor a later point needs; of all without one.
-    pub async fn packs_before(&self, horizon: Option<PointId>) -> Result<Vec<String>, RemoteError> {
-        let mut files = self.bucket.list(&self.directory("packs")).await?;
-        files.extend(self.bucket.list_unfinished(&self.directory("packs")).await?);
+    /// The names of the owner's packs that neither the [horizon](Points::horizon) nor a later point needs; of all without one.
+    pub async fn packs_before(
+        &self,
+        owner: u64,
+        horizon: Option<PointId>,
+    ) -> Result<Vec<String>, RemoteError> {
+        let mut files = self.all_packs().await?;
+        files.retain(|file| file.starts_with(&format!("{owner:016x}-")));
         if let Some(horizon) = horizon {
             let needed: BTreeSet<_> = self.point(horizon).await?.packs.iter().map(PackId::file).collect();
-            let first = PackId {
-                owner: horizon.owner,
-                sequence: horizon.sequence,
-                nonce: 0,
-                index_position: 0,
-                index_bytes: 0,
-            }
-            .file();
+            let first = format!("{owner:016x}-{:016x}", horizon.sequence);
             files.retain(|file| *file < first && !needed.contains(file));
         }
-        Ok(files.iter().map(|file| format!("{}/{file}", self.directory("packs"))).collect())
+        Ok(self.names("packs", files))
+    }
+
+    /// The names of the packs and leases of the owners before this one.
+    pub async fn leftovers_before(&self, owner: u64) -> Result<Vec<String>, RemoteError> {
+        let (mut packs, mut leases) =
+            (self.all_packs().await?, self.bucket.list(&self.directory("leases")).await?);
+        for files in [&mut packs, &mut leases] {
+            let owner_of = |file: &str| u64::from_str_radix(file.split_once('-')?.0, 16).ok();
+            files.retain(|file| owner_of(file).is_some_and(|earlier| earlier < owner));
+        }
+        Ok([self.names("packs", packs), self.names("leases", leases)].concat())
+    }
+
+    async fn all_packs(&self) -> Result<Vec<String>, RemoteError> {
+        let directory = self.directory("packs");
+        Ok([self.bucket.list(&directory).await?, self.bucket.list_unfinished(&directory).await?].concat())
+    }
+
+    fn names(&self, kind: &str, files: Vec<String>) -> Vec<String> {
+        files.iter().map(|file| format!("{}/{file}", self.directory(kind))).collect()
     }
 }

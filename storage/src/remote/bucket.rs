@@ -1,17 +1,21 @@
-//! What tiered storage needs from an object store. Objects are immutable, and their names are never reused:
+//! What tiered storage needs from an object store. Objects are immutable, and a name is reused only to upload the
+//! records of a damaged chunk again:
 //!
 //! ```text
 //! chunks/<family>/<partition>/<generation>/<writer>-<nonce>
 //! owners/<backup>-<owner>
+//! clusters/<backup>/<owner>-<time>
+//! leases/<backup>/<owner>-<epoch>
 //! points/<backup>/<owner>-<sequence>-<number>-<oldest kept>-<time>-<complete or partial>
 //! packs/<backup>/<owner>-<sequence>-<nonce>
+//! <quarantine or damaged>/<topic id>-<partition>/<topic id>-<partition>-<generation>-<writer>-<nonce>-<time>
 //! ```
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 
 use super::codec::FormatError;
-use crate::{TopicIdPartition, wire_struct};
+use crate::{Offset, TopicIdPartition, wire_struct};
 
 /// A request in progress. A write that fails may still take effect.
 pub type Pending<T> = LocalBoxFuture<'static, Result<T, RemoteError>>;
@@ -37,21 +41,43 @@ pub enum RemoteError {
     NoKey(String),
     /// The object of this name fences the cluster.
     #[error(
-        "another cluster was restored from this one and has taken over its objects (see {0} in the bucket)"
+        "another cluster was restored from this one or has taken over its objects (see {0} in the bucket); \
+         if that was a mistake, run 'brokerctl cluster reclaim'"
     )]
     Superseded(String),
+    /// The object of this name was written by a later state of the cluster than its disks have.
+    #[error(
+        "the bucket is newer than this cluster's disks (see {0}), so uploads and deletions have stopped; if this is a copy \
+         of a running cluster, stop it, otherwise run 'brokerctl cluster reclaim'"
+    )]
+    Outdated(String),
     /// The cluster's claim of this name is absent.
     #[error("remote_url is not the bucket that this cluster has used: it lacks {0}")]
     WrongBucket(String),
     /// The object of this name is needed.
     #[error("{0} is missing from the bucket")]
     Missing(String),
+    /// The manifest has a [placeholder](super::Extent::lost) for these offsets.
+    #[error("no chunk is known for offsets {} to {}", .0.0, .1.0 - 1)]
+    Lost(Offset, Offset),
     /// This broker has no bucket.
     #[error("remote_url is not set")]
     NoBucket,
     /// The manifest has yet to arrive.
     #[error("waiting for the catalog of tiered storage")]
     NoManifest,
+}
+
+impl RemoteError {
+    /// Whether it says that stored data is lost. An object of a later release is not.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Corrupt(_, FormatError::Checksum | FormatError::Content)
+                | Self::Missing(_)
+                | Self::Lost(..)
+        )
+    }
 }
 
 /// Bytes that were read, with their CRC-32C, so that the shard need not compute it.
@@ -76,8 +102,15 @@ pub trait Bucket {
     fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>>;
     /// Reads consecutive pieces with one request. Each has an allocation of its own.
     fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>>;
-    /// The last components of the names under `directory`.
-    fn list(&self, directory: &str) -> Pending<Vec<String>>;
+    /// The last components of the names under `directory`, each with the size of its object.
+    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>>;
+
+    /// The same without the sizes.
+    fn list(&self, directory: &str) -> Pending<Vec<String>> {
+        let listed = self.list_sizes(directory);
+        Box::pin(async { Ok(listed.await?.into_iter().map(|(file, _)| file).collect()) })
+    }
+
     /// The same for incomplete writes that no lifecycle rule removes.
     fn list_unfinished(&self, _directory: &str) -> Pending<Vec<String>> {
         Box::pin(async { Ok(Vec::new()) })
@@ -121,15 +154,41 @@ pub fn family_of(topic_id: uuid::Uuid) -> u64 {
     topic_id.as_u64_pair().0
 }
 
+/// The directory with all generations of a partition and of its clones.
+pub fn generations_directory(id: TopicIdPartition) -> String {
+    format!("chunks/{:016x}/{}", family_of(id.topic_id), id.partition)
+}
+
 /// The directory with all objects of one generation of a partition.
 pub fn directory_of(id: TopicIdPartition, generation: u64) -> String {
-    format!("chunks/{:016x}/{}/{generation:016x}", family_of(id.topic_id), id.partition)
+    format!("{}/{generation:016x}", generations_directory(id))
+}
+
+/// Repeats a read while its result is corrupt, because bits also flip in transit.
+pub async fn rereading<T, F: Future<Output = Result<T, RemoteError>>>(
+    read: impl Fn() -> F,
+) -> Result<T, RemoteError> {
+    const REPEATS: usize = 4;
+    for _ in 0..REPEATS {
+        match read().await {
+            Err(error) if error.is_damage() => {}
+            result => return result,
+        }
+    }
+    read().await
 }
 
 impl ObjectId {
     /// Its name in the bucket.
     pub fn name(&self, id: TopicIdPartition) -> String {
         format!("{}/{}-{:016x}", directory_of(id, self.generation), self.writer, self.nonce)
+    }
+
+    /// The inverse of [`name`](Self::name).
+    pub fn parse_name(name: &str) -> Option<Self> {
+        let mut components = name.rsplit('/');
+        let file = components.next()?;
+        Self::parse(u64::from_str_radix(components.next()?, 16).ok()?, file)
     }
 
     /// From an entry of a generation's directory.

@@ -49,7 +49,7 @@ pub trait DownloadHost {
 
 /// A footer or a page.
 #[derive(Clone)]
-enum Index {
+pub(super) enum Index {
     Footer(Rc<Footer>),
     Page(Rc<Page>),
 }
@@ -124,6 +124,9 @@ impl Downloads {
         if let Some(Poll::Ready(Ok(index))) = self.indexes.borrow().get(&extent.object) {
             return Ok(index);
         }
+        if extent.is_lost() {
+            return Err(RemoteError::Lost(extent.start, extent.end));
+        }
         let (name, length) = (extent.object.name(id), extent.index_bytes as usize);
         self.host.admit(length).await;
         let read = self.bucket.read(&name, if extent.is_page { 0 } else { extent.bytes }, vec![length]).await;
@@ -161,7 +164,7 @@ impl Downloads {
     }
 }
 
-fn decode_index(extent: &Extent, bytes: &[u8]) -> Result<Index, FormatError> {
+pub(super) fn decode_index(extent: &Extent, bytes: &[u8]) -> Result<Index, FormatError> {
     let (object, end, index) =
         if extent.is_page {
             let page = Rc::new(Page::from_bytes(bytes)?);
@@ -234,6 +237,9 @@ pub(crate) struct Reader {
 
 impl Reader {
     fn index(&self, extent: Extent) -> Loaded<Index> {
+        if extent.is_lost() {
+            return Poll::Ready(Err(RemoteError::Lost(extent.start, extent.end)));
+        }
         let mut indexes = self.downloads.indexes.borrow_mut();
         if let Some(known) = indexes.get(&extent.object) {
             return known.map_ok(|index| {

@@ -2,8 +2,10 @@
 //!
 //! A manifest lists its newest chunks itself, and older ones through pages in the bucket, so that it stays small.
 
-use super::ObjectId;
+use std::ops::Range;
+
 use super::codec::Document;
+use super::{FoundChunk, ObjectId};
 use crate::{LeaderEpoch, LogConfig, Offset, wire_struct};
 
 /// An offset range in the bucket: one chunk, or a page of chunks.
@@ -29,6 +31,30 @@ pub struct Extent {
 wire_struct!(Extent: object, is_page, start, end, bytes, index_bytes, max_timestamp, created_ms);
 
 impl Extent {
+    /// A placeholder for records whose chunk is unknown, but may be in this generation. Reading it fails, so consumers stop there.
+    pub fn lost(generation: u64, offsets: Range<Offset>, now_ms: i64) -> Self {
+        Extent {
+            object: ObjectId { generation, writer: 0, nonce: offsets.start.0 as u64 },
+            is_page: false,
+            start: offsets.start,
+            end: offsets.end,
+            bytes: 0,
+            index_bytes: 0,
+            max_timestamp: -1,
+            created_ms: now_ms,
+        }
+    }
+
+    /// Whether it is a [placeholder](Self::lost).
+    pub fn is_lost(&self) -> bool {
+        self.index_bytes == 0
+    }
+
+    /// The size of its object.
+    pub fn object_bytes(&self) -> u64 {
+        u64::from(self.index_bytes) + if self.is_page { 0 } else { self.bytes }
+    }
+
     /// The age of its newest record.
     pub fn age_ms(&self, now_ms: i64) -> i64 {
         now_ms.saturating_sub(if self.max_timestamp >= 0 { self.max_timestamp } else { self.created_ms })
@@ -85,7 +111,7 @@ pub struct Manifest {
     pub last_epoch: Option<LeaderEpoch>,
     /// Below it the log is compacted.
     pub clean_end: Offset,
-    /// Pages, then chunks. From `log_start` on, only compaction leaves gaps between them.
+    /// Pages, then chunks. From `log_start` on, only compaction and `log repair` leave gaps between them.
     pub extents: Vec<Extent>,
 }
 wire_struct!(Manifest: generation, ancestors, tiering_epoch, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);
@@ -97,6 +123,10 @@ impl Document for Manifest {
 /// The extents from the one with `offset` on.
 pub(super) fn from(extents: &[Extent], offset: Offset) -> &[Extent] {
     &extents[extents.partition_point(|extent| extent.end <= offset)..]
+}
+
+fn epoch_tag(tiering_epoch: u64) -> u64 {
+    0x7e70_0000 | tiering_epoch & 0xf_ffff
 }
 
 impl Manifest {
@@ -117,6 +147,22 @@ impl Manifest {
         }
     }
 
+    /// A random generation that shows its tiering epoch, so that a lost manifest is never rebuilt from the chunks of an earlier one.
+    pub fn new_generation(tiering_epoch: u64, random_bits: u64) -> u64 {
+        if tiering_epoch == 0 { random_bits } else { epoch_tag(tiering_epoch) << 32 | random_bits >> 32 }
+    }
+
+    /// Whether a generation may be of this tiering epoch.
+    pub fn is_of_epoch(generation: u64, tiering_epoch: u64) -> bool {
+        tiering_epoch == 0 || generation >> 32 == epoch_tag(tiering_epoch)
+    }
+
+    /// Whether it has a change that `other` lacks. Revisions cannot tell, because a rebuilt manifest reuses them.
+    pub fn is_ahead_of(&self, other: &Manifest) -> bool {
+        self.end > other.end
+            || self.end == other.end && (self.log_start > other.log_start || self.clean_end > other.clean_end)
+    }
+
     /// A new manifest with the same records.
     pub fn descendant(&self, generation: u64) -> Self {
         Manifest {
@@ -126,6 +172,15 @@ impl Manifest {
             writer: 0,
             revision: 0,
             ..self.clone()
+        }
+    }
+
+    /// Lets it list objects of these generations.
+    pub fn inherit(&mut self, generations: impl IntoIterator<Item = u64>) {
+        for generation in generations {
+            if generation != self.generation && !self.ancestors.contains(&generation) {
+                self.ancestors.push(generation);
+            }
         }
     }
 
@@ -150,6 +205,13 @@ impl Manifest {
             (self.end, self.last_epoch) = (chunk.end, Some(last_epoch));
             self.extents.push(chunk);
         })
+    }
+
+    /// Adds a chunk or placeholder that was rebuilt.
+    pub fn push(&mut self, entry: &FoundChunk) {
+        (self.end, self.last_epoch) =
+            (entry.extent.end, Some(entry.last_epoch).filter(|_| !entry.extent.is_lost()));
+        self.extents.push(entry.extent);
     }
 
     /// Replaces a run of extents, if it is unchanged.
@@ -188,7 +250,7 @@ impl Manifest {
             if chunk.end > self.log_start && !(config.cleanup_delete && is_expired) {
                 break;
             }
-            garbage.push(chunk.object);
+            garbage.extend((!chunk.is_lost()).then_some(chunk.object));
             (first.start, first.bytes) = (chunk.end, first.bytes - chunk.bytes);
             if first.start == first.end {
                 garbage.extend(first.is_page.then_some(first.object));

@@ -10,6 +10,9 @@
 //! | `downloads`, `cache` | reads that never wait, read-ahead, and their memory |
 //! | `compaction` | rewriting the chunks of a compacted log |
 //! | `point`, `pack`, `archive` | restore points, their records that are in no chunk, and reading both |
+//! | `owners` | which cluster may delete |
+//! | `inventory`, `markers` | which objects of a partition are damaged or unlisted |
+//! | `rebuild`, `transactions` | a manifest's entries from chunk footers, and from packs |
 //!
 //! A log stores nothing about its remote part. Its own start is the *local start*, and the catalog (`coord::remote`) has the rest.
 
@@ -20,20 +23,33 @@ mod chunk;
 pub mod codec;
 mod compaction;
 mod downloads;
+mod inventory;
 mod manifest;
+mod markers;
+mod owners;
 mod pack;
 mod point;
+mod rebuild;
 mod seed;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
-pub use archive::{Archive, backups};
-pub use bucket::{Bucket, Checksummed, ObjectId, Pending, RemoteError, Upload, directory_of, family_of};
+pub use archive::{Archive, PackSizes, SavedLogs};
+pub use bucket::{
+    Bucket, Checksummed, ObjectId, Pending, RemoteError, Upload, directory_of, family_of,
+    generations_directory, rereading,
+};
 pub use chunk::ChunkBuilder;
 pub use compaction::{Compactor, Rewrite, due_for_compaction};
 pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
+pub use inventory::{Inventory, Objects, RemoteDamage};
 pub use manifest::{Extent, Manifest, Page};
+pub use markers::{Marker, MarkerKind};
+pub use owners::{ClusterInfo, backups};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
 pub use point::{Discarded, Point, PointId, Points};
+pub use rebuild::{FoundChunk, Identified, cover};
 pub use seed::Seed;
+pub use transactions::{OpenTransaction, Transactions};

@@ -1,8 +1,11 @@
 //! A pack: one shard's contribution to a restore point, as pieces of many logs followed by an index. Pure.
 //!
+//! Since release 0.4.0 a copy of the index follows, which is read if the first is corrupt.
+//!
 //! A log's *base* entry has all its records that are in no chunk, and later entries continue it. An unchanged log has no entry.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::Manifest;
 use super::codec::Document;
@@ -25,6 +28,11 @@ pub struct PackId {
 wire_struct!(PackId: owner, sequence, nonce, index_position, index_bytes);
 
 impl PackId {
+    /// The size of its object, without the copy of the index.
+    pub fn bytes(&self) -> u64 {
+        self.index_position + u64::from(self.index_bytes)
+    }
+
     /// The last component of its name. These sort as the rounds do.
     pub fn file(&self) -> String {
         format!("{:016x}-{:016x}-{:016x}", self.owner, self.sequence, self.nonce)
@@ -48,6 +56,11 @@ pub struct Piece {
 wire_struct!(Piece: position, bytes, crc, is_encrypted, end);
 
 impl Piece {
+    /// Stands for the pieces of a pack whose index is lost.
+    fn lost(end: Offset) -> Self {
+        Piece { position: 0, bytes: 0, crc: 0, is_encrypted: false, end }
+    }
+
     /// Computes the size and checksum.
     pub fn of(stored: &[u8], position: u64, is_encrypted: bool, end: Offset) -> Self {
         Piece { position, bytes: stored.len() as u32, crc: crc32c::crc32c(stored), is_encrypted, end }
@@ -99,11 +112,31 @@ pub struct SavedLog {
     pub pieces: Vec<(PackId, Piece)>,
 }
 
+impl SavedLog {
+    /// Each piece with the offsets that it contributes.
+    pub fn piece_ranges(&self) -> impl Iterator<Item = (PackId, Piece, Range<Offset>)> {
+        let starts = [self.start].into_iter().chain(self.pieces.iter().map(|(_, piece)| piece.end));
+        self.pieces.iter().zip(starts).map(|((pack, piece), start)| (*pack, *piece, start..piece.end))
+    }
+}
+
 impl PackEntry {
-    /// Entries are applied in the order of their packs. One whose base has expired is ignored, and a later base follows.
-    pub(super) fn apply(self, pack: PackId, logs: &mut BTreeMap<TopicIdPartition, SavedLog>) {
+    /// Entries are applied in the order of their packs. One whose base has expired is ignored, and a later base follows. After a
+    /// `lost` pack, the offsets between two entries become a piece that cannot be read.
+    pub(super) fn apply(
+        self,
+        pack: PackId,
+        lost: Option<PackId>,
+        logs: &mut BTreeMap<TopicIdPartition, SavedLog>,
+    ) {
         if self.is_base {
             logs.insert(self.id, SavedLog { start: self.start, end: self.start, ..SavedLog::default() });
+        } else if let Some(lost) = lost
+            && let log = logs.entry(self.id).or_default()
+            && log.end < self.start
+        {
+            log.pieces.push((lost, Piece::lost(self.start)));
+            log.end = self.start;
         }
         let Some(log) = logs.get_mut(&self.id).filter(|log| log.end == self.start) else { return };
         log.end = self.end;

@@ -1,7 +1,9 @@
 //! Restore points, and which of them are kept. Pure.
 //!
-//! A point's name says which earlier ones have expired. One listing therefore tells what may be deleted, and a point that a former
+//! A point's name says which earlier ones of its owner have expired. One listing therefore tells what may be deleted, and a point that a former
 //! controller publishes late does not count.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -12,13 +14,13 @@ use crate::{ProducerId, TopicIdPartition, wire_struct};
 /// What the name of a restore point says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PointId {
-    /// The cluster that wrote it: the number of restores before, then 32 random bits.
+    /// The cluster that wrote it: the number of takeovers before, then 32 random bits.
     pub owner: u64,
     /// Grows with its offset in that cluster's metadata log.
     pub sequence: u64,
     /// One more than the owner's highest number when its round began.
     pub number: u64,
-    /// The sequence of the oldest point that is kept, which is complete. 0 keeps those of earlier owners too.
+    /// The sequence of the owner's oldest point that is kept, which is complete; 0 until there is one.
     pub oldest_kept: u64,
     /// When the logs were cut.
     pub time_ms: i64,
@@ -39,7 +41,7 @@ impl PointId {
     }
 
     /// An offset that no log of this owner or of an earlier one has reached.
-    pub(super) fn unused_offset(&self) -> crate::Offset {
+    pub fn unused_offset(&self) -> crate::Offset {
         crate::Offset((i64::from(Self::restores_of(self.owner)) + 1) << 44)
     }
 
@@ -106,7 +108,7 @@ impl Document for Point {
     const MAGIC: [u8; 4] = *b"RPNT";
 }
 
-/// The points of a backup, oldest first.
+/// The points of a backup, by owner and oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct Points {
     /// Their objects may be gone.
@@ -120,9 +122,30 @@ impl Points {
     pub fn new(ids: impl IntoIterator<Item = PointId>) -> Self {
         let mut ids: Vec<_> = ids.into_iter().collect();
         ids.sort();
-        let horizon = ids.iter().filter(|id| id.oldest_kept > 0).map(|id| (id.owner, id.oldest_kept)).max();
-        let (expired, kept) = ids.into_iter().partition(|id| Some((id.owner, id.sequence)) < horizon);
+        let mut horizons = BTreeMap::new();
+        for id in &ids {
+            let horizon = horizons.entry(id.owner).or_insert(0);
+            *horizon = id.oldest_kept.max(*horizon);
+        }
+        let (expired, kept) = ids.into_iter().partition(|id| id.sequence < horizons[&id.owner]);
         Points { expired, kept }
+    }
+
+    /// Those of one owner.
+    pub fn of(&self, owner: u64) -> Points {
+        let own = |ids: &[PointId]| ids.iter().copied().filter(|id| id.owner == owner).collect();
+        Points { expired: own(&self.expired), kept: own(&self.kept) }
+    }
+
+    /// Whether another owner has points. They keep what it needs to reverse the takeover.
+    pub fn has_predecessor(&self, owner: u64) -> bool {
+        self.kept.iter().any(|id| id.owner != owner)
+    }
+
+    /// An earlier owner that went on writing points after `owner` took over at `since_ms`, as after a drill on a copy of the bucket.
+    pub fn rival_of(&self, owner: u64, since_ms: i64) -> Option<u64> {
+        let since_ms = self.of(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
+        self.kept.iter().rfind(|id| id.owner < owner && id.time_ms > since_ms).map(|id| id.owner)
     }
 
     /// The number for a round that begins now. No round in progress has a higher one.
@@ -138,7 +161,7 @@ impl Points {
 
     /// The owner's point before which all points have expired, including those that have yet to appear.
     pub fn horizon(&self, owner: u64) -> Option<PointId> {
-        let first = *self.kept.first().filter(|first| first.owner == owner)?;
+        let first = *self.kept.iter().find(|id| id.owner == owner)?;
         self.kept.iter().any(|id| (id.owner, id.oldest_kept) == (owner, first.sequence)).then_some(first)
     }
 
@@ -150,7 +173,7 @@ impl Points {
             .unwrap_or(0)
     }
 
-    /// The newest point that is not later than `time_ms`.
+    /// The newest point that is not later than `time_ms`, of the last owner that has one.
     pub fn at(&self, time_ms: i64, allows_partial: bool) -> Option<PointId> {
         self.kept.iter().rfind(|id| id.time_ms <= time_ms && (id.is_complete || allows_partial)).copied()
     }

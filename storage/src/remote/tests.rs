@@ -89,7 +89,7 @@ fn only_values_that_were_read_or_abandoned_make_room() {
 }
 
 #[test]
-fn points_expire_only_behind_a_complete_one_of_the_latest_owner() {
+fn points_expire_only_behind_a_complete_one_of_their_own_owner() {
     let point = |owner, sequence, oldest_kept, is_complete| PointId {
         owner,
         sequence,
@@ -118,7 +118,84 @@ fn points_expire_only_behind_a_complete_one_of_the_latest_owner() {
     let points = Points::new(ids.clone());
     assert_eq!((points.kept.len(), points.horizon(2), points.next_number(2)), (4, None, 2));
     ids.extend([point(2, 2, 1, true), point(1, 5, 2, true)]);
-    assert_eq!(Points::new(ids.clone()).kept, ids[4..6]);
+    let points = Points::new(ids.clone());
+    assert_eq!(
+        (&points.expired[..], points.horizon(2), points.has_predecessor(2)),
+        (&ids[..1], Some(ids[4]), true)
+    );
+    assert_eq!([points.rival_of(2, 10), points.rival_of(1, 0)], [Some(1), None]);
+    let later = Points::new([point(1, 1, 0, true), point(2, 3, 0, true)]);
+    assert_eq!([later.rival_of(2, i64::MAX), later.rival_of(2, 9)], [None, Some(1)]);
+}
+
+fn found(writer: u64, start: i64, end: i64) -> FoundChunk {
+    let object = ObjectId { generation: 7, writer, nonce: start as u64 };
+    let extent = Extent { object, start: Offset(start), end: Offset(end), ..paged().1[0] };
+    FoundChunk::new(extent, LeaderEpoch(0))
+}
+
+#[test]
+fn a_cover_prefers_the_latest_writer_and_marks_what_no_chunk_has() {
+    let chunks = [found(1, 0, 15), found(2, 0, 10), found(2, 10, 20), found(2, 30, 45)];
+    let entries = cover(&chunks, Offset(5)..Offset(40), 7, 0);
+    let shown = entries.iter().map(|FoundChunk { extent, .. }| {
+        (extent.start.0, extent.end.0, extent.object.writer, extent.is_lost())
+    });
+    assert_eq!(
+        Vec::from_iter(shown),
+        [(5, 10, 2, false), (10, 20, 2, false), (20, 30, 0, true), (30, 45, 2, false)]
+    );
+}
+
+#[test]
+fn a_footer_is_found_behind_records_that_imitate_one() {
+    let object = paged().0.object(1);
+    let forged = Footer { object, blocks: Vec::new(), aborted: Vec::new() }.to_bytes();
+    let mut batch = protocol::records::BatchBuilder::new(Default::default());
+    batch.append(5, None, Some(&forged), &[]);
+    let (batch, mut chunk) = (batch.build().unwrap(), ChunkBuilder::new(object, Offset::ZERO, 100, 0));
+    chunk.add(&batch).unwrap();
+    let (extent, footer) = chunk.finish(Vec::new());
+    let find = |bytes: &[u8]| {
+        super::rebuild::find_footer(bytes, object, bytes.len() as u64).map(|found| found.map(|found| found.1))
+    };
+    assert_eq!(find(&[&batch[..], &footer].concat()), Ok(Some(extent)));
+    assert!(find(&batch).is_err());
+}
+
+#[test]
+fn transactions_without_a_commit_marker_count_as_aborted() {
+    use protocol::records::{BatchBuilder, BatchOptions, EndTxnMarker, assign, end_txn_marker, iter_batches};
+    let data = |producer_id| {
+        let options = BatchOptions {
+            producer_id,
+            producer_epoch: 0,
+            base_sequence: 0,
+            is_transactional: true,
+            ..Default::default()
+        };
+        let mut batch = BatchBuilder::new(options);
+        batch.append(0, None, None, &[]);
+        batch.build().unwrap()
+    };
+    let marker = |producer_id, committed| {
+        end_txn_marker(producer_id, 0, EndTxnMarker { committed, coordinator_epoch: 0 }, 0)
+    };
+    let (mut chunk, mut transactions) =
+        (ChunkBuilder::new(paged().0.object(1), Offset::ZERO, 100, 0), Transactions::default());
+    for (offset, batch) in
+        [data(1), data(2), data(3), marker(2, false), marker(1, true), data(1)].into_iter().enumerate()
+    {
+        let mut batch = Vec::from(batch);
+        assign(&mut batch, offset as i64, 0, None);
+        iter_batches(&batch).flatten().for_each(|batch| transactions.observe(&batch));
+        chunk.add(&batch).unwrap();
+    }
+    let aborted = Footer::from_bytes(&transactions.finish(chunk).1).unwrap().aborted;
+    let shown = aborted
+        .iter()
+        .map(|entry| (entry.producer_id.0, entry.first_offset.0, entry.marker.0, entry.last_stable_offset.0));
+    assert_eq!(Vec::from_iter(shown), [(2, 1, 3, 0), (1, 5, 6, 2), (3, 2, 6, 7)]);
 }
 
 fn reencodes<T: Wire>(bytes: &[u8]) -> bool {
@@ -134,6 +211,28 @@ proptest! {
     #[test]
     fn any_bytes_are_rejected_or_encode_the_same(bytes in prop::collection::vec(prop_oneof![8 => Just(0), 2 => Just(1), 1 => any::<u8>()], 0..300)) {
         prop_assert!(reencodes::<Manifest>(&bytes) && reencodes::<Page>(&bytes) && reencodes::<Footer>(&bytes) && reencodes::<Seed>(&bytes));
-        prop_assert!(reencodes::<Point>(&bytes) && reencodes::<PackIndex>(&bytes));
+        prop_assert!(reencodes::<Point>(&bytes) && reencodes::<PackIndex>(&bytes) && reencodes::<ClusterInfo>(&bytes));
+        let object = ObjectId { generation: 0, writer: 0, nonce: 0 };
+        let tail = [b"CHNK\0\x01", &bytes[..]].concat();
+        prop_assert!(!matches!(super::rebuild::find_footer(&tail, object, tail.len() as u64), Ok(Some(_))));
+    }
+
+    #[test]
+    fn a_marker_is_parsed_only_from_its_own_name(topic: u128, partition in 0..i32::MAX, ids: [u64; 3], time_ms in 0..i64::MAX, suffix in "[-#a-z ]{1,3}") {
+        let id = crate::TopicIdPartition::new(uuid::Uuid::from_u128(topic), crate::PartitionId(partition));
+        let marker = Marker { id, object: ObjectId { generation: ids[0], writer: ids[1], nonce: ids[2] }, time_ms };
+        prop_assert_eq!((Marker::parse(&marker.file()), Marker::parse(&(marker.file() + &suffix))), (Some(marker), None));
+        prop_assert_eq!(ObjectId::parse_name(&marker.object.name(id)), Some(marker.object));
+    }
+
+    #[test]
+    fn a_cover_has_each_offset_once(chunks in prop::collection::vec((0..3u64, 0..50i64, 1..20i64), 0..8), start in 0..30i64, length in 1..40i64) {
+        let chunks: Vec<_> = chunks.into_iter().map(|(writer, start, length)| found(writer, start, start + length)).collect();
+        let mut next = Offset(start);
+        for FoundChunk { extent, .. } in cover(&chunks, next..Offset(start + length), 7, 0) {
+            let is_held = chunks.iter().any(|chunk| chunk.extent.start < extent.end && extent.start < chunk.extent.end);
+            prop_assert_eq!((extent.start, extent.is_lost()), (std::mem::replace(&mut next, extent.end), !is_held));
+        }
+        prop_assert!(next.0 >= start + length);
     }
 }

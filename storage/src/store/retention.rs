@@ -55,7 +55,7 @@ impl<D: Disk> ShardStore<D> {
         Ok(report)
     }
 
-    async fn retain(
+    pub(crate) async fn retain(
         &self,
         log: &Rc<LogInner<D>>,
         now_ms: i64,

@@ -139,8 +139,9 @@ impl World {
     }
 
     /// Whether all earlier losses are known to the controller, and all damage is repaired.
-    fn is_intact(&self) -> bool {
-        self.nodes.iter().all(|node| !node.is_wiped && !node.is_unreported && !node.shard.is_damaged())
+    pub(super) fn is_intact(&self) -> bool {
+        !self.bucket.as_ref().is_some_and(|bucket| bucket.borrow().has_damage())
+            && self.nodes.iter().all(|node| !node.is_wiped && !node.is_unreported && !node.shard.is_damaged())
     }
 
     fn quorum_status(&self, node: usize) -> Option<QuorumStatus> {

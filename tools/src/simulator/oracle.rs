@@ -43,7 +43,10 @@ pub struct Oracle {
 
     /// Set if the other topics are tiered.
     pub tiering: Option<super::tiering::Variant>,
-    manifests: super::tiering::Manifests,
+    /// What the catalogs have committed.
+    pub manifests: super::tiering::Manifests,
+    /// Set once an accident has lost committed records of internal topics.
+    pub judges_only_bucket: bool,
     /// The idempotent producers that have ended.
     pub quiet_producers: BTreeSet<i64>,
     /// What is known of transactions.
@@ -80,6 +83,7 @@ impl Oracle {
             tiering: None,
             quiet_producers: BTreeSet::new(),
             manifests: Default::default(),
+            judges_only_bucket: false,
             queues: Default::default(),
             streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
@@ -93,9 +97,14 @@ impl Oracle {
 
     /// Notes that something is wrong, unless something has been before.
     pub fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
-        if self.violation.is_none() {
-            self.violation = Some(Violation { partition, text: text.into() });
+        if !self.judges_only_bucket {
+            self.violation.get_or_insert(Violation { partition, text: text.into() });
         }
+    }
+
+    /// The same for what must hold also after an accident.
+    pub fn fail_bucket(&mut self, text: String) {
+        self.violation.get_or_insert(Violation { partition: None, text });
     }
 
     /// Counts an event.

@@ -38,7 +38,7 @@ pub fn run(seed: u64, settings: Settings) -> Report {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.drive())) {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        world.oracle.fail(None, format!("panicked: {text}"));
+        world.oracle.fail_bucket(format!("panicked: {text}"));
     }
     let topics = world.oracle.truth.topics();
     let names = topics.flat_map(|topic| {
@@ -71,6 +71,8 @@ impl World {
         if self.oracle.violation.is_none() && is_first {
             self.lose_cluster();
             self.drive();
+        } else if self.oracle.violation.is_none() && self.bucket.is_some() && self.random.one_in(2) {
+            self.accidents_at_rest();
         }
     }
 
@@ -113,7 +115,7 @@ impl World {
     }
 
     /// Runs until nothing is `amiss`, which is asked at intervals from `from_us` on.
-    fn run_until(
+    pub(super) fn run_until(
         &mut self,
         from_us: u64,
         interval_us: u64,
@@ -129,7 +131,7 @@ impl World {
             next_look_us = self.now_us + interval_us;
             let Some((partition, text)) = amiss(self) else { return };
             if self.now_us > deadline_us {
-                self.oracle.fail(partition, format!("{when}: {text}"));
+                self.oracle.violation.get_or_insert(Violation { partition, text: format!("{when}: {text}") });
             }
         }
     }

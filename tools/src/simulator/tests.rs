@@ -85,7 +85,8 @@ fn tiered_runs_replay_and_end_in_a_restore() {
             report.seed
         );
     }
-    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
+    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket", "snapshots started"]
+    {
         assert!(reports.iter().any(|report| report.counts.get(what) > Some(&0)), "{what}");
     }
     assert_eq!(essence(&reports[0]), essence(&tiered(0)));

@@ -19,7 +19,7 @@ use super::random::Random;
 use super::settings::{self, Settings, Workload};
 use super::shard::{Conditions, Logs};
 use super::streams::PROCESSES;
-use super::tiering::{Predecessor, SimBucket, Variant};
+use super::tiering::{Predecessor, SimBucket, Snapshot, Variant};
 use super::trace::Trace;
 
 /// Something that happens at a moment.
@@ -95,6 +95,7 @@ pub struct World {
     pub(super) events_done: u64,
     pub(super) bucket: Option<SimBucket>,
     pub(super) predecessor: Option<Box<Predecessor>>,
+    pub(super) snapshot: Option<Box<Snapshot>>,
 }
 
 impl World {
@@ -141,6 +142,7 @@ impl World {
             now_us,
             bucket,
             predecessor: None,
+            snapshot: None,
             events: BTreeMap::new(),
             next_event: 0,
             nodes,
@@ -229,6 +231,13 @@ impl World {
         }
     }
 
+    /// Starts all nodes of a stopped cluster at a later time.
+    pub(super) fn restart_without_clients(&mut self, now_us: u64) {
+        self.events.clear();
+        self.now_us = now_us;
+        (0..self.nodes.len()).for_each(|node| self.start(node));
+    }
+
     /// Something is to happen then.
     pub(super) fn at(&mut self, at_us: u64, event: Event) {
         self.next_event += 1;
@@ -253,6 +262,7 @@ impl World {
         self.happen(event);
         self.check_bucket();
         self.follow_restore();
+        self.follow_snapshot();
         self.check_candidates();
     }
 

@@ -60,7 +60,8 @@ pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
             }
         }
         MetadataRecord::RemoveTopic { topic_id } => forget_topic(host, *topic_id),
-        MetadataRecord::Backup(_) => {
+        // A restore begins or ends before the first lease.
+        MetadataRecord::Backup(backup) if backup.lease_epoch == 0 => {
             image.topics().for_each(|topic| tell_topic(host, &image, topic, Source::Record))
         }
         MetadataRecord::RegisterBroker(_)

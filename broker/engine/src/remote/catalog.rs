@@ -60,8 +60,10 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
     let submitted = host.call(host.owner_of(&home), move |host| {
         let host = Rc::clone(host);
         async move {
-            // A later leader of the catalog knows at least this metadata. If it lacks the topic of a manifest, that was deleted.
-            if host.partition_state(&id).is_none() && !matches!(command, Command::Discard(_)) {
+            // The manifests of a restored topic precede it.
+            if host.partition_state(&id).is_none()
+                && !matches!(command, Command::Discard(_) | Command::Import(_))
+            {
                 return Err(ErrorCode::UNKNOWN_TOPIC_ID);
             }
             ask::submit(&host, home.partition.0, None, move |catalog: &mut Catalog, _, token| {

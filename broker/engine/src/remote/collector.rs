@@ -1,36 +1,43 @@
-//! Deletes objects, for the catalogs that this shard leads.
+//! Deletes chunks and pages, for the catalogs that this shard leads.
 //!
-//! It *marks* objects that no committed manifest refers to. None ever will again, so a former leader does no harm. It deletes them when
-//! readers have had their time, and all restore points from before the mark have expired. A new leader starts over, so no wall clock is
-//! involved.
+//! It *marks* garbage, which a manifest has dropped on behalf of a user or a retention policy, and unlisted objects whose
+//! [quarantine](super::quarantine) has ended. A marked object is deleted when all of this holds:
+//!
+//! - readers have had their time, and all restore points from before the mark have expired;
+//! - the cluster has renewed its lease since the mark, so it is no copy of a running one;
+//! - no takeover can still be reversed that the object is needed for;
+//! - the catalog has the manifest of every topic that may share the object, and none lists it.
+//!
+//! A new leader starts over, so no wall clock is involved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use coord::planted::PlantedBug;
-use coord::remote::{Catalog, Command, Garbage, GarbageKey};
+use coord::remote::{Catalog, Command, Family, GarbageKey};
 use futures::{StreamExt, stream};
-use storage::remote::{Archive, Discarded, Extent, ObjectId, RemoteError, directory_of};
+use storage::remote::{Discarded, Manifest, MarkerKind, ObjectId, RemoteError, directory_of, family_of};
 use storage::{LeaderEpoch, MonotonicMs, TopicIdPartition};
+use uuid::Uuid;
 
 use super::state::Failure;
-use super::{RemoteHost, probe};
+use super::{RemoteHost, probe, quarantine};
 use crate::coordinators::ask;
 
 const INTERVAL_TICKS: i64 = 5;
 const RETRY_TICKS: i64 = 20;
 const JOBS_AT_ONCE: usize = 4;
-/// A clone's manifests precede its topic, by seconds unless the clone has failed.
+/// The manifests of a clone or a restored topic precede it, by seconds unless the command has failed.
 const UNOPENED_MS: i64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     /// Turns the manifest of a deleted topic into garbage.
     Remove(TopicIdPartition),
-    /// The same for a clone that has no topic yet. A job of its own, so that its delay ends when the clone is opened.
-    RemoveUnopened(TopicIdPartition),
+    /// Drops that of a clone that has no topic yet. A job of its own, so that its delay ends when the clone is opened.
+    Abandon(TopicIdPartition),
     Collect(GarbageKey),
-    /// Deletes the orphans of a partition: objects of fenced writers that were never added. Also notices missing objects.
+    /// Quarantines the objects of a partition that no manifest lists.
     Sweep(TopicIdPartition),
 }
 
@@ -38,44 +45,79 @@ enum Job {
 struct Progress {
     due_ms: MonotonicMs,
     marked: BTreeSet<ObjectId>,
-    /// The highest number of a restore point that may need them, once a listing has shown it.
-    last_point: Option<u64>,
+    /// The topics that shared the partition's objects at the time. Restore points of a later one may need them for longer.
+    members: BTreeSet<Uuid>,
+    /// Whether the marked objects are garbage of the manifest's own generation.
+    is_own_garbage: bool,
+    /// The first listing after the mark.
+    first: Option<Listing>,
 }
+
+/// What the bucket shows of the cluster's points and lease.
+#[derive(Debug, Clone, Copy)]
+struct Listing {
+    /// The lowest number of a point that is kept, and the highest of one that has begun.
+    oldest_point: u64,
+    next_point: u64,
+    lease_epoch: u64,
+    /// While a takeover can be reversed: whether it was a restore, whose own generations the predecessor never had.
+    takeover: Option<bool>,
+}
+
+impl Progress {
+    fn may_delete(&self, now: Option<Listing>) -> bool {
+        self.first.zip(now).is_some_and(|(first, now)| {
+            first.next_point < now.oldest_point
+                && first.lease_epoch < now.lease_epoch
+                && now.takeover.is_none_or(|is_restore| is_restore && self.is_own_garbage)
+        })
+    }
+}
+
+/// The tiered topics by [family](family_of), each with its number of partitions.
+type Topics = BTreeMap<u64, Vec<(Uuid, usize)>>;
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     // By partition of the catalog and job.
     let mut jobs: BTreeMap<(i32, Job), Progress> = BTreeMap::new();
-    let mut next_listing_ms = host.now_ms();
+    let (mut next_listing_ms, mut last_owner) = (host.now_ms(), None);
     while !host.is_closing() {
         host.sleep(settings.ticks(INTERVAL_TICKS)).await;
         // During a restore the catalog lacks manifests.
         if host.image().restoring().is_some() || probe::check_shared(&*host, &[]).is_err() {
             continue;
         }
-        let now_ms = host.now_ms();
+        let (now_ms, owner) = (host.now_ms(), host.image().backup().map(|backup| backup.owner));
+        if std::mem::replace(&mut last_owner, owner) != owner {
+            jobs.clear();
+        }
         let new = |delay_ms| Progress { due_ms: now_ms + delay_ms, ..Progress::default() };
         jobs = find_jobs(&*host)
             .into_iter()
             .map(|(key, delay_ms)| (key, jobs.remove(&key).unwrap_or(new(delay_ms))))
             .collect();
-        let (mut marked, mut oldest_point) =
-            (jobs.values_mut().filter(|progress| !progress.marked.is_empty()).peekable(), 0);
+        let (mut marked, mut listing) =
+            (jobs.values_mut().filter(|progress| !progress.marked.is_empty()).peekable(), None);
         if now_ms >= next_listing_ms
             && marked.peek().is_some()
-            && let Some((oldest, next)) = point_numbers(&*host).await
+            && let Some(now) = list(&host, owner).await
         {
-            marked.for_each(|progress| _ = progress.last_point.get_or_insert(next));
-            (oldest_point, next_listing_ms) = (oldest, now_ms + settings.point_interval_ms);
+            marked.for_each(|progress| _ = progress.first.get_or_insert(now));
+            (listing, next_listing_ms) = (Some(now), now_ms + settings.point_interval_ms);
         }
         let is_due = |progress: &Progress| {
-            progress.due_ms <= now_ms
-                && (progress.marked.is_empty() || progress.last_point.is_some_and(|last| last < oldest_point))
+            progress.due_ms <= now_ms && (progress.marked.is_empty() || progress.may_delete(listing))
         };
-        let due = stream::iter(jobs.iter_mut().filter(|(_, progress)| is_due(progress)));
-        let done = due.for_each_concurrent(JOBS_AT_ONCE, async |(&(home, job), progress)| {
+        let due: Vec<_> = jobs.iter_mut().filter(|(_, progress)| is_due(progress)).collect();
+        let topics = if due.is_empty() { Topics::new() } else { tiered_topics(&*host) };
+        let done = stream::iter(due).for_each_concurrent(JOBS_AT_ONCE, async |(&(home, job), progress)| {
+            assert!(
+                progress.marked.is_empty() || progress.may_delete(listing),
+                "nothing else authorizes a deletion"
+            );
             if probe::check_shared(&*host, &[]).is_ok()
-                && let Err(Failure::Bucket(error)) = advance(&host, home, job, progress).await
+                && let Err(Failure::Bucket(error)) = advance(&host, &topics, home, job, progress).await
             {
                 remote.note_failure(host.now_ms(), "cleaning up", &error);
                 remote.probe_wanted.wake();
@@ -86,19 +128,26 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Each with the delay of its first run.
+fn tiered_topics(host: &impl RemoteHost) -> Topics {
+    let mut topics = Topics::new();
+    for topic in host.image().topics().filter(|topic| topic.is_tiered()) {
+        topics.entry(family_of(topic.id)).or_default().push((topic.id, topic.partitions.len()));
+    }
+    topics
+}
+
+/// Each with the delay of its first run. The manifest of a topic that the metadata merely lacks has none.
 fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     let (image, mut jobs) = (host.image(), Vec::new());
     for home in host.remote().catalogs.partitions() {
         home.look(|catalog| {
-            let of_manifests =
-                catalog.manifests().iter().map(|(id, manifest)| match image.topic_by_id(id.topic_id) {
-                    Some(_) => (Job::Sweep(*id), host.remote().settings.delete_delay_ms),
-                    None if manifest.leader_epoch == LeaderEpoch::UNKNOWN => {
-                        (Job::RemoveUnopened(*id), UNOPENED_MS)
-                    }
-                    None => (Job::Remove(*id), 0),
-                });
+            let of_manifests = catalog.manifests().iter().filter_map(|(id, manifest)| {
+                match image.topic_by_id(id.topic_id) {
+                    Some(_) => Some((Job::Sweep(*id), host.remote().settings.delete_delay_ms)),
+                    None if image.is_deleted(id.topic_id) => Some((Job::Remove(*id), 0)),
+                    None => is_unopened(manifest).then_some((Job::Abandon(*id), UNOPENED_MS)),
+                }
+            });
             let of_garbage = catalog.garbage().keys().map(|key| (Job::Collect(*key), 0));
             jobs.extend(of_manifests.chain(of_garbage).map(|(job, delay_ms)| ((home.index, job), delay_ms)));
         });
@@ -106,16 +155,22 @@ fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     jobs
 }
 
+fn is_unopened(manifest: &Manifest) -> bool {
+    manifest.leader_epoch == LeaderEpoch::UNKNOWN
+}
+
 /// The generations that this shard's catalogs have yet to delete. A restored cluster finds other garbage by its sweeps.
 pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
     let (image, mut all) = (host.image(), Vec::new());
-    let is_tiered =
-        |id: &TopicIdPartition| image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
+    let is_discarded = |id: &TopicIdPartition, manifest: &Manifest| match image.topic_by_id(id.topic_id) {
+        Some(topic) => manifest.tiering_epoch < coord::config::topic::tiering_epoch(&topic.configs),
+        None => image.is_deleted(id.topic_id),
+    };
     for home in host.remote().catalogs.partitions() {
         home.look(|catalog| {
             let removed =
                 catalog.garbage().iter().map(|(key, garbage)| (key.id, garbage.generations.clone()));
-            let unused = catalog.manifests().iter().filter(|(id, _)| !is_tiered(id));
+            let unused = catalog.manifests().iter().filter(|(id, manifest)| is_discarded(id, manifest));
             for (id, generations) in removed.chain(unused.map(|(id, manifest)| (*id, manifest.generations())))
             {
                 all.extend(generations.into_iter().map(|generation| Discarded { id, generation }));
@@ -125,106 +180,170 @@ pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
     all
 }
 
-/// The lowest number of a point that is kept, and the highest of one that has begun. `None` if nothing may be deleted.
-async fn point_numbers(host: &impl RemoteHost) -> Option<(u64, u64)> {
-    const NO_POINTS: (u64, u64) = (u64::MAX, 0);
-    let is_disabled = host.remote().settings.point_interval_ms == 0;
-    let Some(backup) = host.image().backup().cloned() else { return is_disabled.then_some(NO_POINTS) };
-    let points = Archive { bucket: host.remote().bucket().ok()?, id: backup.id }.points().await.ok()?;
-    probe::check_owner(host, &backup).await.ok()?;
-    if is_disabled && points.kept.is_empty()
+/// `None` unless the bucket shows that this cluster is its current owner.
+async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing> {
+    let backup = host.image().backup().filter(|backup| Some(backup.owner) == owner).cloned()?;
+    let archive = host.remote().archive(backup.id).ok()?;
+    let points = archive.points().await.ok()?;
+    let takeover = match points.has_predecessor(backup.owner) {
+        true => Some(archive.cluster(backup.owner).await.ok()?.is_some_and(|info| info.is_restored)),
+        false => None,
+    };
+    let lease_epoch = *probe::check_current(host).await.ok()?.last()?;
+    host.image().backup().filter(|known| (known.owner, known.lease_epoch) == (backup.owner, lease_epoch))?;
+    let has_no_points =
+        host.remote().settings.point_interval_ms == 0 && points.of(backup.owner).kept.is_empty();
+    let (oldest_point, next_point) = match has_no_points
         || host.replicas().planted().has(PlantedBug::PointReferenceIgnored)
     {
-        return Some(NO_POINTS);
-    }
-    Some((points.horizon(backup.owner).map_or(0, |oldest| oldest.number), points.next_number(backup.owner)))
+        true => (u64::MAX, 0),
+        false => {
+            (points.horizon(backup.owner).map_or(0, |oldest| oldest.number), points.next_number(backup.owner))
+        }
+    };
+    Some(Listing { oldest_point, next_point, lease_epoch, takeover })
 }
 
-/// Deletes what is marked, and marks the rest.
+/// Deletes what is marked and may still go, and marks the rest.
 async fn advance<H: RemoteHost>(
     host: &Rc<H>,
+    topics: &Topics,
     home: i32,
     job: Job,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let (id, key) = match job {
-        Job::Remove(id) | Job::RemoveUnopened(id) => return remove(host, home, id).await,
+        Job::Remove(id) => {
+            return commit(host, home, move |catalog, token| {
+                let known = catalog.manifests().get(&id).cloned();
+                catalog.command(id, known.map_or(Command::Describe, Command::Remove), token)
+            })
+            .await;
+        }
+        Job::Abandon(id) => {
+            return commit(host, home, move |catalog, token| catalog.abandon(id, token)).await;
+        }
         Job::Collect(key) => (key.id, Some(key)),
         Job::Sweep(id) => (id, None),
     };
-    delete(&**host, progress.marked.iter().map(|object| object.name(id)).collect()).await?;
-    let (marked, settings) = (&mark(host, home, id, key).await? - &progress.marked, &host.remote().settings);
-    if let Some(key) = key.filter(|_| marked.is_empty()) {
-        let collected =
-            ask::submit(host, home, None, move |_: &mut Catalog, _, token| Catalog::collected(key, token));
-        collected.await.flatten().map_err(Failure::Catalog)?;
+    if !progress.marked.is_empty() {
+        // A former leader would miss a manifest that lists the objects again.
+        commit(host, home, move |_, token| Catalog::barrier(id, token)).await?;
     }
-    let delay_ms = if marked.is_empty() { settings.sweep_interval_ms } else { settings.delete_delay_ms };
-    progress.marked = if key.is_some() && !marked.is_empty() { &marked | &progress.marked } else { marked };
-    (progress.due_ms, progress.last_point) = (host.now_ms() + delay_ms, None);
+    let settings = &host.remote().settings;
+    let Some(survey) = Survey::take(host, topics, home, id).await? else {
+        progress.due_ms = host.now_ms() + settings.delete_delay_ms;
+        return Ok(());
+    };
+    let members = survey.members();
+    if !members.is_subset(&progress.members) {
+        progress.marked.clear();
+    }
+    let deletable = match key {
+        Some(key) => survey.garbage(&**host, key).await?,
+        None => quarantine::sweep(&**host, &survey).await?,
+    };
+    delete(&**host, deletable.intersection(&progress.marked).map(|object| object.name(id)).collect()).await?;
+    let is_done = deletable.is_subset(&progress.marked);
+    if let Some(key) = key.filter(|_| is_done) {
+        if !survey.family.manifests.contains_key(&id) {
+            quarantine::remove_markers(&**host, MarkerKind::Damaged, id).await?;
+            quarantine::remove_markers(&**host, MarkerKind::Quarantine, id).await?;
+        }
+        commit(host, home, move |_, token| Catalog::collected(key, token)).await?;
+    }
+    let sweep_interval_ms =
+        settings.sweep_interval_ms.min(settings.quarantine_ms.max(settings.delete_delay_ms));
+    *progress = Progress {
+        due_ms: host.now_ms() + if is_done { sweep_interval_ms } else { settings.delete_delay_ms },
+        is_own_garbage: key.is_some_and(|key| {
+            key.revision != u64::MAX && deletable.iter().all(|object| object.generation == key.generation)
+        }),
+        marked: if is_done { BTreeSet::new() } else { deletable },
+        members,
+        first: None,
+    };
     Ok(())
 }
 
-async fn remove<H: RemoteHost>(host: &Rc<H>, home: i32, id: TopicIdPartition) -> Result<(), Failure> {
-    let removed = ask::submit(host, home, None, move |catalog: &mut Catalog, _, token| {
-        catalog.command(
-            id,
-            catalog.manifests().get(&id).cloned().map_or(Command::Describe, Command::Remove),
-            token,
-        )
-    });
-    removed.await.flatten().map(drop).map_err(Failure::Catalog)
-}
-
-/// The unreferenced objects of some garbage, or else of all the partition's generations.
-async fn mark<H: RemoteHost>(
+async fn commit<H: RemoteHost>(
     host: &Rc<H>,
     home: i32,
-    id: TopicIdPartition,
-    key: Option<GarbageKey>,
-) -> Result<BTreeSet<ObjectId>, Failure> {
-    let known = ask::read(host, home, |catalog: &Catalog| {
-        let garbage = match key {
-            Some(key) => catalog.garbage().get(&key)?.clone(),
-            None => Garbage { objects: Vec::new(), generations: catalog.manifests().get(&id)?.generations() },
+    decide: impl FnOnce(&Catalog, coord::coordinator::ReplyToken) -> coord::coordinator::OutputOf<Catalog>
+    + 'static,
+) -> Result<(), Failure> {
+    let committed =
+        ask::submit(host, home, None, move |catalog: &mut Catalog, _, token| decide(catalog, token));
+    committed.await.flatten().map(drop).map_err(Failure::Catalog)
+}
+
+/// What the catalog says about the objects of a partition and its clones.
+pub(super) struct Survey {
+    pub id: TopicIdPartition,
+    pub family: Family,
+    /// The chunks and pages of all their manifests.
+    pub listed: BTreeSet<ObjectId>,
+}
+
+impl Survey {
+    /// `None` while it is unknown which objects one of the topics needs.
+    async fn take<H: RemoteHost>(
+        host: &Rc<H>,
+        topics: &Topics,
+        home: i32,
+        id: TopicIdPartition,
+    ) -> Result<Option<Survey>, Failure> {
+        let mut family =
+            ask::read(host, home, |catalog: &Catalog| catalog.family(id)).await.map_err(Failure::Catalog)?;
+        let lacks_manifest = |&(topic_id, partitions): &(Uuid, usize)| {
+            (id.partition.0 as usize) < partitions
+                && !family.manifests.contains_key(&TopicIdPartition { topic_id, ..id })
         };
-        Some((garbage, catalog.relatives(id)))
-    });
-    let (garbage, relatives) = known.await.map_err(Failure::Catalog)?.ok_or(Failure::Outdated)?;
-    let is_fenced = |object: &ObjectId| {
-        relatives
-            .iter()
-            .all(|manifest| manifest.generation != object.generation || object.writer < manifest.writer)
-            || host.replicas().planted().has(PlantedBug::SweepTakesCurrentWriter)
-    };
-    let (mut objects, mut stored) = (BTreeSet::from_iter(garbage.objects), BTreeSet::new());
-    for generation in &garbage.generations {
-        let (bucket, directory) = (host.remote().bucket()?, directory_of(id, *generation));
-        let parse = |file: &String| ObjectId::parse(*generation, file);
-        stored.extend(bucket.list(&directory).await?.iter().filter_map(parse));
-        objects.extend(bucket.list_unfinished(&directory).await?.iter().filter_map(parse).filter(is_fenced));
-    }
-    objects.extend(stored.iter().copied().filter(is_fenced));
-    let others =
-        relatives.iter().filter(|manifest| key.is_none_or(|key| key.generation != manifest.generation));
-    for extent in others.flat_map(|manifest| &manifest.extents) {
-        for Extent { object, .. } in
-            host.remote().downloads()?.chunks(id, extent).await?.iter().chain([extent])
-        {
-            objects.remove(object);
-            if key.is_none() && garbage.generations.contains(&object.generation) && !stored.contains(object) {
-                let is_current =
-                    ask::read(host, home, |catalog: &Catalog| catalog.relatives(id) == relatives).await
-                        == Ok(true);
-                return Err(if is_current {
-                    RemoteError::Missing(object.name(id)).into()
-                } else {
-                    Failure::Outdated
-                });
+        if topics.get(&family_of(id.topic_id)).is_some_and(|members| members.iter().any(lacks_manifest)) {
+            return Ok(None);
+        }
+        if host.replicas().planted().has(PlantedBug::CloneReferenceIgnored) {
+            family.manifests.retain(|other, _| *other == id);
+        }
+        let mut listed = BTreeSet::new();
+        for (other, manifest) in &family.manifests {
+            // If the clone is abandoned, nothing else would delete what it has kept.
+            if is_unopened(manifest) && host.image().topic_by_id(other.topic_id).is_none() {
+                return Ok(None);
+            }
+            for extent in &manifest.extents {
+                let chunks = host.remote().downloads()?.chunks(id, extent).await?;
+                if chunks.iter().any(|chunk| chunk.is_lost() && chunk.end > manifest.log_start) {
+                    return Ok(None);
+                }
+                listed.extend(chunks.iter().chain([extent]).map(|chunk| chunk.object));
             }
         }
+        Ok(Some(Survey { id, family, listed }))
     }
-    Ok(objects)
+
+    fn members(&self) -> BTreeSet<Uuid> {
+        let of_garbage = self.family.garbage.keys().map(|key| &key.id);
+        self.family.manifests.keys().chain(of_garbage).map(|id| id.topic_id).collect()
+    }
+
+    /// The unlisted objects of some garbage. Of a removed manifest, that is its own generation, and those that nobody else has.
+    async fn garbage(&self, host: &impl RemoteHost, key: GarbageKey) -> Result<BTreeSet<ObjectId>, Failure> {
+        let garbage = self.family.garbage.get(&key).ok_or(Failure::Outdated)?;
+        let mut objects = BTreeSet::from_iter(garbage.objects.iter().copied());
+        let is_in_use = |generation: &u64| {
+            self.family.manifests.values().any(|manifest| {
+                manifest.generation == *generation
+                    || *generation != key.generation && manifest.ancestors.contains(generation)
+            })
+        };
+        for generation in garbage.generations.iter().filter(|generation| !is_in_use(generation)) {
+            let (bucket, directory) = (host.remote().bucket()?, directory_of(self.id, *generation));
+            let files = [bucket.list(&directory).await?, bucket.list_unfinished(&directory).await?].concat();
+            objects.extend(files.iter().filter_map(|file| ObjectId::parse(*generation, file)));
+        }
+        Ok(&objects - &self.listed)
+    }
 }
 
 pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result<(), Failure> {
@@ -233,4 +352,9 @@ pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result
         host.remote().deleted_objects.add(names.len() as u64);
     }
     Ok(())
+}
+
+/// Deletes markers or leases, which hold no data.
+pub(super) async fn delete_uncounted(host: &impl RemoteHost, names: Vec<String>) -> Result<(), RemoteError> {
+    if names.is_empty() { Ok(()) } else { host.remote().bucket()?.delete(&names).await }
 }

@@ -8,9 +8,9 @@ use storage::remote::{ChunkBuilder, Compactor, Extent, Rewrite, due_for_compacti
 use storage::{Offset, ProvenWallClockMs};
 
 use super::output::Output;
-use super::state::{Failure, name_of, take_quota};
+use super::state::{Failure, name_of, new_nonce, take_quota};
 use super::writer::Writer;
-use super::{RemoteHost, pages, probe};
+use super::{RemoteHost, eviction, pages, probe};
 
 const LOGGER: &str = "broker::remote";
 
@@ -109,7 +109,7 @@ async fn rewrite<H: RemoteHost>(
     mut state: Rewrite,
     run: &[Extent],
 ) -> Result<(Rewrite, Option<Extent>), Failure> {
-    let (settings, object) = (&host.remote().settings, writer.current().await?.object(host.random_bits()));
+    let (settings, object) = (&host.remote().settings, writer.current().await?.object(new_nonce(host)));
     let mut chunk =
         ChunkBuilder::new(object, run[0].start, settings.block_bytes as u32, run[run.len() - 1].created_ms);
     let mut output = Output::outside_budget(host, object.name(compactor.id));
@@ -127,6 +127,7 @@ async fn rewrite<H: RemoteHost>(
         output.write(&footer).await?;
         output.finish().await?;
         host.remote().uploaded_bytes.add(extent.bytes);
+        eviction::verify_chunk(host, &writer.log, &extent, extent.start, false).await?;
     }
     Ok((state, Some(extent).filter(|extent| extent.bytes > 0)))
 }

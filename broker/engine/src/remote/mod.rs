@@ -4,28 +4,44 @@
 //! - `tasks`: starts whatever is due, once per tick;
 //! - [`catalog`]: commands to a partition's catalog, on any node;
 //! - `writer`: a leader's changes to its manifest; `upload`: chunks; `retention`, `pages`, `compaction`: old chunks;
-//! - `output`: multipart uploads;
+//! - `eviction`: deletes local segments whose chunks are verified; `output`: multipart uploads;
+//! - `recovery`: rebuilds a manifest that is lost or outdated;
+//! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `copy`: part of a chunk as a new one;
 //! - [`backup`]: restore points, restores and clones;
-//! - `collector`: deletes garbage and orphans, on the catalog's leader;
-//! - `probe`: checks that the bucket works, and that all brokers have the same one.
+//! - `collector`: deletes garbage, on the catalog's leader; [`quarantine`]: objects that no manifest lists;
+//! - `probe`: checks that the bucket works, that all brokers have the same one, and that the cluster is its current owner;
+//! - `health`: what the health check reports; `jobs`: operator commands that outlast a request.
+//!
+//! docs/deletion.md lists what authorizes each deletion.
 
 pub mod backup;
 pub mod catalog;
 mod collector;
 mod compaction;
+mod copy;
+mod eviction;
+mod health;
 mod host;
+mod jobs;
 mod output;
 mod pacer;
 mod pages;
 mod probe;
+pub mod quarantine;
+mod recovery;
+pub mod repair;
+mod rescue;
 mod retention;
+mod scrub;
 mod state;
 mod tasks;
 mod upload;
 mod writer;
 
 pub use compaction::compact_next;
+pub use health::problem;
 pub use host::RemoteHost;
+pub use scrub::{missing_offsets, verify_from};
 pub use state::{Remote, RemoteSettings};
 pub use tasks::start;
 pub use writer::delete_records;

@@ -1,5 +1,6 @@
 //! Keeps a manifest short, by listing its older chunks in pages. A page that changes is written anew.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use storage::remote::codec::Document;
@@ -7,7 +8,7 @@ use storage::remote::{Extent, Manifest, Page};
 use storage::{Offset, TopicIdPartition};
 
 use super::RemoteHost;
-use super::state::Failure;
+use super::state::{Failure, new_nonce};
 use super::writer::Writer;
 
 /// The chunks that some extents stand for.
@@ -23,15 +24,21 @@ pub(super) async fn chunks(
     Ok(chunks)
 }
 
-async fn write(
+/// Lists chunks in new pages. Pages among them, which cannot be read, keep their places.
+pub(super) async fn write(
     host: &impl RemoteHost,
     id: TopicIdPartition,
     manifest: &Manifest,
     chunks: &[Extent],
 ) -> Result<Vec<Extent>, Failure> {
     let mut pages = Vec::new();
-    for chunks in chunks.chunks(host.remote().settings.page_chunks) {
-        let page = Page { object: manifest.object(host.random_bits()), chunks: chunks.to_vec() };
+    let runs = chunks.chunk_by(|a, b| !a.is_page && !b.is_page);
+    for chunks in runs.flat_map(|run| run.chunks(host.remote().settings.page_chunks)) {
+        if chunks[0].is_page {
+            pages.push(chunks[0]);
+            continue;
+        }
+        let page = Page { object: manifest.object(new_nonce(host)), chunks: chunks.to_vec() };
         let bytes = page.to_bytes();
         pages.push(page.extent(bytes.len() as u32));
         host.remote().bucket()?.put(&page.object.name(id), bytes).await?;
@@ -65,7 +72,7 @@ pub(super) async fn replace<H: RemoteHost>(
 ) -> Result<(), Failure> {
     let _editing = writer.editing.lock().await;
     let (manifest, id) = (writer.current().await?, writer.log.id());
-    // Within a page the catalog cannot see that it is an orphan.
+    // Within a page the catalog cannot see that its writer was fenced.
     if chunk.is_some_and(|chunk| chunk.object != manifest.object(chunk.object.nonce)) {
         return Err(Failure::Outdated);
     }
@@ -85,6 +92,28 @@ pub(super) async fn replace<H: RemoteHost>(
     let change = |manifest: &mut Manifest| {
         manifest.clean_end = manifest.clean_end.max(clean_end);
         manifest.replace(&old, new).map(|()| garbage)
+    };
+    writer.commit(host, change).await.map(drop)
+}
+
+/// Lists `chunks` instead of the extents of `old`. The caller holds `editing`. Only replaced pages become garbage.
+pub(super) async fn rewrite<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    (old, old_chunks): (&Manifest, &[Extent]),
+    chunks: &[Extent],
+) -> Result<(), Failure> {
+    let new = write(&**host, writer.log.id(), old, chunks).await?;
+    let was_read = |extent: &&Extent| extent.is_page && !old_chunks.contains(extent);
+    let garbage = old.extents.iter().filter(was_read).map(|page| page.object).collect();
+    let known: BTreeSet<_> = old_chunks.iter().map(|chunk| chunk.object).collect();
+    let first_added = chunks.iter().find(|chunk| !known.contains(&chunk.object));
+    let change = |manifest: &mut Manifest| {
+        manifest.inherit(chunks.iter().map(|chunk| chunk.object.generation));
+        // An added chunk may be less compacted than the one that it replaces.
+        manifest.clean_end =
+            first_added.map_or(manifest.clean_end, |added| added.start.min(manifest.clean_end));
+        manifest.replace(&old.extents, new).map(|()| garbage)
     };
     writer.commit(host, change).await.map(drop)
 }

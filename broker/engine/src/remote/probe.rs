@@ -1,30 +1,39 @@
-//! Checks that the bucket works, that restore points arrive, and that the nodes share it: each writes `nodes/<cluster id>/<node id>`.
+//! Checks that the bucket works, that the cluster is its [current owner](storage::remote::Archive::leases), and that the nodes share it:
+//! each writes `nodes/<cluster id>/<node id>`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use coord::metadata::Backup;
 use coord::planted::PlantedBug;
 use coord::types::BrokerId;
-use storage::remote::{Archive, RemoteError};
+use storage::remote::RemoteError;
 
 use super::RemoteHost;
 use super::state::Failure;
+use crate::controller::commands::sync_metadata;
+use crate::share::peers::detached;
 
 const LOGGER: &str = "broker::remote";
 
 const INTERVAL_TICKS: i64 = 60;
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let remote = host.remote();
     while !host.is_closing() {
         let was_working = matches!(*remote.probed.borrow(), Some(Ok(_)));
-        let probed = probe(&*host, !was_working).await;
+        let probed = probe(&host, !was_working).await;
         remote.probed.replace(Some(probed.clone()));
         match probed {
             Ok(_) => {
                 host.timeout(remote.settings.ticks(INTERVAL_TICKS), remote.probe_wanted.wait()).await;
+            }
+            Err(error @ (RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
+                broker_log::error!(%error, "the cluster does not own its objects");
+                host.timeout(remote.settings.ticks(INTERVAL_TICKS / 10), remote.probe_wanted.wait()).await;
             }
             Err(error) => broker_log::error!(%error, "the bucket of tiered storage is unavailable"),
         }
@@ -32,16 +41,16 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-async fn probe(host: &impl RemoteHost, tests_permissions: bool) -> Result<BTreeSet<BrokerId>, RemoteError> {
+async fn probe<H: RemoteHost>(
+    host: &Rc<H>,
+    tests_permissions: bool,
+) -> Result<BTreeSet<BrokerId>, RemoteError> {
     let (bucket, me, content) = (host.remote().bucket()?, host.broker_id(), Bytes::from_static(b"1\n"));
     let directory = format!("nodes/{}", protocol::uuid_text(host.image().cluster_id()));
     // First, because some stores create a misspelled bucket when it is written to.
     let mut brokers: BTreeSet<_> =
         bucket.list(&directory).await?.iter().filter_map(|name| name.parse().ok().map(BrokerId)).collect();
-    let backup = host.image().backup().cloned();
-    if let Some(backup) = backup {
-        check_owner(host, &backup).await?;
-    }
+    check_current(host).await?;
     if tests_permissions {
         let name = format!("{directory}/probe-{me}-{}", host.shard_id());
         bucket.put(&name, content.clone()).await?;
@@ -57,15 +66,15 @@ async fn probe(host: &impl RemoteHost, tests_permissions: bool) -> Result<BTreeS
 /// Whether the bucket works, and these brokers use the same one.
 pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), Failure> {
     host.remote().bucket()?;
-    let known = host.remote().probed.borrow().clone().ok_or(Failure::Outdated)??;
+    let known = host.remote().probed.borrow().clone().ok_or(Failure::NotProbed)??;
     let Some(absent) = brokers.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
     host.remote().probe_wanted.wake();
     Err(Failure::NotShared(*absent))
 }
 
-/// See [`Archive::check_owner`].
+/// See [`Archive::check_owner`](storage::remote::Archive::check_owner).
 pub(super) async fn check_owner(host: &impl RemoteHost, backup: &Backup) -> Result<(), RemoteError> {
-    match (Archive { bucket: host.remote().bucket()?, id: backup.id }).check_owner(backup.owner).await {
+    match host.remote().archive(backup.id)?.check_owner(backup.owner).await {
         Err(RemoteError::Superseded(_)) if host.replicas().planted().has(PlantedBug::OldOwnerDeletes) => {
             Ok(())
         }
@@ -73,22 +82,37 @@ pub(super) async fn check_owner(host: &impl RemoteHost, backup: &Backup) -> Resu
     }
 }
 
-/// Notes the newest complete restore point that the bucket shows.
-pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
-    let (remote, interval_ms) = (host.remote(), host.remote().settings.point_interval_ms);
-    while let Some(bucket) = remote.bucket().ok().filter(|_| interval_ms > 0 && !host.is_closing()) {
-        let backup = host.image().backup().filter(|backup| backup.restoring.is_none()).cloned();
-        if let Some(Backup { id, .. }) = backup
-            && let Ok(points) = (Archive { bucket, id }).points().await
-        {
-            let newest_ms = points.at(i64::MAX, false).map(|point| point.time_ms);
-            if remote.newest_point.get().is_none_or(|(known_ms, _)| known_ms != newest_ms) {
-                remote.newest_point.set(Some((newest_ms, host.now_ms())));
-            }
-        }
-        host.sleep(
-            remote.settings.ticks((interval_ms / remote.settings.tick_ms / 2).clamp(1, INTERVAL_TICKS)),
-        )
-        .await;
+/// Fails if the bucket is the wrong one or is not mounted, in which case every object looks lost.
+pub(super) async fn check_right_bucket(host: &impl RemoteHost) -> Result<(), RemoteError> {
+    let Some(backup) = host.image().backup().cloned() else { return Ok(()) };
+    match check_owner(host, &backup).await {
+        Err(RemoteError::Superseded(_)) => Ok(()),
+        checked => checked,
     }
+}
+
+/// Fails if another cluster has taken over, or a later state of this one has used the bucket. Returns the epochs of the leases.
+pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
+    let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
+    let archive = host.remote().archive(backup.id)?;
+    let mut leases = archive.leases(backup.owner).await?;
+    if host.replicas().planted().has(PlantedBug::SnapshotDeletes) {
+        leases.retain(|epoch| *epoch <= backup.lease_epoch);
+        leases.push(backup.lease_epoch);
+    }
+    check_owner(&**host, &backup).await?;
+    let unknown = || {
+        let known = host.image().backup().filter(|known| known.owner == backup.owner)?.lease_epoch;
+        leases.last().copied().filter(|highest| *highest > known)
+    };
+    // This shard may merely be behind the metadata log.
+    if unknown().is_some() {
+        let shard = Rc::clone(host);
+        let synced =
+            detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() }));
+        if let Some(epoch) = synced.await.and_then(|()| unknown()) {
+            return Err(RemoteError::Outdated(archive.lease_name(backup.owner, epoch)));
+        }
+    }
+    Ok(leases)
 }

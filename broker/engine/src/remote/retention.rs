@@ -1,37 +1,66 @@
-//! Removes expired and deleted chunks from a manifest.
+//! Applies `retention.ms` and `retention.bytes` to both tiers. The manifest's log start moves first, and the local one follows it.
 
 use std::rc::Rc;
 
-use coord::remote::Catalog;
+use storage::remote::Manifest;
 
-use super::RemoteHost;
-use super::state::Failure;
+use super::state::{Failure, proven_now_ms};
 use super::writer::Writer;
-use crate::coordinators::CoordinatorHost;
+use super::{RemoteHost, probe};
 
-/// Applies `retention.ms` and `retention.bytes` to both tiers.
+/// Deletes expired records, also while the bucket is unavailable.
 pub(super) async fn expire<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     let _editing = writer.editing.lock().await;
+    let dropped = drop_chunks(host, writer).await;
+    let (log, now_ms) = (&writer.log, proven_now_ms(&**host));
+    let local_end = log.expired_end(now_ms).await.unwrap_or_default();
+    let raise = |manifest: &mut Manifest| {
+        // A page that could not be read expires as a whole.
+        let mut without_pages = manifest.clone();
+        without_pages.expire(&manifest.extents, &log.config(), writer.untiered_bytes(), now_ms);
+        manifest.raise_log_start(without_pages.log_start);
+        if manifest.log_start >= log.local_start_offset() || manifest.extents.is_empty() {
+            manifest.raise_log_start(if local_end > log.local_start_offset() {
+                local_end
+            } else {
+                manifest.log_start
+            });
+        }
+        Some(Vec::new())
+    };
+    let manifest = writer.commit(host, raise).await?;
+    let local_start = manifest.log_start.max(manifest.clean_end);
+    if local_start <= log.offsets().high_watermark {
+        log.delete_records(local_start).await?;
+    }
+    dropped
+}
+
+/// Turns the expired and deleted chunks into garbage.
+async fn drop_chunks<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     let mut manifest = writer.current().await?;
     let (log, config) = (&writer.log, writer.log.config());
     let has_limit = config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0);
     while let Some(first) =
         manifest.extents.first().copied().filter(|first| has_limit || first.start < manifest.log_start)
     {
-        let oldest = if first.is_page {
+        let is_lost = writer.condition.damage.borrow().iter().any(|damage| damage.extent == first);
+        let oldest = if !first.is_page {
+            manifest.extents.iter().copied().take_while(|extent| !extent.is_page).collect()
+        } else if probe::check_shared(&**host, &[]).is_err() || is_lost && first.end > manifest.log_start {
+            break;
+        } else {
             let _transfer = host.remote().transfers.acquire().await;
             match host.remote().downloads()?.chunks(log.id(), &first).await {
-                // Deleting its records is the remedy for a lost page. Its chunks become orphans.
+                // The chunks of a lost page go by way of the quarantine.
                 Err(_) if first.end <= manifest.log_start => {
                     writer.abandon().await;
                     vec![first]
                 }
                 listed => listed?,
             }
-        } else {
-            manifest.extents.clone()
         };
-        let now_ms = CoordinatorHost::<Catalog>::now(&**host).proven.0;
+        let now_ms = proven_now_ms(&**host);
         manifest = writer
             .commit(host, |manifest| {
                 Some(manifest.expire(&oldest, &log.config(), writer.untiered_bytes(), now_ms))
@@ -40,10 +69,6 @@ pub(super) async fn expire<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>
         if manifest.extents.first().is_some_and(|next| next.object == first.object) {
             break;
         }
-    }
-    let local_start = manifest.log_start.max(manifest.clean_end);
-    if local_start <= log.offsets().high_watermark {
-        log.delete_records(local_start).await?;
     }
     Ok(())
 }

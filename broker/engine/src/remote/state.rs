@@ -11,7 +11,7 @@ use coord::remote::Catalog;
 use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::records::BatchError;
-use storage::remote::{Bucket, Downloads, RemoteError};
+use storage::remote::{Archive, Bucket, Downloads, ObjectId, Objects, PointId, RemoteError};
 use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -27,11 +27,10 @@ const LOGGER: &str = "broker::remote";
 const TRANSFERS_MAX: usize = 8;
 /// Commands to catalogs in flight.
 const COMMANDS_MAX: usize = 256;
-/// For so many ticks a failure makes the broker unhealthy. Whatever has failed is retried sooner.
-const FAILURE_TICKS: i64 = 60;
-
-/// So many intervals without a complete restore point make the broker unhealthy.
-const MISSED_POINTS: i64 = 5;
+/// Manifests that are rebuilt at once.
+const RECOVERIES_MAX: usize = 8;
+/// The longest time between two leases.
+const LEASE_TICKS: i64 = 20;
 
 /// Sizes and intervals. The simulator's are small.
 #[derive(Debug, Clone)]
@@ -60,6 +59,16 @@ pub struct RemoteSettings {
     pub delete_delay_ms: i64,
     /// Between two searches for orphans.
     pub sweep_interval_ms: i64,
+    /// How long unlisted objects stay, and those of a predecessor.
+    pub quarantine_ms: i64,
+    /// How fast this shard reads objects to verify them; 0 if it does not.
+    pub scrub_bytes_per_second: u64,
+    /// Between two passes of the scrub.
+    pub scrub_interval_ms: i64,
+    /// Names the cluster in the bucket, instead of its id.
+    pub cluster_name: Option<String>,
+    /// This machine.
+    pub host_name: String,
     /// Between two restore points; 0 disables them.
     pub point_interval_ms: i64,
     /// How far back a restore can go.
@@ -91,6 +100,11 @@ impl RemoteSettings {
             retention_interval_ms: ms(config.log_retention_check_interval_ms),
             delete_delay_ms: ms(config.remote_delete_delay_ms),
             sweep_interval_ms: 86_400_000,
+            quarantine_ms: ms(config.remote_quarantine_ms),
+            scrub_bytes_per_second: config.remote_scrub_bytes_per_second.0.div_ceil(info.cores.len() as u64),
+            scrub_interval_ms: ms(config.log_scrub_interval_ms),
+            cluster_name: config.cluster_name.clone(),
+            host_name: broker_config::host_name(),
             point_interval_ms: ms(config.restore_point_interval_ms),
             point_retention_ms: ms(config.restore_point_retention_ms),
             base_rounds: 360,
@@ -103,6 +117,10 @@ impl RemoteSettings {
     /// How often the controller looks after restore points, also if they are disabled.
     pub(super) fn listing_interval_ms(&self) -> i64 {
         if self.point_interval_ms > 0 { self.point_interval_ms } else { 60 * self.tick_ms }
+    }
+
+    pub(super) fn lease_interval_ms(&self) -> i64 {
+        self.listing_interval_ms().min(LEASE_TICKS * self.tick_ms)
     }
 
     pub(super) fn ticks(&self, count: i64) -> Duration {
@@ -123,6 +141,8 @@ pub(super) enum Failure {
     Batch(#[from] BatchError),
     #[error("the leadership or the manifest has changed")]
     Outdated,
+    #[error("the broker has not reached the bucket yet; try again")]
+    NotProbed,
     #[error("the log has lost records below offset {0} that the bucket has; uploads have stopped")]
     Forked(Offset),
     #[error("broker {0} has not written to this bucket; all nodes need the same remote_url")]
@@ -141,8 +161,12 @@ pub struct Remote<H: Host> {
     pub catalogs: Coordinators<H, Catalog>,
     pub(super) settings: RemoteSettings,
     pub(super) backup: super::backup::State<H::Disk>,
-    /// On shard 0: the time of the newest complete restore point, and since when that is known.
-    pub(super) newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
+    pub(super) health: super::health::Health,
+    pub(super) recovery: super::recovery::State,
+    /// When the reads of evictions will have used up the scrub's rate.
+    pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
+    pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
+    pub(super) recoveries: Semaphore,
     pub(super) packed_bytes: Counter,
     pub(super) compactions: Counter,
     pub(super) connection: OnceCell<(Rc<dyn Bucket>, Rc<Downloads>)>,
@@ -156,7 +180,6 @@ pub struct Remote<H: Host> {
     pub(super) commands: Semaphore,
     /// Held while the catalog's topic is being created.
     pub(super) creation: Mutex<()>,
-    last_failure: RefCell<Option<(MonotonicMs, String)>>,
     pub(super) uploaded_bytes: Counter,
     pub(super) downloaded_bytes: Counter,
     pub(super) deleted_objects: Counter,
@@ -172,7 +195,11 @@ impl<H: Host> Remote<H> {
             catalogs: Coordinators::default(),
             connection: OnceCell::new(),
             backup: Default::default(),
-            newest_point: Cell::default(),
+            health: Default::default(),
+            recovery: Default::default(),
+            eviction_reads_ms: Cell::default(),
+            rebuilds: Default::default(),
+            recoveries: Semaphore::new(RECOVERIES_MAX),
             packed_bytes: Counter::default(),
             compactions: Counter::default(),
             writers: RefCell::default(),
@@ -183,7 +210,6 @@ impl<H: Host> Remote<H> {
             transfers: Semaphore::new(TRANSFERS_MAX),
             commands: Semaphore::new(COMMANDS_MAX),
             creation: Mutex::new(()),
-            last_failure: RefCell::default(),
             uploaded_bytes: Counter::default(),
             downloaded_bytes: Counter::default(),
             deleted_objects: Counter::default(),
@@ -203,6 +229,14 @@ impl<H: Host> Remote<H> {
         Ok(&*self.connection.get().ok_or(RemoteError::NoBucket)?.0)
     }
 
+    pub(super) fn objects(&self, id: TopicIdPartition) -> Result<Objects<'_>, RemoteError> {
+        Ok(Objects { bucket: self.bucket()?, id })
+    }
+
+    pub(super) fn archive(&self, id: u64) -> Result<Archive<'_>, RemoteError> {
+        Ok(Archive { bucket: self.bucket()?, id })
+    }
+
     pub(super) fn downloads(&self) -> Result<&Downloads, RemoteError> {
         Ok(&self.connection.get().ok_or(RemoteError::NoBucket)?.1)
     }
@@ -210,27 +244,7 @@ impl<H: Host> Remote<H> {
     pub(super) fn note_failure(&self, now_ms: MonotonicMs, subject: &str, error: &dyn std::fmt::Display) {
         broker_log::warn!(subject, %error, "tiered storage has failed; retrying");
         self.failures.increment();
-        self.last_failure.replace(Some((now_ms, format!("{subject}: {error}"))));
-    }
-
-    /// Why tiered storage does not work at present, for the health check.
-    pub fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
-        if let Some(Err(error)) = &*self.probed.borrow() {
-            return Some(error.to_string());
-        }
-        let is_recent = |at_ms| now_ms - at_ms < FAILURE_TICKS * self.settings.tick_ms;
-        if let Some((_, text)) = self.last_failure.borrow().clone().filter(|(at_ms, _)| is_recent(*at_ms)) {
-            return Some(text);
-        }
-        let (_, since_ms) = self.newest_point.get()?;
-        let is_overdue =
-            !is_recent(since_ms) && (now_ms - since_ms) / MISSED_POINTS > self.settings.point_interval_ms;
-        is_overdue.then(|| {
-            format!(
-                "no complete restore point for {} s; see the active controller's log",
-                (now_ms - since_ms) / 1_000
-            )
-        })
+        self.health.last_failure.replace(Some((now_ms, format!("{subject}: {error}"))));
     }
 
     /// Adds the shard's metrics.
@@ -261,7 +275,7 @@ impl<H: Host> Remote<H> {
         ] {
             samples.counter(name, help, &labels, counter.get());
         }
-        if let Some((time_ms, _)) = self.newest_point.get() {
+        if let Some((time_ms, _)) = self.health.newest_point.get() {
             let help = "Time of the newest complete restore point in the bucket, in seconds since the epoch; 0 if there is none.";
             samples.gauge(
                 "broker_restore_point_timestamp_seconds",
@@ -290,7 +304,7 @@ impl<H: Host> Remote<H> {
             ("broker_remote_memory_used_bytes", "Memory of uploads and downloads, in bytes.", memory),
             (
                 "broker_remote_failing",
-                "1 if tiered storage has failed within the last minute.",
+                "1 if tiered storage has a problem, or has failed within the last minute.",
                 self.failure(now_ms).is_some().into(),
             ),
         ] {
@@ -310,4 +324,26 @@ pub(super) async fn take_quota(host: &impl Host, pace: &Pace, bytes: usize) {
 
 pub(super) fn name_of(log: &storage::PartitionLog<impl storage::disk::Disk>) -> String {
     format!("{}-{}", log.topic(), log.id().partition)
+}
+
+/// The time by which data may expire.
+pub(super) fn proven_now_ms(host: &impl super::RemoteHost) -> i64 {
+    crate::coordinators::CoordinatorHost::<Catalog>::now(host).proven.0
+}
+
+/// Bits of a nonce that show the owner.
+const OWNER_BITS: u32 = 24;
+
+/// The nonce of a new object. Two histories share a generation after a reclaim, so it shows which owner has written the object.
+pub(super) fn new_nonce(host: &impl super::RemoteHost) -> u64 {
+    let owner = host.image().backup().map_or(0, |backup| backup.owner);
+    owner << (u64::BITS - OWNER_BITS) | host.random_bits() >> OWNER_BITS
+}
+
+/// Whether no other history can have written the object.
+pub(super) fn is_own_object(host: &impl super::RemoteHost, object: &ObjectId) -> bool {
+    host.image().backup().is_none_or(|backup| {
+        PointId::restores_of(backup.owner) == 0
+            || object.nonce >> (u64::BITS - OWNER_BITS) == backup.owner % (1 << OWNER_BITS)
+    })
 }

@@ -10,7 +10,9 @@ use storage::{MonotonicMs, PartitionLog, TopicIdPartition};
 
 use super::state::{Failure, name_of, take_quota};
 use super::writer::Writer;
-use super::{RemoteHost, backup, catalog, collector, probe, retention, upload};
+use super::{
+    RemoteHost, backup, catalog, collector, eviction, health, probe, recovery, retention, scrub, upload,
+};
 
 /// For so long a follower uses a manifest, and may serve records that were deleted since.
 const FOLLOWER_MANIFEST_TICKS: i64 = 10;
@@ -33,9 +35,13 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
         remote.is_used.set(true);
         host.spawn(Box::pin(probe::run(Rc::clone(host))));
         host.spawn(Box::pin(collector::run(Rc::clone(host))));
+        host.spawn(Box::pin(scrub::run_checks(Rc::clone(host))));
+        host.spawn(Box::pin(scrub::run_passes(Rc::clone(host))));
         if host.shard_id() == crate::controller::CONTROLLER_SHARD {
             host.spawn(Box::pin(backup::duty::run(Rc::clone(host))));
-            host.spawn(Box::pin(probe::watch_points(Rc::clone(host))));
+            host.spawn(Box::pin(backup::lease::run(Rc::clone(host))));
+            host.spawn(Box::pin(backup::verify::scrub_packs(Rc::clone(host))));
+            host.spawn(Box::pin(health::watch_points(Rc::clone(host))));
         }
     }
     host.spawn(Box::pin(run(Rc::clone(host))));
@@ -63,6 +69,11 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
         if now_ms - ticked_ms >= remote.settings.tick_ms {
             ticked_ms = now_ms;
             remote.downloads().into_iter().for_each(Downloads::tick);
+            recovery::tick(&*host);
+        }
+        if remote.bucket().is_err() {
+            let is_needed = logs.iter().any(|log| log.config().tiering.is_some());
+            remote.probed.replace(is_needed.then_some(Err(RemoteError::NoBucket)));
         }
         remote.is_used.set(remote.is_used.get() || !logs.is_empty());
         drop(logs);
@@ -93,6 +104,7 @@ fn follow<H: RemoteHost>(
             let described = catalog::send(&shard, log.id(), Command::Describe).await;
             if log.led_in().is_none() {
                 log.set_manifest(described.ok().flatten().map(Rc::new));
+                eviction::evict(&shard, &log).await;
             }
         }));
     }
@@ -107,18 +119,12 @@ fn is_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
             Some(manifest) => {
                 !writer.is_open.get()
                     || manifest.end < writer.log.local_start_offset()
-                    || end_of_tiered_damage(&writer.log).is_some()
+                    || writer.log.due_eviction().is_some()
+                    || eviction::end_of_tiered_damage(host, writer).is_some()
                     || now_ms >= writer.next_retention_ms.get()
                     || upload::due_end(host, writer).is_some()
             }
         }
-}
-
-/// Records that the leader's disk has lost are read from the bucket instead.
-fn end_of_tiered_damage(log: &PartitionLog<impl storage::disk::Disk>) -> Option<storage::Offset> {
-    let limit = log.manifest().filter(|_| log.is_damaged())?.end.min(log.offsets().high_watermark);
-    let last = log.damage().missing.into_iter().rfind(|missing| missing.start < limit)?;
-    Some(last.end.min(limit)).filter(|end| *end > log.local_start_offset())
 }
 
 async fn lead<H: RemoteHost>(host: Rc<H>, writer: Rc<Writer<H::Disk>>) {
@@ -139,17 +145,13 @@ async fn lead<H: RemoteHost>(host: Rc<H>, writer: Rc<Writer<H::Disk>>) {
 
 async fn work<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     while writer.log.config().tiering.is_some() {
-        let current = writer.commit(host, |manifest| {
-            // Only a deletion takes the local start beyond the tiered end.
-            if writer.log.local_start_offset() > manifest.end {
-                manifest.raise_log_start(writer.log.local_start_offset());
-            }
-            Some(Vec::new())
-        });
-        current.await?;
-        if let Some(end) = end_of_tiered_damage(&writer.log) {
-            writer.log.delete_records(end).await?;
+        if writer.log.manifest().is_some_and(|manifest| manifest.end < writer.log.local_start_offset()) {
+            // Opening it again looks for the records in between.
+            writer.abandon().await;
         }
+        writer.commit(host, |_| Some(Vec::new())).await?;
+        eviction::evict_damaged(host, writer).await?;
+        eviction::evict(host, &writer.log).await;
         if host.now_ms() >= writer.next_retention_ms.get() {
             writer.next_retention_ms.set(
                 host.now_ms()
@@ -200,6 +202,7 @@ impl<H: RemoteHost> DownloadHost for Downloader<H> {
         let host = self.host();
         if let Some(log) = host.store().partition(&id) {
             host.remote().note_failure(host.now_ms(), &name_of(&log), error);
+            scrub::suspect(&*host, id, error);
         }
     }
 }

@@ -1,15 +1,16 @@
 //! Uploads the records at the tiered end as a chunk. It reads them through the log, because segments differ between replicas and
 //! recycled files hold old records.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use coord::planted::PlantedBug;
 use coord::remote::Catalog;
-use storage::Offset;
-use storage::remote::{ChunkBuilder, Manifest};
+use storage::remote::{ChunkBuilder, Extent, Manifest, ObjectId};
+use storage::{LeaderEpoch, Offset};
 
 use super::output::Output;
-use super::state::{Failure, take_quota};
+use super::state::{Failure, new_nonce, take_quota};
 use super::writer::Writer;
 use super::{RemoteHost, pages, probe};
 use crate::coordinators::CoordinatorHost;
@@ -69,17 +70,18 @@ pub(super) async fn upload<H: RemoteHost>(
     added
 }
 
-async fn add_chunk<H: RemoteHost>(
+/// Writes one chunk of the log from `offsets.start` on, until it has `max_bytes`. Returns it with the epoch of its last batch.
+pub(super) async fn write_chunk<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
-    manifest: &Manifest,
-    end: Offset,
-) -> Result<(), Failure> {
-    let (settings, log, object) = (&host.remote().settings, &writer.log, manifest.object(host.random_bits()));
-    let mut chunk =
-        ChunkBuilder::new(object, manifest.end, settings.block_bytes as u32, host.wall_clock_ms().0);
-    let (mut output, mut next) = (Output::new(&**host, object.name(log.id())), manifest.end);
-    while next < end && !chunk.is_full(settings.chunk_bytes as u64) {
+    object: ObjectId,
+    offsets: Range<Offset>,
+    max_bytes: u64,
+) -> Result<(Extent, LeaderEpoch), Failure> {
+    let (settings, log, Range { start, end }) = (&host.remote().settings, &writer.log, offsets);
+    let mut chunk = ChunkBuilder::new(object, start, settings.block_bytes as u32, host.wall_clock_ms().0);
+    let (mut output, mut next) = (Output::new(&**host, object.name(log.id())), start);
+    while next < end && !chunk.is_full(max_bytes) {
         writer.check_leadership()?;
         let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
         if read.bytes == 0 {
@@ -108,7 +110,19 @@ async fn add_chunk<H: RemoteHost>(
     if !host.replicas().planted().has(PlantedBug::AddedBeforeUploaded) {
         finished?;
     }
-    if host.partition_state(&log.id()).is_none() {
+    Ok((extent, last_epoch))
+}
+
+async fn add_chunk<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    end: Offset,
+) -> Result<(), Failure> {
+    let (log, object, max_bytes) =
+        (&writer.log, manifest.object(new_nonce(&**host)), host.remote().settings.chunk_bytes);
+    let (extent, last_epoch) = write_chunk(host, writer, object, manifest.end..end, max_bytes as u64).await?;
+    if host.image().is_deleted(log.id().topic_id) {
         // The catalog may have emptied the deleted topic's directory already.
         host.remote().bucket()?.delete(&[object.name(log.id())]).await?;
         return Err(Failure::Outdated);

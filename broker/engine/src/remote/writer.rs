@@ -13,14 +13,15 @@ use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog};
 use tokio::sync::Mutex;
 
 use super::state::Failure;
-use super::{RemoteHost, catalog};
+use super::{RemoteHost, catalog, recovery, scrub};
 
 const LOGGER: &str = "broker::remote";
 
 /// One leadership of a tiered partition.
 pub(super) struct Writer<D: Disk> {
     pub log: PartitionLog<D>,
-    epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
+    pub condition: scrub::Condition,
     /// Held during a command.
     lock: Mutex<()>,
     /// Held while listed chunks are moved, replaced or removed.
@@ -37,6 +38,8 @@ pub(super) struct Writer<D: Disk> {
     /// Consecutive failures of its task.
     pub failures: Cell<u32>,
     pub next_retention_ms: Cell<MonotonicMs>,
+    /// After a failure: when segments that the disk has lost are looked for in the bucket again.
+    pub next_salvage_ms: Cell<MonotonicMs>,
     /// Since when records have been ready for an upload.
     pub waiting_since_ms: Cell<Option<MonotonicMs>>,
 }
@@ -53,6 +56,8 @@ impl<D: Disk> Writer<D> {
         let writer = Rc::new(Writer {
             log: log.clone(),
             epoch,
+            condition: scrub::Condition::default(),
+            next_salvage_ms: Cell::new(host.now_ms()),
             lock: Mutex::new(()),
             editing: Mutex::new(()),
             next_compaction_ms: Cell::new(host.now_ms()),
@@ -72,6 +77,11 @@ impl<D: Disk> Writer<D> {
         (self.log.led_in() == Some(self.epoch)).then_some(()).ok_or(Failure::Outdated)
     }
 
+    /// Whether the log may have lost its end, and has no other replica.
+    pub fn has_lost_end(&self) -> bool {
+        self.log.damage().is_incomplete && !self.log.is_replicated()
+    }
+
     /// About how many bytes are only on local disks.
     pub fn untiered_bytes(&self) -> u64 {
         let Some(manifest) = self.log.manifest() else { return 0 };
@@ -79,7 +89,7 @@ impl<D: Disk> Writer<D> {
         self.log.available_bytes(from, self.log.offsets().log_end_offset, usize::MAX).unwrap_or(0) as u64
     }
 
-    async fn send(
+    pub async fn send(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         command: Command,
@@ -97,16 +107,20 @@ impl<D: Disk> Writer<D> {
         manifest
     }
 
-    async fn fence_others(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<Manifest, Failure> {
-        if host.remote().catalogs.topic().is_none() {
-            let _creating = host.remote().creation.lock().await;
-            host.create_catalog().await.map_err(Failure::Catalog)?;
-        }
+    /// A manifest without records, which starts at `log_start`.
+    pub fn new_manifest(&self, host: &impl RemoteHost, log_start: Offset) -> Manifest {
+        let tiering_epoch = self.log.config().tiering_epoch;
+        let generation = Manifest::new_generation(tiering_epoch, host.random_bits());
+        Manifest { tiering_epoch, ..Manifest::new(generation, self.epoch, log_start) }
+    }
+
+    /// Becomes the manifest's writer. `initial` is stored if the catalog has none.
+    pub async fn fence_others(
+        &self,
+        host: &Rc<impl RemoteHost<Disk = D>>,
+        initial: Manifest,
+    ) -> Result<Manifest, Failure> {
         self.is_removed.set(false);
-        let initial = Manifest {
-            tiering_epoch: self.log.config().tiering_epoch,
-            ..Manifest::new(host.random_bits(), self.epoch, self.log.local_start_offset())
-        };
         self.send(host, Command::Open(initial)).await?.ok_or(Failure::Outdated)
     }
 
@@ -114,18 +128,24 @@ impl<D: Disk> Writer<D> {
         if let Some(manifest) = self.log.manifest().filter(|_| self.is_open.get()) {
             return Ok(manifest);
         }
-        let manifest = self.fence_others(host).await?;
+        if host.remote().catalogs.topic().is_none() {
+            let _creating = host.remote().creation.lock().await;
+            host.create_catalog().await.map_err(Failure::Catalog)?;
+        }
+        let initial = recovery::check_catalog(host, self).await?;
+        let manifest = self.fence_others(host, initial).await?;
+        if manifest.end < self.log.local_start_offset() {
+            // The catalog has changed since it was checked.
+            return Err(Failure::Outdated);
+        }
         if self.log.is_unverified() {
             self.verify(host, &manifest).await?;
         }
-        if self.log.damage().is_incomplete
-            && !self.log.is_replicated()
-            && self.log.offsets().log_end_offset < manifest.end
-        {
+        if self.has_lost_end() && self.log.offsets().log_end_offset < manifest.end {
             // The only replica has lost its end. It stays incomplete, but lacks only what the bucket lacks too.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
         }
-        if !self.log.continues(&manifest) {
+        if !self.log.continues(manifest.end, manifest.last_epoch) {
             return Err(Failure::Forked(manifest.end));
         }
         Ok(self.install(manifest))
@@ -135,7 +155,7 @@ impl<D: Disk> Writer<D> {
     async fn verify(&self, host: &Rc<impl RemoteHost<Disk = D>>, manifest: &Manifest) -> Result<(), Failure> {
         let id = self.log.id();
         let _pause = crate::replication::replicas::pause(host, id).ok_or(Failure::Outdated)?;
-        if !self.log.continues(manifest) {
+        if !self.log.continues(manifest.end, manifest.last_epoch) {
             broker_log::info!(partition = %id, offset = manifest.end.0, "starting the log at the end of tiered storage");
             host.store().restart_with(&id, manifest.end, &Seed::at_end_of(manifest)).await?;
             host.witness_loaded(&self.log).await;
@@ -181,12 +201,20 @@ impl<D: Disk> Writer<D> {
         self.is_open.set(false);
     }
 
-    /// Deletes the remote part of a log that is no longer tiered.
+    /// Deletes the remote part of a log whose tiering was disabled. Without a higher tiering epoch, the metadata merely lacks the
+    /// record that enabled it.
     pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), Failure> {
         let _lock = self.lock.lock().await;
         self.log.set_manifest(None);
-        if host.remote().catalogs.topic().is_some() && self.send(host, Command::Describe).await?.is_some() {
-            self.send(host, Command::Remove(self.fence_others(host).await?)).await?;
+        if host.remote().catalogs.topic().is_some()
+            && let Some(known) = self.send(host, Command::Describe).await?
+            && (known.tiering_epoch < self.log.config().tiering_epoch || known.extents.is_empty())
+        {
+            let emptied = self.fence_others(host, self.new_manifest(&**host, Offset::ZERO)).await?;
+            if !emptied.extents.is_empty() {
+                return Err(Failure::Outdated);
+            }
+            self.send(host, Command::Remove(emptied)).await?;
         }
         self.is_removed.set(true);
         if self.log.is_unverified() {

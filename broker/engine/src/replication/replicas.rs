@@ -475,6 +475,14 @@ pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
     }
 }
 
+/// The same for one log.
+pub fn log_start_moved<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
+    if let Some(hosted) = host.replicas().get(id) {
+        follow_log_start(&hosted);
+        log_start::require(host, &hosted);
+    }
+}
+
 /// Tells the replica where its log begins.
 pub(super) fn follow_log_start<D: Disk>(hosted: &Hosted<D>) {
     if !hosted.is_busy.get() {

@@ -98,7 +98,10 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         {
             Ok(None)
         }
+        ApiKey::RestoreTopic if call.shard.image().format_version() < FormatVersion::V3 => Ok(None),
         ApiKey::RestoreCluster => whole!(RestoreClusterRequest),
+        ApiKey::RestoreTopic => whole!(RestoreTopicRequest),
+        ApiKey::ReclaimBackup => whole!(ReclaimBackupRequest),
         ApiKey::CloneTopic if super::remote::clone_topic::authorize(call, &call.decode()?).is_err() => {
             Ok(None)
         }

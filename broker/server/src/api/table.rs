@@ -186,14 +186,24 @@ served! {
     VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
     /// On the leader.
     AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];
-    /// Of tiered storage; no Kafka broker has this and the next three.
+    /// Fills missing offsets of a tiered log from chunks that it does not list.
+    RebuildLog 0..=0 by repair::rebuild_log on Broker needs [Cluster Alter];
+    /// Of tiered storage; no Kafka broker has this and the next seven.
     ListRestorePoints 0..=0 by remote::list_restore_points on Broker needs [Cluster Describe];
     /// Also reports the progress.
-    RestoreCluster 0..=0 by remote::restore_cluster on ActiveController needs [Cluster Alter];
+    RestoreCluster 0..=1 by remote::restore_cluster on ActiveController needs [Cluster Alter];
     /// Of `brokerctl topic clone`.
     CloneTopic 0..=0 by remote::clone_topic on ActiveController needs [Topic Read, Topic DescribeConfigs, Topic Create, Cluster Create, Topic Write];
     /// The sizes in the bucket.
     DescribeTieredLogs 0..=0 by remote::describe_tiered_logs on Broker needs [Cluster Describe];
+    /// Reads the objects of a restore point.
+    VerifyRestorePoint 0..=0 by remote::verify_restore_point on Broker needs [Cluster Alter];
+    /// Of `brokerctl topic restore`.
+    RestoreTopic 0..=0 by remote::restore_topic on ActiveController needs [Cluster Alter];
+    /// Reverses a takeover.
+    ReclaimBackup 0..=0 by remote::reclaim_backup on ActiveController needs [Cluster Alter];
+    /// The objects that the cluster does not know.
+    ListQuarantine 0..=0 by remote::list_quarantine on Broker needs [Cluster Describe];
     /// Reads the log of the schema registry.
     SchemaLog 0..=0 by schemas::schema_log on Broker needs [Cluster Alter];
     /// Carries a request to the schema registry.

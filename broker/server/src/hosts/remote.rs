@@ -4,8 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::Partition;
 use broker_engine::coordinators::{CoordinatorHost, Coordinators, LoadReport};
-use broker_engine::remote::{Remote, RemoteHost};
-use broker_runtime::clock::monotonic_ms;
+use broker_engine::remote::{Remote, RemoteHost, problem};
 use broker_runtime::placement::ShardId;
 use coord::coordinator::{Now, OutputOf};
 use coord::group::GroupCoordinator;
@@ -20,12 +19,8 @@ const LOGGER: &str = "broker::remote";
 impl Shard {
     /// Why tiered storage fails on this broker, if it does on any shard.
     pub async fn tiering_failure(&self) -> Option<String> {
-        if self.image().restoring().is_some() {
-            return Some("the cluster is being restored".to_owned());
-        }
         for shard in (0..self.count()).map(ShardId) {
-            let failure =
-                self.mesh.call(shard, |shard| std::future::ready(shard.remote.failure(monotonic_ms()))).await;
+            let failure = self.mesh.call(shard, |shard| std::future::ready(problem(&**shard))).await;
             if failure.is_some() {
                 return failure;
             }

@@ -53,7 +53,7 @@ pub use security::{
     delete_acls,
 };
 pub(crate) use tiering::is_true;
-pub use tiering::{TieringRules, clone_topic, tier_all_topics};
+pub use tiering::{TieringRules, check_clonable, clone_topic, tier_all_topics};
 pub use tokens::{TokenChange, alter_token, create_token, remove_expired_tokens};
 pub use topics::{
     CreateTopicsOptions, CreateTopicsReply, CreatedTopic, DeleteTopicsReply, DeletedTopic, NewTopic,

@@ -63,7 +63,7 @@ pub fn begin_restore(
         MetadataRecord::Backup(Backup {
             id,
             owner,
-            sequence_base: 0,
+            lease_epoch: 0,
             restoring: Some(Restoring { point, session_secret }),
         }),
         MetadataRecord::ProducerIds { broker_id: BrokerId(0), broker_epoch: 0, next_producer_id },
@@ -103,6 +103,11 @@ pub fn restore_metadata(
             } if !resource_name.is_empty() => {}
             MetadataRecord::ScramCredential { ref user, mechanism, .. }
                 if image.security().credentials.of(user).any(|(known, _)| known == mechanism) => {}
+            MetadataRecord::DeletedTopics { .. }
+                if image.format_version() >= storage::data_dir::FormatVersion::V3 =>
+            {
+                records.push(record)
+            }
             MetadataRecord::ResourceConfig { .. }
             | MetadataRecord::AccessControlEntry { .. }
             | MetadataRecord::ScramCredential { .. }

@@ -118,6 +118,16 @@ pub fn tier_all_topics(image: &MetadataImage) -> Vec<MetadataRecord> {
         .collect()
 }
 
+/// Fails unless all records of `source` can be uploaded for a clone.
+pub fn check_clonable(source: &TopicImage) -> Result<(), CoordError> {
+    source.is_uploaded().then_some(()).ok_or_else(|| {
+        CoordError::InvalidConfig(format!(
+            "Topic {} cannot be cloned: it needs remote.storage.enable=true and remote.log.copy.disable=false.",
+            source.name
+        ))
+    })
+}
+
 /// Creates a topic like `source`, whose manifests are in the catalog and have records of epochs before `epoch`. As after an unclean
 /// election, its leaders start their logs at the tiered end.
 pub fn clone_topic(
@@ -127,13 +137,6 @@ pub fn clone_topic(
     epoch: LeaderEpoch,
     context: &mut DecideContext<'_>,
 ) -> Result<Decision<()>, CoordError> {
-    if !source.is_uploaded() {
-        let text = format!(
-            "Topic {} cannot be cloned: it needs remote.storage.enable=true and remote.log.copy.disable=false.",
-            source.name
-        );
-        return Err(CoordError::InvalidConfig(text));
-    }
     super::topics::check_name(image, name, &Default::default())?;
     check_configs(
         name,

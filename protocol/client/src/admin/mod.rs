@@ -2,6 +2,7 @@
 
 #[cfg(feature = "acls")]
 mod acls;
+mod backup;
 mod cluster;
 mod configs;
 mod copy;
@@ -18,6 +19,9 @@ mod users;
 
 #[cfg(feature = "acls")]
 pub use acls::AclFilter;
+pub use backup::{
+    MissingRecords, QuarantinedObject, RebuiltRange, ReclaimPlan, RestoredTopic, VerifiedPoint,
+};
 pub use cluster::{ClusterBroker, ClusterDescription, Feature};
 pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind, TopicConfigValues,
@@ -30,6 +34,6 @@ pub use reassignment::{Election, Reassignment, ReplicaAssignments};
 pub use replica_lag::FollowerLags;
 pub use storage::{LogDir, ReplicaSize};
 pub use throttle::{Throttle, ThrottledRates};
-pub use tiering::{RestorePlan, RestorePoint, RestoreProgress, TieredLog};
+pub use tiering::{PointOrigin, RestorePlan, RestorePoint, RestoreProgress, TieredLog};
 pub use topics::{CreatedTopic, NewTopic};
 pub use users::ScramUser;

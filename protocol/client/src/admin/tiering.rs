@@ -1,4 +1,4 @@
-//! This broker's extensions for tiered storage: restore points, restores, clones and remote sizes.
+//! This broker's extensions for tiered storage: restore points, restores of clusters, clones and remote sizes.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,42 @@ use uuid::Uuid;
 
 use crate::{Client, ClientError, TopicPartition, Transport, check};
 
-/// A moment that a cluster can be restored to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RestorePoint {
+/// A restore point, and the cluster that wrote it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PointOrigin {
     /// The id of its backup.
     pub backup: u64,
-    /// Whether the cluster that was asked writes to that backup.
-    pub is_own: bool,
+    /// The id of the cluster; 0 from brokers before release 0.4.0.
+    pub owner: u64,
+    /// The cluster's name; empty if unknown.
+    pub name: String,
+    /// One of its machines; empty if unknown.
+    pub host: String,
     /// When the logs were cut.
     pub time_ms: i64,
+}
+
+/// The [`PointOrigin`] in a response.
+macro_rules! origin {
+    ($fields:expr) => {
+        $crate::PointOrigin {
+            backup: $fields.backup as u64,
+            owner: $fields.owner as u64,
+            name: $fields.cluster_name.to_string(),
+            host: $fields.cluster_host.to_string(),
+            time_ms: $fields.time_ms,
+        }
+    };
+}
+pub(super) use origin;
+
+/// A moment that a cluster can be restored to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestorePoint {
+    /// Which one.
+    pub origin: PointOrigin,
+    /// Whether the cluster that was asked has written it.
+    pub is_own: bool,
     /// Whether all logs were saved.
     pub is_complete: bool,
 }
@@ -25,10 +52,8 @@ pub struct RestorePoint {
 /// What a restore brings back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePlan {
-    /// The id of the backup.
-    pub backup: u64,
-    /// That of the point.
-    pub time_ms: i64,
+    /// The point.
+    pub origin: PointOrigin,
     /// How many topics it has.
     pub topics: usize,
     /// Those whose records were not uploaded.
@@ -75,9 +100,8 @@ impl<T: Transport> Client<T> {
             .points
             .iter()
             .map(|point| RestorePoint {
-                backup: point.backup as u64,
+                origin: origin!(point),
                 is_own: point.is_own,
-                time_ms: point.time_ms,
                 is_complete: point.is_complete,
             })
             .collect())
@@ -94,8 +118,7 @@ impl<T: Transport> Client<T> {
         let [uncovered, partial] = [&response.uncovered_topics, &response.partial_topics]
             .map(|names| names.iter().map(ToString::to_string).collect());
         Ok(RestorePlan {
-            backup: response.backup as u64,
-            time_ms: response.time_ms,
+            origin: origin!(response),
             topics: response.topics as usize,
             has_all_chunks: response.has_all_chunks,
             uncovered,

@@ -84,6 +84,11 @@ impl LogState {
         self.log.has_unrecorded_repair = has_one;
     }
 
+    /// The log has a gap instead of these records.
+    pub fn records_lost(&mut self, offsets: Range<Offset>) {
+        self.log.damage.add(offsets);
+    }
+
     /// The missing records within `lost` are given up.
     pub fn loss_accepted(&mut self, lost: Range<Offset>) {
         let end = self.log.damage.within(lost.clone()).last().map(|last| last.end);

@@ -247,6 +247,15 @@ blocking! {
     fn restore_points() -> ClientResult<Vec<RestorePoint>>;
     fn restore_cluster(request: &protocol::messages::RestoreClusterRequest<'_>) -> ClientResult<RestorePlan>;
     fn restore_progress() -> ClientResult<Option<RestoreProgress>>;
+    fn verify_restore_point(
+        request: protocol::messages::VerifyRestorePointRequest<'_>, on_progress: impl FnMut(u64)
+    ) -> ClientResult<VerifiedPoint>;
+    fn restore_topic(request: protocol::messages::RestoreTopicRequest<'_>) -> ClientResult<RestoredTopic>;
+    fn reclaim_backup(force: bool, validate_only: bool) -> ClientResult<ReclaimPlan>;
+    fn quarantined_objects() -> ClientResult<Vec<QuarantinedObject>>;
+    fn rebuild_log(
+        leader: i32, partition: &TopicPartition, generations: &[u64], validate_only: bool
+    ) -> ClientResult<Vec<RebuiltRange>>;
     fn clone_topic(source: &str, name: &str) -> ClientResult<Uuid>;
     fn tiered_logs(brokers: &BTreeSet<i32>) -> BTreeMap<TopicPartition, TieredLog>;
     fn damaged_replicas(broker: i32) -> ClientResult<Vec<DamagedReplica>>;

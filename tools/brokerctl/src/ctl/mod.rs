@@ -3,6 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `topic/`, `group/`, `txn/`, `partition/`, `broker/`, `cluster/`, `quorum`, `disk`, `config`, `records` | the subcommands of these names |
+//! | `log`, `rebuild` | `log verify` and `log repair`; `log rebuild` |
 //! | `security/` | `user`, `acl` and `quota` |
 //! | `schema/` | the schema registry, and records with schemas |
 //! | `profile` | connections that are written down |
@@ -46,6 +47,7 @@ mod profile;
 mod progress;
 mod quorum;
 mod raw_json;
+mod rebuild;
 mod records;
 mod schema;
 mod security;
@@ -220,6 +222,8 @@ enum LogCommand {
     Verify(log::VerifyArgs),
     /// Give up on damaged records that no replica has, so that the rest can be read
     Repair(log::RepairArgs),
+    /// Recover missing tiered records from chunks in the bucket that their partition does not list
+    Rebuild(rebuild::RebuildArgs),
 }
 
 /// Runs the command line of this process and returns its exit code.
@@ -277,6 +281,7 @@ pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resul
         Command::Man(args) => man::run(args, Cli::command(), out),
         Command::Log(LogCommand::Verify(args)) => log::verify(args, &cli.global, out),
         Command::Log(LogCommand::Repair(args)) => log::repair(args, &cli.global, out),
+        Command::Log(LogCommand::Rebuild(args)) => rebuild::run(args, &cli.global, out),
         Command::Log(LogCommand::Dump(args)) => {
             // The dump writes to standard output itself.
             let json = args.json || cli.global.json;

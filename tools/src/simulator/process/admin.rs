@@ -76,9 +76,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
                 return Err(ControllerError::Busy);
             }
             let options = backup::RestoreOptions {
-                backup: None,
-                time_ms,
-                allows_partial: false,
+                selector: backup::Selector { backup: None, cluster: None, time_ms, allows_partial: false },
                 is_forced: true,
                 enforces_acls: true,
                 validate_only: false,

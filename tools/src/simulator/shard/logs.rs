@@ -388,6 +388,23 @@ impl Logs {
         self.backup = Some(Backup { logs, metadata, known: self.known.clone() });
     }
 
+    /// A node with a copy of the disks of this stopped one, and the same bucket.
+    pub fn twin(&mut self) -> Logs {
+        Logs {
+            disk: copy_of(&mut self.disk),
+            metadata: self.metadata.back_up(),
+            controller_config: self.controller_config.clone(),
+            bucket: self.bucket.clone(),
+            config: self.config.clone(),
+            log_config: self.log_config.clone(),
+            life: None,
+            known: self.known.clone(),
+            backup: None,
+            damages: Rc::default(),
+            ..*self
+        }
+    }
+
     /// Whether there is a backup that has not been restored yet.
     pub fn has_backup(&self) -> bool {
         self.backup.is_some()

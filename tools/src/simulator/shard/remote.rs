@@ -34,6 +34,11 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
         retention_interval_ms: 300,
         delete_delay_ms: 200,
         sweep_interval_ms: 500,
+        quarantine_ms: 200 << random.below(4),
+        scrub_bytes_per_second: 4_000 << random.below(4),
+        scrub_interval_ms: 500,
+        cluster_name: None,
+        host_name: "simulator".to_owned(),
         point_interval_ms: 200 << random.below(2),
         point_retention_ms: 100 << random.below(4),
         base_rounds: 4 << random.below(3),
@@ -86,8 +91,9 @@ impl RemoteHost for Shard {
 
     async fn witness_loaded(&self, log: &PartitionLog<Self::Disk>) {
         match read_up_to(log, log.offsets().log_end_offset).await {
+            // A reassignment has removed the replica meanwhile.
+            Ok(_) if self.store().partition(&log.id()).is_none_or(|current| !current.is_same(log)) => {}
             Ok(content) => self.tell(Event::Created(log.id(), content)),
-            // A reassignment has removed the replica during the read.
             Err(ReadError::Deleted) => {}
             Err(error) => self.fail(format!("a restored log cannot be read: {error}")),
         }

@@ -31,6 +31,8 @@ pub struct Objects {
     pub(super) claimed: Option<PointId>,
     pub(super) problem: Option<String>,
     pub(super) deleted_chunks: u64,
+    /// The contents of the objects that a fault has lost or changed. Only the checks see them.
+    pub(super) originals: BTreeMap<String, Bytes>,
 }
 
 impl Objects {
@@ -44,14 +46,82 @@ impl Objects {
 
     fn put(&mut self, name: String, bytes: Bytes) {
         self.unchecked.extend(name.starts_with("points/").then(|| name.clone()));
-        if self.stored.insert(name.clone(), bytes.clone()).is_some_and(|old| old != bytes) {
+        let was_damaged = self.originals.remove(&name).is_some();
+        if self.stored.insert(name.clone(), bytes.clone()).is_some_and(|old| old != bytes && !was_damaged) {
             self.problem = Some(format!("{name} is overwritten"));
         }
     }
 
-    fn delete(&mut self, names: &[String]) {
-        let needed: BTreeSet<_> = self.points().kept.into_iter().chain(self.claimed).collect();
+    /// Loses an object, truncates it, or flips a bit. Says which.
+    pub(super) fn damage(&mut self, name: &str, random: &mut Random) -> &'static str {
+        let Some(mut bytes) = self.stored.get(name).map(|bytes| bytes.to_vec()) else {
+            return "gone already";
+        };
+        self.lose(name);
+        let at = random.below(bytes.len().max(1) as u64) as usize;
+        let done = match random.below(3) {
+            0 => return "lost",
+            1 => {
+                bytes.truncate(at);
+                "truncated"
+            }
+            _ => {
+                bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1);
+                "changed"
+            }
+        };
+        self.stored.insert(name.to_owned(), bytes.into());
+        done
+    }
 
+    pub(super) fn lose(&mut self, name: &str) {
+        if let Some(bytes) = self.stored.remove(name) {
+            self.originals.entry(name.to_owned()).or_insert(bytes);
+        }
+    }
+
+    /// Undoes all damage.
+    pub(super) fn put_back(&mut self) {
+        self.stored.append(&mut self.originals);
+    }
+
+    /// Whether a fault has destroyed something that the newest point needs.
+    pub fn has_damage(&self) -> bool {
+        self.newest_damaged().is_some()
+    }
+
+    pub(super) fn newest_damaged(&self) -> Option<&String> {
+        let is_needed = |name: &&String| {
+            self.checked.last_key_value().is_some_and(|(_, newest)| newest.objects.contains(*name))
+        };
+        self.originals.keys().find(is_needed)
+    }
+
+    pub(super) fn newest_number(&self) -> u64 {
+        self.checked.last_key_value().map_or(0, |(id, _)| id.number)
+    }
+
+    pub(super) fn newest_packs(&self) -> Vec<String> {
+        let objects = self.checked.last_key_value().into_iter().flat_map(|(_, newest)| &newest.objects);
+        objects.filter(|name| name.starts_with("packs/")).cloned().collect()
+    }
+
+    pub(super) fn highest_lease(&self) -> u64 {
+        self.list("leases")
+            .filter_map(|name| u64::from_str_radix(name.rsplit('-').next()?, 16).ok())
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn delete(&mut self, names: &[String]) {
+        let kept = self.points().kept;
+        // The points of a predecessor expire when they are deleted.
+        let expires = |id: &PointId| {
+            kept.last().is_some_and(|last| id.owner < last.owner)
+                && names.iter().any(|name| file_of(name) == id.file())
+        };
+        let needed: BTreeSet<_> =
+            kept.iter().copied().filter(|id| !expires(id)).chain(self.claimed).collect();
         for name in names.iter().filter(|name| self.stored.remove(*name).is_some()) {
             self.deleted_chunks += u64::from(name.starts_with("chunks/"));
             if let Some((id, _)) = self
@@ -125,8 +195,10 @@ impl BucketClient {
     }
 
     fn body(&self, name: &str) -> Result<Bytes, &'static str> {
-        let stored = self.bucket.borrow().stored.get(name).cloned().ok_or("404")?;
-        if !self.fails_once_in(50) {
+        let bucket = self.bucket.borrow();
+        let original = bucket.originals.get(name).filter(|_| self.timers.is_none());
+        let stored = original.or(bucket.stored.get(name)).cloned().ok_or("404")?;
+        if !self.fails_once_in(50) || stored.is_empty() {
             return Ok(stored);
         }
         let mut flipped = stored.to_vec();
@@ -158,7 +230,11 @@ impl Bucket for BucketClient {
 
     fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
         self.request("read", name, move |client, name| {
-            let mut body = client.body(name)?.split_off(position as usize);
+            let mut body = client.body(name)?;
+            if body.len() < position as usize + lengths.iter().sum::<usize>() {
+                return Err("416");
+            }
+            let mut body = body.split_off(position as usize);
             Ok(lengths.into_iter().map(|length| Checksummed::new(body.split_to(length))).collect())
         })
     }
@@ -167,9 +243,15 @@ impl Bucket for BucketClient {
         self.request("read", name, Self::body)
     }
 
-    fn list(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {
         self.request("list", directory, |client, directory| {
-            Ok(client.bucket.borrow().list(directory).map(|name| file_of(name).to_owned()).collect())
+            let bucket = client.bucket.borrow();
+            let originals = bucket
+                .originals
+                .iter()
+                .filter(|(name, _)| client.timers.is_none() && name.starts_with(directory));
+            let objects = bucket.list(directory).map(|name| (name, &bucket.stored[name])).chain(originals);
+            Ok(objects.map(|(name, bytes)| (file_of(name).to_owned(), bytes.len() as u64)).collect())
         })
     }
 

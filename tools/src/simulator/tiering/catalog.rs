@@ -12,11 +12,22 @@ use storage::{Offset, PartitionLog};
 use crate::simulator::oracle::Oracle;
 use crate::simulator::shard::StoredBatch;
 
-/// The last committed manifest of each generation.
+/// The committed manifests of each generation.
 #[derive(Debug, Default)]
-pub struct Manifests(BTreeMap<u64, Manifest>);
+pub struct Manifests(BTreeMap<u64, Vec<Manifest>>);
 
 impl Manifests {
+    /// The earlier versions of a manifest that have fewer records.
+    pub(super) fn ending_before(&self, manifest: &Manifest) -> Vec<Manifest> {
+        self.0
+            .get(&manifest.generation)
+            .into_iter()
+            .flatten()
+            .filter(|old| old.end < manifest.end)
+            .cloned()
+            .collect()
+    }
+
     /// A manifest never goes back to an earlier writer, or to earlier offsets.
     pub fn committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
@@ -24,10 +35,15 @@ impl Manifests {
             if let CatalogRecord::Manifest(_, Some(new)) =
                 CatalogRecord::decode(record.key.unwrap_or_default(), record.value)
                     .map_err(|error| error.to_string())?
-                && let Some(old) = self.0.insert(new.generation, new.clone())
-                && (new.writer < old.writer || new.end < old.end || new.log_start < old.log_start)
             {
-                return Err(format!("{new:?} replaces {old:?}"));
+                let versions = self.0.entry(new.generation).or_default();
+                let goes_back = |old: &&Manifest| {
+                    new.writer < old.writer || new.end < old.end || new.log_start < old.log_start
+                };
+                if let Some(old) = versions.last().filter(goes_back) {
+                    return Err(format!("{new:?} replaces {old:?}"));
+                }
+                versions.push(new);
             }
         }
         Ok(())

@@ -1,11 +1,13 @@
-//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks manifests and seeds, and
-//! `restore` ends a run with a new cluster.
+//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks manifests and seeds,
+//! `restore` ends a run with a new cluster, and `accidents` has the faults that destroy objects and catalogs or copy a cluster.
 
+mod accidents;
 mod bucket;
 mod catalog;
 mod points;
 mod restore;
 
+pub use accidents::Snapshot;
 pub use bucket::{BucketClient, SimBucket};
 pub use catalog::Manifests;
 pub use restore::Predecessor;

@@ -9,7 +9,9 @@ use coord::metadata::{MetadataImage, decode_entry};
 use futures::FutureExt;
 use protocol::records::{EndTxnMarker, RecordIter};
 use storage::remote::codec::Document;
-use storage::remote::{Archive, Page, Point, PointId, SavedLog, directory_of};
+use storage::remote::{
+    Archive, MarkerKind, PackSizes, Page, Point, PointId, SavedLog, SavedLogs, directory_of,
+};
 use storage::{Offset, ProducerId, TopicIdPartition};
 
 use super::bucket::file_of;
@@ -51,16 +53,16 @@ impl World {
                 .expect("nothing waits")
             {
                 Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
-                Err(error) => self.oracle.fail(None, format!("{id:?}: {error}")),
+                Err(error) => self.oracle.fail_bucket(format!("{id:?}: {error}")),
             }
         }
         if let Some(problem) = bucket.borrow().problem.clone() {
-            self.oracle.fail(None, problem);
+            self.oracle.fail_bucket(problem);
         }
     }
 
-    /// At rest, the newest point has all records, and there are no other chunks.
-    pub(in crate::simulator) fn unsettled_bucket(&self) -> Option<String> {
+    /// At rest, the newest point has all records, and its objects are intact.
+    pub(super) fn incomplete_point(&self) -> Option<String> {
         let (bucket, truth) = (self.bucket.as_ref()?.borrow(), &self.oracle.truth);
         let newest = bucket.checked.last_key_value().filter(|(id, _)| {
             id.is_complete && truth.backup().is_some_and(|backup| backup.owner == id.owner)
@@ -77,6 +79,23 @@ impl World {
                 return Some(format!("no restore point has all of {id}"));
             }
         }
+        bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
+    }
+
+    /// Besides, the health check passes, and other chunks are quarantined or gone.
+    pub(in crate::simulator) fn unsettled_bucket(&self) -> Option<String> {
+        let bucket = self.bucket.as_ref()?.borrow();
+        if let Some(text) = self.incomplete_point().or_else(|| self.tiering_problem()) {
+            return Some(text);
+        }
+        let (id, newest) = bucket.checked.last_key_value()?;
+        // A controller whose clock was ahead keeps the points of a predecessor for days. What a snapshot has uploaded before it
+        // noticed the lease may have a later writer or later offsets than the partition, and then stays.
+        if bucket.points().has_predecessor(id.owner)
+            || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
+        {
+            return None;
+        }
         // The manifests of a failed clone keep their chunks for an hour.
         let mut catalogs =
             self.nodes.iter().flat_map(|node| node.shard.shard().remote().catalogs.partitions());
@@ -91,7 +110,16 @@ impl World {
             return None;
         }
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
-        chunks.find(|name| !newest.objects.contains(*name)).map(|name| format!("{name} is an orphan"))
+        // A predecessor's later records stay, and so does what a clock that was ahead has dated.
+        let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
+        let now_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().wall.0).max();
+        let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
+        markers.retain(|marker| self.predecessor.is_some() || Some(marker.time_ms) > now_ms);
+        let is_kept = |name: &String| {
+            newest.objects.contains(name)
+                || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
+        };
+        chunks.find(|name| !is_kept(name)).map(|name| format!("{name} is an orphan"))
     }
 }
 
@@ -102,8 +130,12 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
     checked
         .objects
         .extend(point.packs.iter().map(|pack| archive.pack_name(pack)).chain([archive.point_name(&id)]));
-    let logs = archive.logs(&point, |_| true).await?;
-    for topic in image.topics().filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC) {
+    let SavedLogs { logs, sizes, mut lost_packs } = archive.logs(&point, |_| true).await?;
+    lost_packs.pop().map_or(Ok(()), Err)?;
+    for topic in image
+        .topics()
+        .filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC && !oracle.judges_only_bucket)
+    {
         let origin =
             if topic.name.starts_with(CLONES) { image.topic("t0").ok_or("no source")? } else { topic };
         for id in topic.indexed_partitions().map(|(index, _)| TopicIdPartition::new(topic.id, index)) {
@@ -113,7 +145,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
             let saved = logs.get(&id).ok_or_else(|| format!("{id} is absent"))?;
             let offsets =
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
-            let found = read(archive, id, saved, &mut checked).await?;
+            let found = read(archive, &sizes, id, saved, &mut checked).await?;
             compare(
                 oracle,
                 TopicIdPartition { topic_id: origin.id, ..id },
@@ -125,7 +157,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
             checked.logs.insert(id, offsets);
         }
     }
-    if id.is_complete {
+    if id.is_complete && !oracle.judges_only_bucket {
         check_transactions(oracle, &point, &checked)?;
         check_order(oracle, &checked)?;
     }
@@ -134,11 +166,12 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
 
 async fn read(
     archive: Archive<'_>,
+    sizes: &PackSizes,
     id: TopicIdPartition,
     saved: &SavedLog,
     checked: &mut Checked,
 ) -> Outcome<Vec<StoredBatch>> {
-    let mut slices = Vec::new();
+    let mut batches = Vec::new();
     checked.directories.extend(
         saved
             .manifest
@@ -155,14 +188,15 @@ async fn read(
         };
         checked.objects.insert(name);
         for chunk in chunks.iter().filter(|chunk| chunk.end > extent.start) {
-            slices.push(archive.bucket.get(&chunk.object.name(id)).await?.slice(..chunk.bytes as usize));
+            let bytes = archive.bucket.get(&chunk.object.name(id)).await?.slice(..chunk.bytes as usize);
+            let stored = StoredBatch::parse_all(&[bytes]).ok_or("a chunk is corrupt")?;
+            batches.extend(stored);
             checked.objects.insert(chunk.object.name(id));
         }
     }
-    let mut batches = StoredBatch::parse_all(&slices).ok_or("a chunk is corrupt")?;
     for (pack, piece) in &saved.pieces {
-        let packed =
-            StoredBatch::parse_all(&archive.read(*pack, &[*piece]).await?).ok_or("a pack is corrupt")?;
+        let packed = StoredBatch::parse_all(&[archive.read(sizes, *pack, &[*piece]).await?.remove(0)?])
+            .ok_or("a pack is corrupt")?;
         batches.extend(packed.into_iter().filter(|batch| batch.span.end_offset > saved.start));
         checked.objects.insert(archive.pack_name(pack));
     }

@@ -25,6 +25,9 @@ impl World {
     /// Becomes an empty cluster with the same bucket.
     pub(in crate::simulator) fn lose_cluster(&mut self) {
         let (Some(bucket), Some(variant)) = (self.bucket.clone(), self.oracle.tiering) else { return };
+        // The points from before a damaged chunk was replaced still need it.
+        bucket.borrow_mut().put_back();
+        self.snapshot = None;
         let survives = self.random.one_in(4);
         let times: Vec<_> =
             bucket.borrow().points().kept.iter().filter(|id| id.is_complete).map(|id| id.time_ms).collect();

@@ -7,7 +7,7 @@ use coord::error::CoordError;
 use coord::metadata::decide::{self, Decision};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
-use storage::remote::family_of;
+use storage::remote::{Manifest, family_of};
 use storage::{LeaderEpoch, TopicIdPartition};
 use uuid::Uuid;
 
@@ -31,6 +31,7 @@ pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: Strin
     let checked_name = name.clone();
     let checked = submit(&host, move |image, context| {
         let source = image.topic(&source).ok_or(CoordError::UnknownTopicOrPartition)?.clone();
+        decide::check_clonable(&source)?;
         let id = Uuid::from_u64_pair(family_of(source.id), context.new_id().as_u64_pair().1);
         decide::clone_topic(image, &source, (id, &checked_name), LeaderEpoch(0), context)?;
         Ok(Decision::unchanged((source, id)))
@@ -39,8 +40,10 @@ pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: Strin
     let partitions: BTreeSet<_> =
         source.indexed_partitions().map(|(index, _)| TopicIdPartition::new(source.id, index)).collect();
     await_flush(&host, source.id, partitions.clone()).await?;
+    let tiering_epoch = coord::config::topic::tiering_epoch(&source.configs);
+    let generation = || Manifest::new_generation(tiering_epoch, host.random_bits());
     let copies = stream::iter(partitions)
-        .map(|partition| catalog::send(&host, partition, Command::Clone(id, host.random_bits())));
+        .map(|partition| catalog::send(&host, partition, Command::Clone(id, generation())));
     let last_epoch = copies
         .buffered(COMMANDS_AT_ONCE)
         .try_fold(None, async |last, copy| Ok(copy.and_then(|copy| copy.last_epoch).max(last)));

@@ -7,7 +7,7 @@ use coord::metadata::names::{REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC, ZNODES_TOPIC};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord};
 use storage::data_dir::FormatVersion;
 
-use super::{restore, round};
+use super::{lease, restore, round};
 use crate::controller::commands::submit;
 use crate::remote::RemoteHost;
 use crate::remote::state::Failure;
@@ -37,7 +37,15 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
         if began_ms < due_ms || !has_something_to_save(&host.image()) {
             continue;
         }
+        if remote.probed.borrow().is_none()
+            || host.image().backup().is_some_and(|backup| !lease::is_held(&*host, backup))
+        {
+            continue;
+        }
+        let has_backup = host.image().backup().is_some();
         match Box::pin(save(&host, attempt)).await {
+            // The first point follows the first lease.
+            Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
             Ok(()) => {
                 (due_ms, attempt) = (began_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)
             }
@@ -66,16 +74,16 @@ async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), Failure> 
         {
             return Ok(());
         }
-        create_backup(host).await?;
+        return create_backup(host).await;
     }
     let backup = host
         .image()
         .backup()
-        .filter(|backup| backup.restoring.is_none())
+        .filter(|backup| backup.restoring.is_none() && lease::is_held(&**host, backup))
         .cloned()
         .ok_or(Failure::Outdated)?;
     match host.remote().settings.point_interval_ms {
-        0 => round::retire(&**host, &backup).await,
+        0 => round::retire(host, &backup).await,
         _ => round::run(host, &backup, attempt).await,
     }
 }
@@ -86,10 +94,10 @@ async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
     let backup = Backup {
         id: host.random_bits().max(1),
         owner: host.random_bits() >> 32,
-        sequence_base: 0,
+        lease_epoch: 0,
         restoring: None,
     };
-    storage::remote::Archive { bucket: host.remote().bucket()?, id: backup.id }.claim(backup.owner).await?;
+    host.remote().archive(backup.id)?.claim(backup.owner).await?;
     let decide =
         move |image: &MetadataImage| image.backup().is_none().then_some(MetadataRecord::Backup(backup));
     Ok(submit(host, move |image, _| Ok(Decision { records: decide(image).into_iter().collect(), reply: () }))

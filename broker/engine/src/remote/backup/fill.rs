@@ -1,13 +1,16 @@
 //! Restores a shard's logs from the packs of a point. Chunks stay in the bucket.
 //!
 //! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it goes on at its log end offset.
+//! A damaged piece leaves a gap whose offsets count as missing, as after damage to the disk.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::coordinator::CoordinatorRecord;
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::metadata::names::{ZNODES_TOPIC, is_internal};
 use coord::metadata::{Backup, Restoring};
 use coord::remote::{Catalog, Command, Report};
 use coord::znode::ZnodeRecord;
@@ -15,14 +18,19 @@ use futures::{StreamExt, stream};
 use protocol::records::{
     BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
 };
-use storage::remote::{Archive, PackId, Piece, Point, PointId, SavedLog, Seed};
+use storage::remote::{
+    Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs, Seed,
+};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
+use super::cuts::is_saved_whole;
 use super::steps::reach;
 use crate::coordinators::CoordinatorHost;
-use crate::remote::state::{Failure, take_quota};
-use crate::remote::{RemoteHost, catalog};
+use crate::remote::state::{Failure, name_of, take_quota};
+use crate::remote::{RemoteHost, catalog, probe};
 use crate::replication::replicas::pause;
+
+const LOGGER: &str = "broker::remote";
 
 /// Zxids are offsets, and the lost cluster has used later ones.
 const ZXID_JUMP: i64 = 1 << 28;
@@ -39,13 +47,17 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
         return Err(Failure::Step("a data directory is offline".to_owned()));
     }
     let point = archive.point(restoring.point).await?;
-    let saved = archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
+    let SavedLogs { mut logs, lost_packs, sizes } =
+        archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
+    if !lost_packs.is_empty() {
+        // With a lost mount, all packs look lost.
+        probe::check_right_bucket(&*host).await?;
+        make_up_for_lost_packs(&*host, &point, &mut logs);
+    }
     let mut targets = BTreeMap::new();
-    for (id, saved) in saved {
-        targets.insert(
-            id,
-            Target { host: &host, log: host.store().partition(&id).ok_or(Failure::Outdated)?, saved },
-        );
+    for (id, saved) in logs {
+        let log = host.store().partition(&id).ok_or(Failure::Outdated)?;
+        targets.insert(id, Target { host: &host, log, saved, lost: RefCell::default() });
     }
     let _paused =
         targets.keys().map(|id| pause(&host, *id)).collect::<Option<Vec<_>>>().ok_or(Failure::Outdated)?;
@@ -57,7 +69,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             saved
                 .pieces
                 .iter()
-                .filter(|(_, piece)| piece.end > log.offsets().log_end_offset)
+                .filter(|(_, piece)| piece.end > log.offsets().log_end_offset || log.has_gaps())
                 .map(|(pack, piece)| (*pack, *piece, *id)),
         );
     }
@@ -76,13 +88,16 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             pieces.iter().map(|piece| piece.bytes as usize).sum(),
         )
         .await;
-        archive.read(request[0].0, &pieces).await
+        archive.read(&sizes, request[0].0, &pieces).await
     };
     let mut downloads =
         stream::iter(requests.clone()).map(download).buffered(REQUESTS_AT_ONCE).zip(stream::iter(requests));
     while let Some((downloaded, request)) = downloads.next().await {
         for (batches, (_, piece, id)) in downloaded?.iter().zip(request) {
-            targets[id].append(batches).await?;
+            match batches {
+                Ok(batches) => targets[id].append(batches).await?,
+                Err(cause) => targets[id].skip(piece, cause),
+            }
             done += u64::from(piece.bytes);
             remote.backup.filled_bytes.set((done, total));
         }
@@ -100,10 +115,31 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     Ok(Report::default())
 }
 
+/// A log whose base entry is lost starts beyond its known offsets. If it is tiered, its leader looks for its chunks.
+fn make_up_for_lost_packs(
+    host: &impl RemoteHost,
+    point: &Point,
+    logs: &mut BTreeMap<TopicIdPartition, SavedLog>,
+) {
+    for log in host.store().partitions().iter().filter_map(|id| host.store().partition(id)) {
+        if is_saved_whole(log.topic()) {
+            logs.entry(log.id()).or_default();
+        } else if !is_internal(log.topic()) {
+            let start = point.id.unused_offset();
+            let saved = logs.entry(log.id()).or_insert(SavedLog { start, end: start, ..SavedLog::default() });
+            if saved.manifest.is_none() && saved.pieces.first().is_some_and(|(_, piece)| piece.bytes == 0) {
+                saved.start = saved.pieces.remove(0).1.end;
+            }
+        }
+    }
+}
+
 struct Target<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     log: PartitionLog<H::Disk>,
     saved: SavedLog,
+    /// The offsets of its damaged pieces.
+    lost: RefCell<Vec<Range<Offset>>>,
 }
 
 impl<H: RemoteHost> Target<'_, H> {
@@ -123,6 +159,14 @@ impl<H: RemoteHost> Target<'_, H> {
             self.host.store().restart_with(&self.log.id(), start, &seed).await?;
         }
         Ok(())
+    }
+
+    fn skip(&self, piece: &Piece, cause: &RemoteError) {
+        let (.., offsets) =
+            self.saved.piece_ranges().find(|(_, own, _)| own == piece).expect("it is one of this log's");
+        let (first_offset, last_offset) = (offsets.start.0, offsets.end.0 - 1);
+        broker_log::error!(partition = name_of(&self.log), first_offset, last_offset, %cause, "cannot restore records");
+        self.lost.borrow_mut().push(offsets);
     }
 
     /// Appends those of the batches that the log lacks.
@@ -182,12 +226,29 @@ impl<H: RemoteHost> Target<'_, H> {
         if **self.log.topic() == *coord::metadata::names::SCHEMAS_TOPIC {
             self.append_new(schemas_restored(point, owner).ok_or(Failure::Outdated)?, self.saved.end).await?;
         }
+        let lost = self.lost.take();
+        if lost.last().is_some_and(|last| self.end() < last.end) {
+            // A gap needs a batch after it.
+            self.append_new(placeholder(point.id.time_ms).ok_or(Failure::Outdated)?, self.saved.end).await?;
+        }
         self.log.advance_log_start(self.saved.start)?;
+        if !lost.is_empty() {
+            self.host.store().all_durable().await.map_err(ReadError::from)?;
+            self.host.store().flush().await.map_err(ReadError::from)?;
+        }
+        for offsets in lost {
+            self.host.store().mark_missing(&self.log, offsets).await?;
+        }
         if let Some(manifest) = &self.saved.manifest {
             catalog::send(
                 self.host,
                 self.log.id(),
-                Command::Import(manifest.descendant(self.host.random_bits())),
+                Command::Import(
+                    manifest.descendant(Manifest::new_generation(
+                        manifest.tiering_epoch,
+                        self.host.random_bits(),
+                    )),
+                ),
             )
             .await
             .map_err(Failure::Catalog)?;
@@ -207,6 +268,12 @@ fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
     let (key, value) =
         ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
     batch_of(restoring.point.time_ms, &key, value.as_deref())
+}
+
+/// A batch without records that takes one offset.
+fn placeholder(time_ms: i64) -> Option<Bytes> {
+    let model = batch_of(time_ms, b"", None)?;
+    BatchBuilder::placeholder_for(&iter_batches(&model).next()?.ok()?).build().ok()
 }
 
 fn batch_of(time_ms: i64, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {

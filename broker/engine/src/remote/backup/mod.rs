@@ -5,36 +5,49 @@
 //! | `duty`: what is due; `steps`: sending steps | `steps`: receiving them |
 //! | `round`: one restore point, and the expiry of old ones | `cuts`: the pause and the cuts; `packer`: packs |
 //! | `restore`: the claim, metadata and progress | `fill`: logs |
-//! | `unknown`: chunks of unknown topics | |
+//! | `lease`: proving that the cluster is current; `takeover`: claims, and their reversal | |
+//! | `points`: choosing one; `verify`: reading it | |
+//! | `topic`: restoring one topic; `tail`: turning packs into chunks | |
 //! | `clone` | `clone`: uploading the source's tail |
 
 mod clone;
 mod cuts;
 pub(super) mod duty;
 mod fill;
+pub(super) mod lease;
 mod packer;
+mod points;
 mod restore;
 mod round;
 pub(super) mod steps;
-mod unknown;
+pub(super) mod tail;
+mod takeover;
+mod topic;
+pub(super) mod verify;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 pub use clone::clone_topic;
 use coord::remote::Report;
+pub use points::{ChosenPoint, ListedPoint, Selector, list_points};
 use protocol::ErrorCode;
-pub use restore::{RestoreOptions, RestorePlan, list_points, progress, restore};
+pub use restore::{RestoreOptions, RestorePlan, progress, restore};
 use storage::disk::Disk;
+pub use takeover::{ReclaimPlan, reclaim};
+pub use topic::{RestoredTopic, TopicOptions, restore_topic};
+pub use verify::{Finding, Verification, verify_point};
 
+use super::jobs::Jobs;
 use super::state::Failure;
 use crate::controller::ControllerError;
 
 /// Why an operator's request has failed.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Refusal(pub ErrorCode, pub String);
 
 impl Refusal {
-    fn invalid(text: impl Into<String>) -> Self {
+    pub(super) fn invalid(text: impl Into<String>) -> Self {
         Refusal(ErrorCode::INVALID_REQUEST, text.into())
     }
 }
@@ -53,11 +66,10 @@ impl From<storage::remote::RemoteError> for Refusal {
 
 impl From<Failure> for Refusal {
     fn from(error: Failure) -> Self {
-        use storage::remote::RemoteError::{NoBucket, NoKey, Superseded, WrongBucket};
+        use storage::remote::RemoteError::{NoBucket, NoKey, Outdated, Superseded, WrongBucket};
         let code = match &error {
-            Failure::Bucket(NoBucket | NoKey(_) | Superseded(_) | WrongBucket(_)) | Failure::NotShared(_) => {
-                ErrorCode::INVALID_CONFIG
-            }
+            Failure::Bucket(NoBucket | NoKey(_) | Outdated(_) | Superseded(_) | WrongBucket(_))
+            | Failure::NotShared(_) => ErrorCode::INVALID_CONFIG,
             Failure::Catalog(code) => *code,
             Failure::Controller(error) => error.code(),
             _ => ErrorCode::KAFKA_STORAGE_ERROR,
@@ -80,6 +92,12 @@ pub(super) struct State<D: Disk> {
     starting: tokio::sync::Mutex<()>,
     /// On the controller: when it last searched for unknown topics.
     searched_ms: Cell<Option<storage::MonotonicMs>>,
+    /// On the controller: the term and owner for which it has renewed the lease, unless that has since turned out to be outdated.
+    leased: Cell<Option<(u64, u64)>>,
+    /// On the controller: packs that no further point may use.
+    damaged_packs: RefCell<BTreeSet<storage::remote::PackId>>,
+    verifications: Jobs<Verification>,
+    topic_restores: Jobs<RestoredTopic>,
 }
 
 impl<D: Disk> Default for State<D> {
@@ -92,6 +110,10 @@ impl<D: Disk> Default for State<D> {
             progress: RefCell::default(),
             starting: Default::default(),
             searched_ms: Cell::default(),
+            leased: Cell::default(),
+            damaged_packs: RefCell::default(),
+            verifications: Jobs::default(),
+            topic_restores: Jobs::default(),
         }
     }
 }

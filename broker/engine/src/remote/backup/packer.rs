@@ -58,8 +58,10 @@ pub(super) async fn pack<H: RemoteHost>(
     reach(&*host, order.metadata_offset).await?;
     await_chunks(&*host, &logs).await;
     let chain = &host.remote().backup.chain;
+    let starts_over =
+        order.starts_over || chain.borrow().packs.values().any(|pack| pack.owner != order.owner);
     chain.borrow_mut().logs.retain(|id, (log, saved)| {
-        !order.is_first
+        !starts_over
             && leadership_of(log) == Some(saved.leadership)
             && host.store().partition(id).is_some_and(|known| known.is_same(log))
     });
@@ -95,9 +97,12 @@ pub(super) async fn pack<H: RemoteHost>(
     if !entries.is_empty() {
         let index = PackIndex { nonce: id.nonce, entries }.to_bytes();
         (id.index_position, id.index_bytes) = (output.position(), index.len() as u32);
+        // Twice, because without an index all pieces are lost.
         output.write(&index).await?;
+        output.write(&index).await?;
+        let bytes = output.position();
         output.finish().await?;
-        host.remote().packed_bytes.add(id.index_position + index.len() as u64);
+        host.remote().packed_bytes.add(bytes);
         chain.borrow_mut().packs.insert(round, id);
     }
     let chain = &mut *chain.borrow_mut();

@@ -1,19 +1,18 @@
 //! The controller's side of a restore. Once the metadata names the point, whichever node is active completes it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use coord::config::topic::tiering_epoch;
 use coord::metadata::decide::{Decision, begin_restore, check_restorable, restore_metadata};
-use coord::metadata::{Backup, MetadataImage, MetadataRecord, decode_entry};
+use coord::metadata::{Backup, MetadataImage, MetadataRecord};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
-use storage::TopicIdPartition;
-use storage::remote::codec::FormatError;
-use storage::remote::{Archive, Point, PointId, RemoteError, backups};
+use storage::remote::Point;
 
-use super::Refusal;
+use super::points::{self, ChosenPoint, Selector};
 use super::steps::ask_all;
+use super::verify::{self, Depth};
+use super::{Refusal, takeover};
 use crate::controller::ControllerError;
 use crate::controller::commands::submit;
 use crate::remote::state::Failure;
@@ -29,14 +28,10 @@ const COMMANDS_AT_ONCE: usize = 64;
 const INDEX_CHECK_TIME: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// What an operator asks for.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct RestoreOptions {
-    /// Needed if the bucket has several.
-    pub backup: Option<u64>,
-    /// The point is the newest one that is not later.
-    pub time_ms: i64,
-    /// Whether it may be partial.
-    pub allows_partial: bool,
+    /// The point. If it may be partial, it may also lack whole packs.
+    pub selector: Selector,
     /// Skips the check that the original cluster has stopped.
     pub is_forced: bool,
     /// Whether this cluster has an authorizer.
@@ -48,10 +43,8 @@ pub struct RestoreOptions {
 /// What a restore brings back.
 #[derive(Debug, Clone)]
 pub struct RestorePlan {
-    /// The backup.
-    pub backup: u64,
     /// The point.
-    pub point: PointId,
+    pub point: ChosenPoint,
     /// How many topics, other than internal ones.
     pub topics: usize,
     /// Those whose records were not uploaded.
@@ -62,51 +55,18 @@ pub struct RestorePlan {
     pub has_all_chunks: bool,
 }
 
-/// The points that can be restored, by backup.
-pub async fn list_points(host: &impl RemoteHost) -> Result<BTreeMap<u64, Vec<PointId>>, Refusal> {
-    let (bucket, mut all) = (host.remote().bucket()?, BTreeMap::new());
-    for id in backups(bucket).await?.into_keys() {
-        all.insert(id, Archive { bucket, id }.points().await?.kept);
-    }
-    all.retain(|_, points| !points.is_empty());
-    Ok(all)
-}
-
-async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, MetadataImage), RemoteError> {
-    let (point, mut image) = (archive.point(id).await?, MetadataImage::new());
-    let replayed =
-        decode_entry(&archive.metadata(&point)?).ok().and_then(|records| image.replay_all(&records).ok());
-    replayed
-        .map(|()| (point, image))
-        .ok_or_else(|| RemoteError::Corrupt(archive.point_name(&id), FormatError::Content))
-}
-
-fn plan(backup: u64, point: &Point, image: &MetadataImage) -> RestorePlan {
+fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePlan {
     let topics = || image.topics().filter(|topic| !topic.is_internal());
     let partial: BTreeSet<_> =
         point.missed.iter().filter_map(|id| Some(image.topic_by_id(id.topic_id)?.name.to_string())).collect();
     let uncovered =
         topics().filter(|topic| !topic.is_uploaded()).map(|topic| topic.name.to_string()).collect();
     RestorePlan {
-        backup,
-        point: point.id,
+        point: chosen,
         topics: topics().count(),
         uncovered,
         partial: partial.into_iter().collect(),
         has_all_chunks: false,
-    }
-}
-
-async fn choose_backup(host: &impl RemoteHost, wanted: Option<u64>) -> Result<u64, Refusal> {
-    let ids: Vec<_> =
-        list_points(host).await?.into_keys().filter(|id| wanted.is_none_or(|wanted| wanted == *id)).collect();
-    match (&ids[..], wanted) {
-        ([id], _) => Ok(*id),
-        ([], Some(id)) => Err(Refusal::invalid(format!("The bucket has no backup {id:016x}."))),
-        ([], None) => Err(Refusal::invalid("The bucket has no restore points.")),
-        _ => Err(Refusal::invalid(
-            "The bucket has backups of several clusters. List them with 'brokerctl cluster restore-points', and choose one with --backup.",
-        )),
     }
 }
 
@@ -134,40 +94,54 @@ async fn survey<H: RemoteHost>(host: &Rc<H>) -> Result<Report, Failure> {
 
 /// Begins a restore, or describes the one in progress. Runs on the controller's shard.
 pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Result<RestorePlan, Refusal> {
-    let (remote, bucket) = (host.remote(), host.remote().bucket()?);
+    let (remote, RestoreOptions { selector, validate_only, .. }) = (host.remote(), options.clone());
+    remote.bucket()?;
     let _starting = remote.backup.starting.lock().await;
     let current = submit(&host, move |image, _| {
-        if image.restoring().is_none() && !options.validate_only {
+        if image.restoring().is_none() && !validate_only {
             check_restorable(image)?;
         }
         Ok(Decision::unchanged(image.backup().cloned()))
     });
     if let Some(Backup { id, restoring: Some(restoring), .. }) = current.await? {
-        if options.backup.is_some_and(|wanted| wanted != id) || options.time_ms < restoring.point.time_ms {
+        let archive = remote.archive(id)?;
+        let chosen = points::describe(archive, restoring.point).await?;
+        let is_other = |cluster: &String| {
+            *cluster != chosen.cluster.name && u64::from_str_radix(cluster, 16) != Ok(chosen.id.owner)
+        };
+        if selector.backup.is_some_and(|wanted| wanted != id)
+            || selector.cluster.as_ref().is_some_and(is_other)
+            || selector.time_ms < chosen.id.time_ms
+        {
             return Err(Refusal::invalid("The cluster is already being restored from another point."));
         }
-        let (point, image) = load(Archive { bucket, id }, restoring.point).await?;
-        return Ok(plan(id, &point, &image));
+        let (point, image) = points::load(archive, restoring.point).await?;
+        return Ok(plan(chosen, &point, &image));
     }
-    let archive = Archive { bucket, id: choose_backup(&*host, options.backup).await? };
-    let points = archive.points().await?;
-    let id = points.at(options.time_ms, options.allows_partial).ok_or_else(|| Refusal::invalid("The backup has no complete restore point at or before that time. See 'brokerctl cluster restore-points'."))?;
-    let (point, image) = load(archive, id).await?;
-    archive.check_packs(&point).await?;
-    if options.validate_only {
-        let epoch_of = |id: TopicIdPartition| {
-            image
-                .topic_by_id(id.topic_id)
-                .filter(|topic| topic.is_tiered())
-                .map(|topic| tiering_epoch(&topic.configs))
-        };
-        let checked = host
-            .timeout(2 * INDEX_CHECK_TIME, archive.check_chunks(&point, remote.downloads()?, epoch_of))
-            .await
-            .transpose()?;
-        return Ok(RestorePlan { has_all_chunks: checked.is_some(), ..plan(archive.id, &point, &image) });
+    let chosen = points::choose(&*host, &selector).await?;
+    let (archive, id) = (remote.archive(chosen.backup)?, chosen.id);
+    let (point, image) = points::load_chosen(archive, id).await?;
+    if validate_only {
+        let found = verify::findings(&*host, archive, (&point, &image), Depth::Listing);
+        let found = host.timeout(2 * INDEX_CHECK_TIME, found).await.transpose()?;
+        if let Some(first) = found.iter().flatten().next() {
+            let text =
+                format!("{}. 'brokerctl cluster verify' lists all that a restore would lack.", first.cause);
+            return Err(Refusal(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
+        }
+        return Ok(RestorePlan { has_all_chunks: found.is_some(), ..plan(chosen, &point, &image) });
     }
-    host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
+    let sizes = archive.pack_sizes().await?;
+    let absent = point.packs.iter().find_map(|pack| archive.check_pack(&sizes, pack, pack.bytes()).err());
+    let indexes = host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
+    if let Some(cause) =
+        absent.or(indexes.and_then(|mut saved| saved.lost_packs.pop())).filter(|_| !selector.allows_partial)
+    {
+        let text = format!(
+            "{cause}, so some partitions would lack an unknown number of records. Put it back, choose another point with --at, or restore the rest with --allow-partial."
+        );
+        return Err(Refusal(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
+    }
     // Its collectors have marked the point's objects for deletion.
     if host.image().backup().is_some_and(|own| own.id == archive.id) {
         return Err(Refusal::invalid(
@@ -180,14 +154,11 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
             "The restore point has ACLs, but this cluster has no authorizer and would ignore them.",
         ));
     }
-    let age_ms = host.wall_clock_ms().0.saturating_sub(points.kept.last().unwrap_or(&id).time_ms);
-    if age_ms / 2 < point.interval_ms.max(remote.settings.point_interval_ms) && !options.is_forced {
-        return Err(Refusal::invalid(format!(
-            "The newest restore point is only {} s old, so its cluster may still be running. A restore takes over that cluster's objects and stops its uploads. If it is gone, use --force.",
-            age_ms / 1_000
-        )));
+    if !options.is_forced {
+        let newest =
+            archive.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
+        takeover::check_stopped(&*host, &points::describe(archive, newest).await?, point.interval_ms)?;
     }
-    let highest = backups(bucket).await?.get(&archive.id).map_or(id.owner, |highest| id.owner.max(*highest));
     // A failed attempt may still make its claim. That must not be higher than the claim of a later one.
     let confirm = |image: &MetadataImage| {
         check_restorable(image).map(|()| Decision {
@@ -195,8 +166,10 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
             reply: image.cluster_id().as_u128() as u32,
         })
     };
-    let owner = (highest | u64::from(u32::MAX))
-        .saturating_add(1 + u64::from(submit(&host, move |image, _| confirm(image)).await?));
+    // The highest claim is read first, so that an attempt of a deposed controller cannot build on its successor's.
+    let lowest = archive.next_owner(id.owner).await?;
+    let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
+    takeover::describe(&*host, archive, owner, true).await?;
     archive.claim(owner).await?;
     if !archive.points().await?.kept.contains(&id) {
         return Err(Refusal::invalid("The restore point has just expired. Choose a later one."));
@@ -206,7 +179,7 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     submit(&host, move |image, context| begin_restore(image, (backup, owner), id, next_producer_id, context))
         .await?;
     broker_log::info!(point = archive.point_name(&id), "restoring the cluster");
-    Ok(plan(backup, &point, &image))
+    Ok(plan(chosen, &point, &image))
 }
 
 /// How far the restore is; busy until it is complete. For the controller's shard.
@@ -229,12 +202,11 @@ pub(super) async fn drive<H: RemoteHost>(host: &Rc<H>) {
 }
 
 async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
-    let Some(Backup { id, owner, sequence_base, restoring: Some(restoring) }) =
-        host.image().backup().cloned()
+    let Some(Backup { id, owner, lease_epoch, restoring: Some(restoring) }) = host.image().backup().cloned()
     else {
         return Ok(());
     };
-    let (point, saved) = load(Archive { bucket: host.remote().bucket()?, id }, restoring.point).await?;
+    let (point, saved) = points::load(host.remote().archive(id)?, restoring.point).await?;
     let (mut entry, mut items) = (Vec::new(), 0);
     let pinned = differing_defaults(host, &point, &saved).await?;
     for mut record in saved.snapshot() {
@@ -272,7 +244,7 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
                 .try_for_each(async |_| Ok(()))
                 .await
                 .map_err(Failure::Catalog)?;
-            let records = vec![MetadataRecord::Backup(Backup { id, owner, sequence_base, restoring: None })];
+            let records = vec![MetadataRecord::Backup(Backup { id, owner, lease_epoch, restoring: None })];
             submit(host, move |_, _| Ok(Decision { records, reply: () })).await?;
             broker_log::info!("the cluster is restored");
             break;

@@ -11,19 +11,20 @@ use coord::metadata::decide::{Decision, tier_all_topics};
 use coord::metadata::names::TRANSACTION_STATE_TOPIC;
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, encode_entry};
 use coord::planted::PlantedBug;
-use coord::remote::{Catalog, Leadership, PackOrder, Report, Step};
+use coord::remote::{Leadership, PackOrder, Report, Step};
 use coord::types::BrokerId;
 use futures::future::join_all;
 use storage::TopicIdPartition;
 use storage::remote::codec::Document;
-use storage::remote::{Archive, Point, PointId, Points};
+use storage::remote::{Archive, PackId, Point, PointId, Points};
 
 use super::cuts::is_saved_whole;
+use super::lease::{self, term};
 use super::steps::{active_brokers, ask, ask_all};
+use super::takeover;
 use crate::controller::commands::submit;
-use crate::coordinators::CoordinatorHost;
-use crate::remote::state::Failure;
-use crate::remote::{RemoteHost, collector, probe};
+use crate::remote::state::{Failure, proven_now_ms};
+use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
 
@@ -31,19 +32,14 @@ const LOGGER: &str = "broker::remote";
 const PAUSE_MS: u32 = 100;
 /// After so many failed attempts a partial point is better than none.
 pub(super) const ATTEMPTS: u32 = 4;
-/// Listing the packs takes many requests, so it waits for this many expired points.
+/// Expired points are deleted so many at a time.
 const EXPIRED_POINTS: usize = 4;
-
-fn term(host: &impl RemoteHost) -> Option<u64> {
-    host.metadata().controller.get()?.term()
-}
 
 /// Writes a point.
 pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u32) -> Result<(), Failure> {
     let (remote, owner, first_term) = (host.remote(), backup.owner, term(&**host));
-    let archive = Archive { bucket: remote.bucket()?, id: backup.id };
-    let points = archive.points().await?;
-    probe::check_owner(&**host, backup).await?;
+    let archive = remote.archive(backup.id)?;
+    let (_, points) = lease::check(host, backup).await?;
     let (token, brokers) = (host.random_bits(), active_brokers(&**host));
     // Also opens the links, which would take too long during the pause.
     let prepared = join_all(brokers.iter().map(async |node| match probe::check_shared(&**host, &[*node]) {
@@ -81,21 +77,11 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     }
 
     let metadata_offset = image.next_offset();
-    let (sequence, number) =
-        (backup.sequence_base.saturating_add(metadata_offset as u64), points.next_number(owner));
-    if let Some(newest) =
-        points.kept.last().filter(|newest| newest.owner == owner && newest.sequence >= sequence)
-    {
-        broker_log::warn!(
-            "the bucket has restore points that are newer than the cluster's disks; they expire as usual"
-        );
-        let records =
-            vec![MetadataRecord::Backup(Backup { sequence_base: newest.sequence, ..backup.clone() })];
-        submit(host, move |_, _| Ok(Decision { records, reply: () })).await?;
-        return Err(Failure::Outdated);
-    }
-    let order =
-        Step::Pack(PackOrder { backup: backup.id, owner, sequence, metadata_offset, is_first: number == 1 });
+    let lease_epoch =
+        image.backup().filter(|known| known.owner == owner).ok_or(Failure::Outdated)?.lease_epoch;
+    let (sequence, number) = (lease_epoch.saturating_add(metadata_offset as u64), points.next_number(owner));
+    let starts_over = number == 1 || !remote.backup.damaged_packs.borrow().is_empty();
+    let order = Step::Pack(PackOrder { backup: backup.id, owner, sequence, metadata_offset, starts_over });
     let mut packed = Report::busy();
     while packed.is_busy {
         packed = ask_all(host, &nodes, token, order.clone()).await;
@@ -105,6 +91,8 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     packed.logs.retain(|log| in_order.contains(log));
     let saved = Report { error: cuts.error, ..paused }.merge(packed);
     let missed = check_complete(&image, &saved, allows_partial)?;
+
+    check_packs(&**host, archive, &saved.packs).await?;
 
     let uncut = find_uncut(&image, &saved);
     let oldest_kept = points.oldest_needed(owner, expired_before_ms(&**host));
@@ -131,15 +119,38 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
             "the restore point is partial"
         );
     }
-    if points.expired.len() >= EXPIRED_POINTS
-        && let Err(error) = delete_expired(&**host, backup, &points).await
-    {
+    if let Err(error) = delete_expired(host, backup, &points).await {
         remote.note_failure(host.now_ms(), "deleting restore points", &error);
     }
-    if let Err(error) = super::unknown::report_if_due(&**host, &point).await {
-        remote.note_failure(host.now_ms(), "listing topics", &error);
+    if remote
+        .backup
+        .searched_ms
+        .get()
+        .is_none_or(|at_ms| host.now_ms() - at_ms >= remote.settings.sweep_interval_ms)
+    {
+        remote.backup.searched_ms.set(Some(host.now_ms()));
+        if let Err(error) = quarantine::report_unknown_topics(&**host).await {
+            remote.note_failure(host.now_ms(), "listing topics", &error);
+        }
     }
     Ok(())
+}
+
+/// A point must not continue a pack that is damaged. If it would, the next round packs all logs anew.
+async fn check_packs(host: &impl RemoteHost, archive: Archive<'_>, packs: &[PackId]) -> Result<(), Failure> {
+    let (sizes, mut result) = (archive.pack_sizes().await?, Ok(()));
+    let mut damaged = host.remote().backup.damaged_packs.borrow_mut();
+    damaged.retain(|known| packs.contains(known));
+    for pack in packs {
+        if let Err(error) = archive.check_pack(&sizes, pack, pack.bytes()) {
+            damaged.insert(*pack);
+            result = Err(error);
+        }
+    }
+    result.inspect_err(|error| {
+        host.remote().note_failure(host.now_ms(), "earlier restore points are incomplete", error)
+    })?;
+    damaged.is_empty().then_some(()).ok_or(Failure::Outdated)
 }
 
 /// The reports of the cuts, and of the coordinators that were paused throughout.
@@ -219,28 +230,44 @@ fn find_uncut(image: &MetadataImage, report: &Report) -> Vec<TopicIdPartition> {
 }
 
 fn expired_before_ms(host: &impl RemoteHost) -> i64 {
-    CoordinatorHost::<Catalog>::now(host).proven.0.saturating_sub(host.remote().settings.point_retention_ms)
+    proven_now_ms(host).saturating_sub(host.remote().settings.point_retention_ms)
 }
 
-async fn delete_expired(host: &impl RemoteHost, backup: &Backup, points: &Points) -> Result<(), Failure> {
-    let archive = Archive { bucket: host.remote().bucket()?, id: backup.id };
-    let Some(horizon) = points.horizon(backup.owner) else { return Ok(()) };
-    collector::delete(host, archive.packs_before(Some(horizon)).await?).await?;
-    collector::delete(host, archive.unfinished_points(horizon).await?).await?;
-    collector::delete(host, points.expired.iter().map(|id| archive.point_name(id)).collect()).await
+/// `points` were listed before the cluster last found itself to be the current owner.
+async fn delete_expired<H: RemoteHost>(
+    host: &Rc<H>,
+    backup: &Backup,
+    points: &Points,
+) -> Result<(), Failure> {
+    let archive = host.remote().archive(backup.id)?;
+    let Some(horizon) = points.horizon(backup.owner).filter(|horizon| horizon.is_complete) else {
+        return Ok(());
+    };
+    if points.of(backup.owner).expired.len() < EXPIRED_POINTS {
+        return Ok(());
+    }
+    collector::delete(&**host, archive.packs_before(backup.owner, Some(horizon)).await?).await?;
+    collector::delete(&**host, archive.unfinished_points(horizon).await?).await?;
+    collector::delete(
+        &**host,
+        points.of(backup.owner).expired.iter().map(|id| archive.point_name(id)).collect(),
+    )
+    .await?;
+    takeover::expire_predecessors(host, backup, points).await
 }
 
 /// With restore points disabled, the last ones go after their retention. Until then they keep all objects from being deleted.
-pub(super) async fn retire(host: &impl RemoteHost, backup: &Backup) -> Result<(), Failure> {
-    let archive = Archive { bucket: host.remote().bucket()?, id: backup.id };
-    let Points { expired, kept } = archive.points().await?;
-    if kept.iter().all(|id| id.time_ms <= expired_before_ms(host)) {
+pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Result<(), Failure> {
+    let archive = host.remote().archive(backup.id)?;
+    let points = archive.points().await?;
+    let Points { expired, kept } = points.of(backup.owner);
+    if kept.iter().all(|id| id.time_ms <= expired_before_ms(&**host)) {
         for ids in [expired, kept] {
-            probe::check_owner(host, backup).await?;
-            collector::delete(host, ids.iter().map(|id| archive.point_name(id)).collect()).await?;
+            probe::check_current(host).await?;
+            collector::delete(&**host, ids.iter().map(|id| archive.point_name(id)).collect()).await?;
         }
-        probe::check_owner(host, backup).await?;
-        collector::delete(host, archive.packs_before(None).await?).await?;
+        probe::check_current(host).await?;
+        collector::delete(&**host, archive.packs_before(backup.owner, None).await?).await?;
     }
-    Ok(())
+    takeover::expire_predecessors(host, backup, &points).await
 }

@@ -11,7 +11,7 @@ use futures::future::{LocalBoxFuture, Shared, join_all};
 use protocol::messages::{BackupStepRequest, BackupStepResponse};
 use storage::remote::codec::Document;
 
-use super::{clone, cuts, fill, packer};
+use super::{clone, cuts, fill, packer, tail};
 use crate::remote::RemoteHost;
 use crate::remote::state::Failure;
 use crate::share::peers::detached;
@@ -106,6 +106,7 @@ async fn take<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
             let (done_bytes, total_bytes) = state.filled_bytes.get();
             Some(Report { done_bytes, total_bytes, ..report })
         }
+        Step::AbortTransactions(id) => Some(tail::abort_on_shard(&host, id).await),
         Step::Flush(topic_id) => Some(clone::flush(&*host, token, topic_id)),
     };
     report.unwrap_or_else(|| Report::failed("the cuts took too long"))

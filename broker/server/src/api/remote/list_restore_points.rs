@@ -23,15 +23,15 @@ pub async fn handle(call: Call) -> Answer {
 
 async fn list(call: &Call) -> Result<Vec<ListedPoint<'static>>, Refusal> {
     call.check_cluster(Operation::Describe).map_err(super::denied)?;
-    let own = call.shard.image().backup().map(|backup| backup.id);
-    let points = list_points(&*call.shard).await?.into_iter().flat_map(|(backup, points)| {
-        points.into_iter().map(move |point| ListedPoint {
-            backup: backup as i64,
-            is_own: own == Some(backup),
-            time_ms: point.time_ms,
-            is_complete: point.is_complete,
-            ..Default::default()
-        })
+    let points = list_points(&*call.shard).await?.into_iter().map(|(point, is_own)| ListedPoint {
+        backup: point.backup as i64,
+        owner: point.id.owner as i64,
+        cluster_name: point.cluster.name.into(),
+        cluster_host: point.cluster.host.into(),
+        time_ms: point.id.time_ms,
+        is_own,
+        is_complete: point.id.is_complete,
+        ..Default::default()
     });
     Ok(points.collect())
 }

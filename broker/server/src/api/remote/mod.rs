@@ -2,12 +2,28 @@
 
 pub(crate) mod clone_topic;
 pub(crate) mod describe_tiered_logs;
+pub(crate) mod list_quarantine;
 pub(crate) mod list_restore_points;
+pub(crate) mod reclaim_backup;
 pub(crate) mod restore_cluster;
+pub(crate) mod restore_topic;
+pub(crate) mod verify_restore_point;
 
-use broker_engine::remote::backup::Refusal;
+use std::borrow::Cow;
+
+use broker_engine::remote::backup::{Finding, Refusal};
 use protocol::ErrorCode;
 
 fn denied(code: ErrorCode) -> Refusal {
     Refusal(code, code.message().to_owned())
+}
+
+/// The topic, partition, start offset and end offset of a finding.
+fn records_of(finding: &Finding) -> (Option<Cow<'static, str>>, i32, i64, i64) {
+    match &finding.records {
+        Some((topic, partition, offsets)) => {
+            (Some(topic.clone().into()), *partition, offsets.start.0, offsets.end.0)
+        }
+        None => (None, -1, -1, -1),
+    }
 }

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, RestoreOptions, progress, restore};
+use broker_engine::remote::backup::{Refusal, RestoreOptions, Selector, progress, restore};
 use coord::security::Operation;
 use protocol::ErrorCode;
 use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
@@ -47,18 +47,25 @@ async fn respond(
         ));
     }
     let options = RestoreOptions {
-        backup: Some(request.backup as u64).filter(|id| *id != 0),
-        time_ms: request.time_ms,
-        allows_partial: request.allow_partial,
+        selector: Selector {
+            backup: Some(request.backup as u64).filter(|id| *id != 0),
+            cluster: request.cluster.as_deref().map(str::to_owned),
+            time_ms: request.time_ms,
+            allows_partial: request.allow_partial,
+        },
         is_forced: request.force,
         enforces_acls: call.shard.live().authorizer.is_some(),
         validate_only: request.validate_only,
     };
     let plan =
         call.shard.mesh.call(CONTROLLER_SHARD, move |shard| restore(Rc::clone(shard), options)).await?;
+    let point = plan.point;
     Ok(RestoreClusterResponse {
-        backup: plan.backup as i64,
-        time_ms: plan.point.time_ms,
+        backup: point.backup as i64,
+        owner: point.id.owner as i64,
+        cluster_name: point.cluster.name.into(),
+        cluster_host: point.cluster.host.into(),
+        time_ms: point.id.time_ms,
         topics: plan.topics as i32,
         uncovered_topics: plan.uncovered.into_iter().map(Into::into).collect(),
         partial_topics: plan.partial.into_iter().map(Into::into).collect(),

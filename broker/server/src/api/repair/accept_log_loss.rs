@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use broker_engine::data::host::AppendHost;
+use broker_engine::remote;
 use broker_engine::repair::{Loss, accept_loss};
 use protocol::messages::accept_log_loss::{AcceptLogLossRequest, AcceptLogLossResponse};
 use storage::Offset;
 
-use super::{authorized_partition, error_fields};
+use super::{Refusal, authorized_partition, error_fields, of_tiering};
 use crate::api::call::{Answer, Call};
+use crate::shard::Shard;
 
 /// Answers when the decision is durable on the leader.
 pub async fn handle(call: Call) -> Answer {
@@ -17,8 +19,19 @@ pub async fn handle(call: Call) -> Answer {
         let id = authorized_partition(&call, &request.topic, request.partition)?;
         let (start, end) = (Offset(request.start_offset), Offset(request.end_offset));
         let loss = Loss { id, start, end, force: request.force, validate_only: request.validate_only };
-        call.shard.mesh.call(call.shard.owner_of(&id), move |owner| accept_loss(Rc::clone(owner), loss)).await
+        call.shard.mesh.call(call.shard.owner_of(&id), move |owner| accept(Rc::clone(owner), loss)).await
     };
     let (error_code, error_message) = accepted.await.err().map(error_fields).unwrap_or_default();
     call.respond(&AcceptLogLossResponse { error_code, error_message, ..Default::default() })
+}
+
+async fn accept(shard: Rc<Shard>, loss: Loss) -> Result<(), Refusal> {
+    match shard
+        .store()
+        .partition(&loss.id)
+        .is_some_and(|log| remote::repair::is_tiered_loss(&*shard, &log, &loss))
+    {
+        true => remote::repair::accept_loss(shard, loss).await.map_err(of_tiering),
+        false => accept_loss(shard, loss).await,
+    }
 }

@@ -30,8 +30,12 @@ pub async fn handle(call: Call) -> Answer {
 async fn damaged_replicas(shard: Rc<Shard>) -> Vec<DamagedReplica<'static>> {
     let mut replicas = Vec::new();
     let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
-    for log in logs.filter(|log| log.is_damaged() || log.offline_reason().is_some()) {
-        let (ranges, id, image) = (ranges(&log).await, log.id(), shard.image());
+    for log in logs {
+        let lost_chunks = broker_engine::remote::missing_offsets(&*shard, &log);
+        if lost_chunks.is_empty() && !log.is_damaged() && log.offline_reason().is_none() {
+            continue;
+        }
+        let (ranges, id, image) = (ranges(&log, lost_chunks).await, log.id(), shard.image());
         let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
         replicas.push(DamagedReplica {
             topic: log.topic().to_string().into(),
@@ -45,7 +49,7 @@ async fn damaged_replicas(shard: Rc<Shard>) -> Vec<DamagedReplica<'static>> {
     replicas
 }
 
-async fn ranges(log: &ShardLog) -> Vec<DamagedRange<'static>> {
+async fn ranges(log: &ShardLog, lost_chunks: Vec<Range<Offset>>) -> Vec<DamagedRange<'static>> {
     let range = |kind: i8, offsets: Range<Offset>| DamagedRange {
         kind,
         start_offset: offsets.start.0,
@@ -53,7 +57,8 @@ async fn ranges(log: &ShardLog) -> Vec<DamagedRange<'static>> {
         ..Default::default()
     };
     let damage = log.damage();
-    let mut ranges: Vec<_> = damage.missing.into_iter().map(|offsets| range(MISSING, offsets)).collect();
+    let mut ranges: Vec<_> =
+        lost_chunks.into_iter().chain(damage.missing).map(|offsets| range(MISSING, offsets)).collect();
     ranges.extend(damage.corrupt.into_iter().map(|offsets| range(CORRUPT, offsets)));
     if damage.is_incomplete {
         let salvaged = log.first_salvaged_offset().await.ok().flatten();

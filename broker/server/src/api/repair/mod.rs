@@ -2,6 +2,7 @@
 
 pub(crate) mod accept_log_loss;
 pub(crate) mod describe_log_damage;
+pub(crate) mod rebuild_log;
 pub(crate) mod verify_log;
 
 use coord::security::Operation;
@@ -26,4 +27,8 @@ fn authorized_partition(call: &Call, topic: &str, partition: i32) -> Result<Topi
 fn error_fields(refusal: Refusal) -> (i16, Option<std::borrow::Cow<'static, str>>) {
     let (code, message) = refusal;
     (code.code(), (!message.is_empty()).then(|| message.into()))
+}
+
+fn of_tiering(refusal: broker_engine::remote::backup::Refusal) -> Refusal {
+    (refusal.0, refusal.1)
 }

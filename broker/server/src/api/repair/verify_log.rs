@@ -1,4 +1,5 @@
-//! VerifyLog (key 20002): reads one segment of this broker's replica, and marks it for repair if it is corrupt.
+//! VerifyLog (key 20002): reads one segment of this broker's replica, and marks it for repair if it is corrupt. After the segments, the
+//! leader of a tiered log reads its chunks.
 
 use std::rc::Rc;
 
@@ -10,6 +11,9 @@ use storage::{Offset, TopicIdPartition};
 use super::{Refusal, authorized_partition, error_fields};
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
+
+/// Added to the offsets of chunks, so that they follow all segments.
+const CHUNKS: i64 = 1 << 62;
 
 /// Answers when the segment is verified.
 pub async fn handle(call: Call) -> Answer {
@@ -33,11 +37,22 @@ async fn verify(
     let absent =
         || (ErrorCode::NOT_LEADER_OR_FOLLOWER, "This broker has no replica of the partition.".to_owned());
     let log = shard.store().partition(&id).ok_or_else(absent)?;
-    let next =
-        log.verify_segment(from, async |_| ()).await.map_err(|error| (error.code(), error.to_string()))?;
+    let (next_offset, has_damaged_chunk) = if from.0 >= CHUNKS {
+        let (next, is_damaged) = broker_engine::remote::verify_from(&shard, &log, Offset(from.0 - CHUNKS))
+            .await
+            .map_err(super::of_tiering)?;
+        (next.map_or(-1, |next| next.0.saturating_add(CHUNKS)), is_damaged)
+    } else {
+        let next = log
+            .verify_segment(from, async |_| ())
+            .await
+            .map_err(|error| (error.code(), error.to_string()))?;
+        let has_chunks = log.led_in().is_some() && log.config().tiering.is_some();
+        (next.map_or(if has_chunks { CHUNKS } else { -1 }, |next| next.0), false)
+    };
     Ok(VerifyLogResponse {
-        next_offset: next.map_or(-1, |next| next.0),
-        is_damaged: log.is_damaged(),
+        next_offset,
+        is_damaged: has_damaged_chunk || log.is_damaged(),
         ..Default::default()
     })
 }

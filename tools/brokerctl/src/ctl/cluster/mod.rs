@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `finalize` | `cluster finalize` |
 //! | `rebalance` | `cluster rebalance` |
-//! | `restore` | `cluster restore`, `cluster restore-points` |
+//! | `restore` | `cluster restore` |
+//! | `points` | `cluster restore-points`, `cluster verify` |
+//! | `ownership` | `cluster reclaim`, `cluster quarantine` |
 //! | `health` | how partitions are, and how far replicas are behind |
 //! | `problems` | what keeps the cluster from being well |
 
 mod finalize;
 mod health;
+mod ownership;
+pub(super) mod points;
 mod problems;
 mod rebalance;
 mod restore;
@@ -76,6 +80,12 @@ enum ClusterCommand {
     Restore(restore::RestoreArgs),
     /// List the restore points in the bucket
     RestorePoints,
+    /// Read all objects of a restore point, and report what a restore would lack
+    Verify(points::VerifyArgs),
+    /// Make this cluster the owner of its objects again, after a takeover or a restore of its disks
+    Reclaim(ownership::ReclaimArgs),
+    /// List the objects in the bucket that the cluster does not know
+    Quarantine,
 }
 
 impl ClusterArgs {
@@ -126,7 +136,10 @@ pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
         Some(ClusterCommand::Finalize(args)) => finalize::run(args, global, out),
         Some(ClusterCommand::Rebalance(args)) => rebalance::run(args, global, out),
         Some(ClusterCommand::Restore(args)) => restore::run(args, global, out),
-        Some(ClusterCommand::RestorePoints) => restore::list_points(global, out),
+        Some(ClusterCommand::RestorePoints) => points::list(global, out),
+        Some(ClusterCommand::Verify(args)) => points::verify(args, global, out),
+        Some(ClusterCommand::Reclaim(args)) => ownership::reclaim(args, global, out),
+        Some(ClusterCommand::Quarantine) => ownership::quarantine(global, out),
         None => show(args, global, out),
     }
 }

@@ -1,22 +1,28 @@
-//! `brokerctl cluster restore` and `cluster restore-points`.
+//! `brokerctl cluster restore`.
 
 use std::io::Write;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kafka_client::{ClientError, RestorePlan, RestorePoint, RestoreProgress};
+use kafka_client::{
+    ClientError, DamageKind, MissingRecords, PointOrigin, RestorePlan, RestorePoint, RestoreProgress,
+    TopicPartition,
+};
 use protocol::ErrorCode;
 use protocol::client::text::printable;
-use protocol::messages::RestoreClusterRequest;
+use protocol::messages::{RestoreClusterRequest, VerifyRestorePointRequest};
 use serde_json::json;
 
-use crate::ctl::table::{bytes_text, count_text, write_table};
-use crate::ctl::time::{moment, utc_text};
+use super::points::{PointArgs, missing_json, origin_json, origin_text, write_missing};
+use crate::ctl::table::{bytes_text, count_text};
+use crate::ctl::time::utc_text;
 use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
 Start all nodes of an empty cluster with the lost cluster's remote_url first. The restore runs on the nodes and survives their restarts; \
-run the command again to follow it. The new cluster takes over the objects in the bucket, so for a drill, restore a copy of the bucket.";
+run the command again to follow it. The new cluster takes over the objects in the bucket, so for a drill, use 'cluster verify' or \
+restore a copy of the bucket. If objects are damaged, everything else is restored, and the command lists the offsets and exits with code 1.";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -27,15 +33,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 pub struct RestoreArgs {
     /// The bucket, as in the nodes' remote_url
     url: String,
-    /// Restore the newest point that is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the newest]
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
-    at: Option<i64>,
-    /// The backup to restore, if the bucket has several; see 'cluster restore-points'
-    #[arg(long, value_name = "ID", value_parser = |id: &str| u64::from_str_radix(id.trim(), 16))]
-    backup: Option<u64>,
-    /// Also consider partial points, in which some partitions are older and transactions may be incomplete
-    #[arg(long)]
-    allow_partial: bool,
+    #[command(flatten)]
+    point: PointArgs,
     /// Restore although the original cluster wrote a point within the last two intervals
     #[arg(long)]
     force: bool,
@@ -47,9 +46,10 @@ pub struct RestoreArgs {
 pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let plan = global.client()?.restore_cluster(&RestoreClusterRequest {
         url: Some(args.url.as_str().into()),
-        backup: args.backup.unwrap_or(0) as i64,
-        time_ms: args.at.unwrap_or(i64::MAX),
-        allow_partial: args.allow_partial,
+        backup: args.point.backup.unwrap_or(0) as i64,
+        cluster: args.point.cluster.as_deref().map(Into::into),
+        time_ms: args.point.at.unwrap_or(i64::MAX),
+        allow_partial: args.point.allow_partial,
         force: args.force,
         validate_only: args.dry_run,
         ..Default::default()
@@ -57,8 +57,11 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     if !global.json {
         write_plan(&plan, out).map_err(CtlError::stdout)?;
     }
-    let is_skipped = |point: &RestorePoint| {
-        point.backup == plan.backup && !point.is_complete && point.time_ms > plan.time_ms && args.at.is_none()
+    let is_skipped = |RestorePoint { origin, is_complete, .. }: &RestorePoint| {
+        (origin.backup, origin.owner) == (plan.origin.backup, plan.origin.owner)
+            && !is_complete
+            && origin.time_ms > plan.origin.time_ms
+            && args.point.at.is_none()
     };
     if let Some(newer) = global
         .client()
@@ -67,34 +70,76 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     {
         eprintln!(
             "brokerctl: there are newer partial points, up to {}; see --allow-partial",
-            utc_text(newer.time_ms)
+            utc_text(newer.origin.time_ms)
         );
     }
+    let mut missing = Vec::new();
     if !args.dry_run {
         follow(global)?;
+        missing = find_missing(&plan.origin, global).map_err(|cause| CtlError::WithOutcome {
+            cause: Box::new(cause),
+            outcome: "the restore has ended, but it is unknown whether records are missing; see 'brokerctl cluster verify'",
+        })?;
     } else if !plan.has_all_chunks {
-        eprintln!("brokerctl: warning: timed out checking that all chunks exist");
+        eprintln!(
+            "brokerctl: warning: timed out checking that all chunks exist; 'brokerctl cluster verify' has no time limit"
+        );
     }
     let result = json!({
-        "backup": format!("{:016x}", plan.backup), "time_ms": plan.time_ms, "topics": plan.topics,
-        "uncovered_topics": plan.uncovered, "partial_topics": plan.partial, "dry_run": args.dry_run,
+        "topics": plan.topics, "uncovered_topics": plan.uncovered, "partial_topics": plan.partial, "dry_run": args.dry_run,
+        "missing": missing_json(&missing),
     });
     match args.dry_run {
-        _ if global.json => writeln!(out, "{result}"),
+        _ if global.json => writeln!(out, "{}", origin_json(&plan.origin, result)),
         true => writeln!(out, "nothing was changed"),
-        false => writeln!(out, "the cluster is restored"),
+        false if missing.is_empty() => writeln!(out, "the cluster is restored"),
+        false => write_missing(&missing, out),
     }
-    .map_err(CtlError::stdout)
+    .map_err(CtlError::stdout)?;
+    match missing.len() {
+        0 => Ok(()),
+        count => Err(CtlError::Data(format!(
+            "the cluster is running without {}; consumers stop there until the objects are back or 'brokerctl log repair' gives them up",
+            count_text(count, "offset range")
+        ))),
+    }
+}
+
+/// The chunks that the point lacks, and the records that its packs have lost.
+fn find_missing(origin: &PointOrigin, global: &GlobalArgs) -> Result<Vec<MissingRecords>, CtlError> {
+    let mut client = global.client()?;
+    let request = VerifyRestorePointRequest {
+        backup: origin.backup as i64,
+        cluster: Some(format!("{:016x}", origin.owner).into()),
+        time_ms: origin.time_ms,
+        allow_partial: true,
+        ..Default::default()
+    };
+    let mut missing = match client.verify_restore_point(request, |_| ()) {
+        // Release 0.3.0 does not tolerate damaged packs, and cannot list missing chunks.
+        Err(ClientError::Unsupported { .. }) => return Ok(Vec::new()),
+        verified => verified?.missing,
+    };
+    for broker in client.brokers()?.into_keys() {
+        for replica in client.damaged_replicas(broker)? {
+            for range in replica.ranges.iter().filter(|range| range.kind == DamageKind::Missing) {
+                let offsets = range.start..range.end.unwrap_or(range.start);
+                let is_known = |(partition, known): &(TopicPartition, Range<i64>)| {
+                    *partition == replica.partition && known.start < offsets.end && offsets.start < known.end
+                };
+                if !missing.iter().flat_map(|known| &known.records).any(is_known) {
+                    let cause = format!("a pack is damaged; see the log of broker {broker}");
+                    missing
+                        .push(MissingRecords { records: Some((replica.partition.clone(), offsets)), cause });
+                }
+            }
+        }
+    }
+    Ok(missing)
 }
 
 fn write_plan(plan: &RestorePlan, out: &mut dyn Write) -> std::io::Result<()> {
-    writeln!(
-        out,
-        "restore point {} of backup {:016x}: {}",
-        utc_text(plan.time_ms),
-        plan.backup,
-        count_text(plan.topics, "topic")
-    )?;
+    writeln!(out, "{}: {}", origin_text(&plan.origin), count_text(plan.topics, "topic"))?;
     for name in &plan.uncovered {
         writeln!(out, "not covered: {} (its records were not uploaded)", printable(name))?;
     }
@@ -137,23 +182,4 @@ fn follow(global: &GlobalArgs) -> Result<(), CtlError> {
 
 fn is_denial(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
-}
-
-pub fn list_points(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let points = global.client()?.restore_points()?;
-    let id = |point: &RestorePoint| format!("{:016x}", point.backup);
-    if global.json {
-        let object = |point| json!({ "backup": id(point), "own": point.is_own, "time_ms": point.time_ms, "complete": point.is_complete });
-        return writeln!(out, "{}", json!(points.iter().map(object).collect::<Vec<_>>()))
-            .map_err(CtlError::stdout);
-    }
-    let row = |point: &RestorePoint| {
-        let (cluster, state) = (
-            if point.is_own { "this" } else { "other" },
-            if point.is_complete { "complete" } else { "partial" },
-        );
-        vec![id(point), cluster.to_owned(), utc_text(point.time_ms), state.to_owned()]
-    };
-    write_table(out, &["BACKUP", "CLUSTER", "TIME", "STATE"], &points.iter().map(row).collect::<Vec<_>>())
-        .map_err(CtlError::stdout)
 }

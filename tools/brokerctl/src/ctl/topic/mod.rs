@@ -3,11 +3,13 @@
 //! | file | owns |
 //! |---|---|
 //! | `create` | `topic create`, `topic clone` |
+//! | `restore` | `topic restore` |
 //! | `show` | `topic list`, `topic describe` |
 //! | `change` | `topic alter`, `topic delete` |
 
 mod change;
 mod create;
+mod restore;
 mod show;
 
 use std::io::{BufRead, Write};
@@ -30,6 +32,8 @@ pub enum TopicCommand {
         /// The new topic
         name: String,
     },
+    /// Bring a deleted or damaged tiered topic back from a restore point
+    Restore(restore::RestoreArgs),
     /// List topics
     List {
         /// Topic names, patterns such as 'orders-*', or regular expressions such as '/orders-[0-9]+/' [default: all]
@@ -109,6 +113,7 @@ pub fn run(
             let names = chosen(&mut client, names)?;
             names.iter().try_for_each(|name| show::describe(&mut client, name, global.json, out))
         }
+        TopicCommand::Restore(args) => restore::run(&mut client, args, global.json, out),
         TopicCommand::Clone { source, name } => create::clone(&mut client, source, name, global.json, out),
         TopicCommand::Alter(args) => change::alter(&mut client, args, global.json, out),
         TopicCommand::Delete { names, if_exists, yes } => {

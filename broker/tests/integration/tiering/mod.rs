@@ -1,4 +1,10 @@
-//! Tiered storage, clones and restores with a directory as the bucket.
+//! Tiered storage, clones and restores with a directory as the bucket. The submodules have an operator's accidents.
+
+mod catalog;
+mod damage;
+mod ownership;
+mod retention;
+mod topics;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,6 +17,8 @@ use crate::harness::{RunningBroker, wait_until};
 
 /// Every record leaves the disk at once.
 const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --config local.retention.ms=0 --config retention.ms=-1";
+/// Uploaded records stay on the disk.
+const KEPT: &str = "--partitions 1 --config remote.storage.enable=true --config retention.ms=-1";
 
 struct Bucket {
     dir: tempfile::TempDir,
@@ -33,6 +41,7 @@ impl Bucket {
             "log_retention_check_interval_ms=100",
             "log_cleaner_backoff_ms=100",
             "remote_delete_delay_ms=0",
+            "remote_quarantine_ms=0",
             "restore_point_interval_ms=200",
             "restore_point_retention_ms=0",
         ];
@@ -53,6 +62,19 @@ impl Bucket {
         below(&self.dir.path().join(kind))
     }
 
+    /// The chunks that hold this text.
+    fn chunks_with(&self, text: &str) -> Vec<PathBuf> {
+        self.objects("chunks").into_iter().filter(|path| position_of(text, path).is_some()).collect()
+    }
+
+    /// Returns when the cluster has deleted a chunk that became garbage after this call, so it has had its chance to delete others.
+    fn await_cleanup(&self, broker: &RunningBroker) {
+        run(broker, &format!("topic create canary {TIERED}"));
+        tier(broker, "canary", "", "canary\n");
+        run(broker, "topic delete canary");
+        wait_until(|| self.chunks_with("canary").is_empty());
+    }
+
     fn restore(&self, broker: &RunningBroker, options: &str) -> Result<String, String> {
         try_brokerctl(
             broker,
@@ -61,6 +83,47 @@ impl Bucket {
         )
         .map_err(|(_, error)| error)
     }
+}
+
+fn position_of(text: &str, path: &Path) -> Option<usize> {
+    fs::read(path).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())
+}
+
+/// Flips a bit of the text in a file.
+fn corrupt(text: &str, path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[position_of(text, path).unwrap()] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+/// Copies the files that are new in a directory. Those that vanish meanwhile are left out.
+fn copy_new(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).into_iter().flatten().flatten() {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_new(&entry.path(), &target);
+        } else if !target.exists() {
+            drop(fs::copy(entry.path(), target));
+        }
+    }
+}
+
+/// Waits until the health check fails with this text.
+#[track_caller]
+fn await_problem(broker: &RunningBroker, text: &str) {
+    wait_until(|| try_brokerctl(broker, "cluster --check", "").is_err_and(|(_, error)| error.contains(text)));
+}
+
+/// What a command prints although it fails.
+fn output_of_failure(broker: &RunningBroker, line: &str) -> String {
+    let bootstrap = broker.kafka.to_string();
+    let cli =
+        clap::Parser::try_parse_from(["brokerctl", "-b", &bootstrap].into_iter().chain(line.split(' ')))
+            .unwrap();
+    let mut out = Vec::new();
+    assert_eq!(brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).unwrap_err().exit_code(), 1);
+    String::from_utf8(out).unwrap()
 }
 
 fn run(broker: &RunningBroker, line: &str) -> String {
@@ -75,6 +138,15 @@ fn partition(broker: &RunningBroker, topic: &str) -> Value {
     let described = try_brokerctl(broker, &format!("--json topic describe {topic}"), "");
     described
         .map_or(Value::Null, |text| serde_json::from_str::<Value>(&text).unwrap()["partitions"][0].take())
+}
+
+/// Produces, and waits until the records are in the bucket too.
+fn upload(broker: &RunningBroker, topic: &str, records: &str) {
+    brokerctl(broker, &format!("produce {topic}"), records);
+    wait_until(|| {
+        let log = partition(broker, topic);
+        log["tiered_end_offset"].is_i64() && log["tiered_end_offset"] == log["log_end_offset"]
+    });
 }
 
 /// Produces, and waits until the records are only in the bucket.
@@ -424,34 +496,6 @@ fn a_restore_keeps_schemas_and_skips_the_ids_that_may_have_been_issued_since() {
 }
 
 #[test]
-fn points_go_on_after_the_disk_is_restored_from_an_older_copy() {
-    let (bucket, copy) = (Bucket::new(), tempfile::tempdir().unwrap());
-    let broker = RunningBroker::start(&bucket.flags(&[]));
-    run(&broker, &format!("topic create t {TIERED}"));
-    await_point(&broker, true);
-    let (_, dir) = broker.terminate_keeping_data();
-    assert!(
-        std::process::Command::new("cp")
-            .arg("-a")
-            .args([&dir.path().join("data"), copy.path()])
-            .status()
-            .unwrap()
-            .success()
-    );
-    let security = [
-        "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super_users=User:ANONYMOUS",
-    ];
-    let broker = RunningBroker::start_in(dir, &bucket.flags(&security));
-    // More metadata records than the rounds of a whole test add.
-    let topics: String = (0..2000).map(|n| format!(" --topic t{n}")).collect();
-    run(&broker, &format!("acl add User:a --operation read{topics}"));
-    await_point(&broker, true);
-    drop(broker);
-    await_point(&RunningBroker::start_in(copy, &bucket.flags(&[])), true);
-}
-
-#[test]
 fn a_controller_only_node_writes_points_and_restores_them() {
     let bucket = Bucket::new();
     let start = |settings: &[&str]| {
@@ -531,7 +575,7 @@ fn a_dry_run_finds_a_missing_chunk_and_only_stored_znodes_block_a_restore() {
     bucket.restore(&new, "--dry-run").unwrap();
     fs::remove_file(&bucket.objects("chunks")[0]).unwrap();
     assert!(bucket.restore(&new, "--dry-run").unwrap_err().contains("is missing from the bucket"));
-    bucket.restore(&new, "--force").unwrap();
+    assert!(bucket.restore(&new, "--force").unwrap_err().contains("running without 1 offset range"));
     assert_eq!(create(&mut connect(&new), "/saved", "", 0), Err(protocol::zookeeper::ErrorCode::NODE_EXISTS));
 }
 

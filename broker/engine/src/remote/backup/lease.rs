@@ -1,0 +1,128 @@
+//! Renews the cluster's [lease](storage::remote::Archive::leases) while this node is the active controller. Without a renewal the
+//! cluster writes no restore point and deletes nothing.
+
+use std::rc::Rc;
+
+use coord::metadata::decide::Decision;
+use coord::metadata::{Backup, MetadataRecord};
+use coord::planted::PlantedBug;
+use storage::remote::{Points, RemoteError};
+
+use super::takeover;
+use crate::controller::commands::submit;
+use crate::remote::state::Failure;
+use crate::remote::{RemoteHost, collector, probe};
+
+/// Two copies that renew at the same moment take different steps, so the one with the lower epoch notices the other.
+const STEP_MAX: u64 = 1 << 24;
+/// After two missed renewals and so many ticks, the cluster that these disks may be a copy of is not running.
+const MARGIN_TICKS: i64 = 10;
+/// A failover or a single bad request explains so many consecutive failures.
+const TOLERATED_FAILURES: u32 = 4;
+
+pub(super) fn term(host: &impl RemoteHost) -> Option<u64> {
+    host.metadata().controller.get()?.term()
+}
+
+/// Whether this controller has shown that the cluster is current.
+pub(super) fn is_held(host: &impl RemoteHost, backup: &Backup) -> bool {
+    term(host).is_some_and(|term| host.remote().backup.leased.get() == Some((term, backup.owner)))
+}
+
+pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    // A node that has just started lets a running original renew first.
+    let yields_until_ms = host.now_ms() + 2 * settings.lease_interval_ms() + MARGIN_TICKS * settings.tick_ms;
+    let (mut due_ms, mut failures) = (host.now_ms(), 0);
+    while !host.is_closing() {
+        host.sleep(settings.ticks(1)).await;
+        let backup = host.image().backup().filter(|backup| backup.restoring.is_none()).cloned();
+        let Some((backup, term)) = backup.zip(term(&*host)).filter(|_| host.metadata().is_active()) else {
+            continue;
+        };
+        if is_held(&*host, &backup) && host.now_ms() < due_ms {
+            continue;
+        }
+        let began_ms = host.now_ms();
+        match Box::pin(renew(&host, &backup, began_ms < yields_until_ms)).await {
+            Ok(true) => {
+                remote.backup.leased.set(Some((term, backup.owner)));
+                (due_ms, failures) = (began_ms + (settings.lease_interval_ms() - settings.tick_ms / 2), 0);
+            }
+            Ok(false) => host.sleep(settings.ticks(MARGIN_TICKS / 4)).await,
+            Err(error @ Failure::Bucket(RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
+                remote.backup.leased.set(None);
+                remote.probe_wanted.wake();
+                if probe::check_shared(&*host, &[]).is_ok() {
+                    remote.note_failure(host.now_ms(), "renewing the lease", &error);
+                }
+                host.sleep(settings.ticks(MARGIN_TICKS)).await;
+            }
+            Err(error) if failures >= TOLERATED_FAILURES => {
+                remote.note_failure(host.now_ms(), "renewing the lease", &error)
+            }
+            Err(_) => failures += 1,
+        }
+    }
+}
+
+/// The cluster's leases and points. Fails unless it is the current owner.
+pub(super) async fn check<H: RemoteHost>(
+    host: &Rc<H>,
+    backup: &Backup,
+) -> Result<(Vec<u64>, Points), Failure> {
+    let archive = host.remote().archive(backup.id)?;
+    let points = archive.points().await?;
+    let leases = probe::check_current(host).await?;
+    // Release 0.3.0 has no leases.
+    if let Some(newest) = points.of(backup.owner).kept.last().copied()
+        && !host.replicas().planted().has(PlantedBug::SnapshotDeletes)
+    {
+        let is_ahead = move |image: &coord::metadata::MetadataImage| {
+            image.backup().is_some_and(|known| {
+                newest.sequence > known.lease_epoch.saturating_add(image.next_offset() as u64)
+            })
+        };
+        // A controller that has been replaced cannot commit the record.
+        let confirm =
+            move |image: &_| Decision { records: vec![MetadataRecord::NoOp], reply: is_ahead(image) };
+        if is_ahead(&host.image()) && submit(host, move |image, _| Ok(confirm(image))).await? {
+            return Err(RemoteError::Outdated(archive.point_name(&newest)).into());
+        }
+    }
+    Ok((leases, points))
+}
+
+/// Returns false if it `yields` to a cluster that may be running.
+async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Result<bool, Failure> {
+    let (archive, is_renewal) = (host.remote().archive(backup.id)?, is_held(&**host, backup));
+    let (leases, points) = check(host, backup).await?;
+    let was_used = !leases.is_empty() || !points.of(backup.owner).kept.is_empty();
+    if yields && was_used && host.remote().backup.leased.get().is_none_or(|(_, owner)| owner != backup.owner)
+    {
+        return Ok(false);
+    }
+    if !is_renewal && archive.cluster(backup.owner).await?.is_none() {
+        takeover::describe(&**host, archive, backup.owner, false).await?;
+    }
+    // An epoch that could not be published is not raised, or a copy would overtake its original unseen.
+    let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
+    let step = if is_published { 1 + host.random_bits() % STEP_MAX } else { 0 };
+    let (old, epoch) = (backup.clone(), backup.lease_epoch.saturating_add(step));
+    if leases.last().is_some_and(|highest| *highest > backup.lease_epoch) {
+        return Err(Failure::Outdated);
+    }
+    let is_committed = submit(host, move |image, _| {
+        let record = (image.backup() == Some(&old))
+            .then_some(MetadataRecord::Backup(Backup { lease_epoch: epoch, ..old }));
+        Ok(Decision { reply: record.is_some(), records: record.into_iter().collect() })
+    });
+    if !is_committed.await? {
+        return Err(Failure::Outdated);
+    }
+    archive.put_lease(backup.owner, epoch).await?;
+    // The one before stays, because a listing may miss both an object that is added and one that is deleted meanwhile.
+    let obsolete = leases.iter().rev().skip(1).map(|old| archive.lease_name(backup.owner, *old));
+    collector::delete_uncounted(&**host, obsolete.collect()).await?;
+    Ok(true)
+}

@@ -1,0 +1,155 @@
+//! Lists the restore points in the bucket, and chooses one for an operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord::metadata::{MetadataImage, decode_entry};
+use storage::remote::codec::FormatError;
+use storage::remote::{Archive, ClusterInfo, Point, PointId, Points, RemoteError, backups};
+
+use super::Refusal;
+use crate::remote::RemoteHost;
+
+/// Which point an operator means.
+#[derive(Debug, Clone)]
+pub struct Selector {
+    /// Needed if the bucket has several.
+    pub backup: Option<u64>,
+    /// The name or owner id of a cluster. Needed if several have written points side by side.
+    pub cluster: Option<String>,
+    /// The point is the newest one that is not later.
+    pub time_ms: i64,
+    /// Whether it may be partial.
+    pub allows_partial: bool,
+}
+
+/// A point, and who wrote it.
+#[derive(Debug, Clone)]
+pub struct ChosenPoint {
+    /// Its backup.
+    pub backup: u64,
+    /// The point.
+    pub id: PointId,
+    /// Empty if only release 0.3.0 has run that cluster.
+    pub cluster: ClusterInfo,
+}
+
+/// The same, and whether it is this cluster's.
+pub type ListedPoint = (ChosenPoint, bool);
+
+impl ChosenPoint {
+    /// Names its cluster in a message.
+    pub fn cluster_text(&self) -> String {
+        let ClusterInfo { name, host, .. } = &self.cluster;
+        let known = if name.is_empty() { String::new() } else { format!(" ({name} on {host})") };
+        format!("{:016x}{known}", self.id.owner)
+    }
+}
+
+pub(super) async fn describe(archive: Archive<'_>, id: PointId) -> Result<ChosenPoint, RemoteError> {
+    Ok(ChosenPoint { backup: archive.id, id, cluster: archive.cluster(id.owner).await?.unwrap_or_default() })
+}
+
+/// The points that can be restored, by backup and owner, oldest first.
+pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, Refusal> {
+    let (own, mut all) = (host.image().backup().map(|backup| (backup.id, backup.owner)), Vec::new());
+    for id in backups(host.remote().bucket()?).await?.into_keys() {
+        let archive = host.remote().archive(id)?;
+        for of_owner in archive.points().await?.kept.chunk_by(|a, b| a.owner == b.owner) {
+            let first = describe(archive, of_owner[0]).await?;
+            let is_own = own == Some((id, first.id.owner));
+            all.extend(of_owner.iter().map(|id| (ChosenPoint { id: *id, ..first.clone() }, is_own)));
+        }
+    }
+    Ok(all)
+}
+
+/// A point with its metadata.
+pub(super) async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, MetadataImage), RemoteError> {
+    let (point, mut image) = (archive.point(id).await?, MetadataImage::new());
+    let replayed =
+        decode_entry(&archive.metadata(&point)?).ok().and_then(|records| image.replay_all(&records).ok());
+    replayed
+        .map(|()| (point, image))
+        .ok_or_else(|| RemoteError::Corrupt(archive.point_name(&id), FormatError::Content))
+}
+
+/// The same, with advice if the point itself is damaged.
+pub(super) async fn load_chosen(
+    archive: Archive<'_>,
+    id: PointId,
+) -> Result<(Point, MetadataImage), Refusal> {
+    load(archive, id).await.map_err(|error| match error.is_damage() {
+        true => Refusal::invalid(format!("{error}. Choose an earlier point with --at {}.", id.time_ms - 1)),
+        false => error.into(),
+    })
+}
+
+/// The owners among `points` that an operator's word for a cluster stands for.
+pub(super) async fn owners_named(
+    archive: Archive<'_>,
+    points: &Points,
+    cluster: &str,
+) -> Result<BTreeSet<u64>, RemoteError> {
+    let mut named = BTreeSet::new();
+    for owner in points.kept.iter().map(|id| id.owner).collect::<BTreeSet<_>>() {
+        if u64::from_str_radix(cluster, 16) == Ok(owner)
+            || archive.cluster(owner).await?.is_some_and(|info| info.name == cluster)
+        {
+            named.insert(owner);
+        }
+    }
+    Ok(named)
+}
+
+/// The point that `selector` means. Fails instead of guessing between clusters.
+pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Result<ChosenPoint, Refusal> {
+    let mut found = BTreeMap::new();
+    for id in backups(host.remote().bucket()?)
+        .await?
+        .into_keys()
+        .filter(|id| selector.backup.is_none_or(|wanted| wanted == *id))
+    {
+        let archive = host.remote().archive(id)?;
+        let mut points = archive.points().await?;
+        if let Some(cluster) = &selector.cluster {
+            let owners = owners_named(archive, &points, cluster).await?;
+            points.kept.retain(|point| owners.contains(&point.owner));
+        }
+        found.extend((!points.kept.is_empty()).then_some((id, points)));
+    }
+    let advice = "See 'brokerctl cluster restore-points'";
+    let (archive, points) = match (found.pop_first(), selector.backup, &selector.cluster) {
+        (Some((id, points)), ..) if found.is_empty() => (host.remote().archive(id)?, points),
+        (Some(_), ..) => {
+            return Err(Refusal::invalid(format!(
+                "The bucket has backups of several clusters. {advice}, and choose one with --backup or --cluster."
+            )));
+        }
+        (None, _, Some(cluster)) => {
+            return Err(Refusal::invalid(format!(
+                "The bucket has no restore points of cluster {cluster}. {advice}."
+            )));
+        }
+        (None, Some(id), None) => {
+            return Err(Refusal::invalid(format!("The bucket has no backup {id:016x}.")));
+        }
+        (None, None, None) => return Err(Refusal::invalid("The bucket has no restore points.")),
+    };
+    let id = points.at(selector.time_ms, selector.allows_partial);
+    let id = id.ok_or_else(|| {
+        Refusal::invalid(format!(
+            "The backup has no complete restore point at or before that time. {advice}."
+        ))
+    })?;
+    let chosen = describe(archive, id).await?;
+    let since_ms = if chosen.cluster.name.is_empty() { i64::MAX } else { chosen.cluster.since_ms };
+    let Some(rival) = points.rival_of(id.owner, since_ms).and_then(|owner| points.of(owner).kept.pop())
+    else {
+        return Ok(chosen);
+    };
+    Err(Refusal::invalid(format!(
+        "Cluster {} went on writing restore points after cluster {} had taken over, as after a drill on a copy of the bucket. {advice}, and choose one with --cluster.",
+        describe(archive, rival).await?.cluster_text(),
+        chosen.cluster_text()
+    )))
+}

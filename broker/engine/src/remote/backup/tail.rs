@@ -1,0 +1,185 @@
+//! Turns the records that a restore point has in its packs into chunks, so that a running cluster can serve them.
+
+use std::rc::Rc;
+
+use coord::remote::{Report, Step};
+use coord::transaction::TransactionCoordinator;
+use protocol::records::{EndTxnMarker, assign, end_txn_marker, iter_batches};
+use storage::remote::{
+    ChunkBuilder, Extent, FoundChunk, Manifest, PackSizes, Point, RemoteError, SavedLog, Transactions,
+};
+use storage::{LeaderEpoch, Offset, TopicIdPartition};
+
+use super::steps;
+use crate::coordinators::ask;
+use crate::remote::RemoteHost;
+use crate::remote::output::Output;
+use crate::remote::state::{Failure, new_nonce, take_quota};
+
+const LOGGER: &str = "broker::remote";
+
+/// The part of a saved log that is in no chunk.
+pub(in crate::remote) struct Tail<'a> {
+    pub backup: u64,
+    pub point: &'a Point,
+    pub sizes: &'a PackSizes,
+    pub saved: &'a SavedLog,
+}
+
+/// The outcome of [`Tail::upload`].
+#[derive(Default)]
+pub(in crate::remote) struct Uploaded {
+    /// Chunks, and placeholders for damaged pieces.
+    pub entries: Vec<FoundChunk>,
+    /// The leader epochs of the first and the last batch from the packs.
+    pub epochs: Option<(LeaderEpoch, LeaderEpoch)>,
+    /// Why there are placeholders, in their order.
+    pub causes: Vec<RemoteError>,
+}
+
+struct Chunks<'a, H> {
+    host: &'a H,
+    id: TopicIdPartition,
+    manifest: &'a Manifest,
+    transactions: Transactions,
+    open: Option<(ChunkBuilder, Output<'a, H>)>,
+    uploaded: Uploaded,
+}
+
+impl<H: RemoteHost> Chunks<'_, H> {
+    fn end(&self) -> Offset {
+        let open = self.open.as_ref().map(|(chunk, _)| chunk.extent().end);
+        open.or(self.uploaded.entries.last().map(|last| last.extent.end)).unwrap_or(self.manifest.end)
+    }
+
+    async fn add(&mut self, batch: &[u8]) -> Result<(), Failure> {
+        let (host, start) = (self.host, self.end());
+        let (chunk, output) = self.open.get_or_insert_with(|| {
+            let (object, block_bytes) =
+                (self.manifest.object(new_nonce(host)), host.remote().settings.block_bytes);
+            (
+                ChunkBuilder::new(object, start, block_bytes as u32, host.wall_clock_ms().0),
+                Output::new(host, object.name(self.id)),
+            )
+        });
+        chunk.add(batch)?;
+        Ok(output.write(batch).await?)
+    }
+
+    async fn close(&mut self) -> Result<(), Failure> {
+        let Some((chunk, mut output)) = self.open.take() else { return Ok(()) };
+        let last_epoch = chunk.last_epoch();
+        let (extent, footer) = self.transactions.finish(chunk);
+        output.write(&footer).await?;
+        output.finish().await?;
+        self.uploaded.entries.push(FoundChunk::new(extent, last_epoch));
+        Ok(())
+    }
+}
+
+impl Tail<'_> {
+    /// Uploads the records after the end of `manifest`, as objects of its writer. `last_chunk` is the one that ends there.
+    ///
+    /// As in a restore, open transactions commit if that was decided, and abort otherwise. Their markers get `marker_epoch`, or the
+    /// epoch of the last record.
+    pub async fn upload<H: RemoteHost>(
+        &self,
+        host: &H,
+        id: TopicIdPartition,
+        manifest: &Manifest,
+        last_chunk: Option<&Extent>,
+        marker_epoch: Option<LeaderEpoch>,
+    ) -> Result<Uploaded, Failure> {
+        let (remote, archive) = (host.remote(), host.remote().archive(self.backup)?);
+        let mut chunks = Chunks {
+            host,
+            id,
+            manifest,
+            transactions: Transactions::default(),
+            open: None,
+            uploaded: Uploaded::default(),
+        };
+        for (pack, piece, offsets) in self.saved.piece_ranges() {
+            take_quota(host, &remote.settings.fetch_pace, piece.bytes as usize).await;
+            match archive.read(self.sizes, pack, &[piece]).await?.remove(0) {
+                Ok(batches) => {
+                    for batch in iter_batches(&batches) {
+                        let batch = batch?;
+                        chunks.transactions.observe(&batch);
+                        if batch.next_offset() > manifest.end.0 {
+                            let epoch = LeaderEpoch(batch.leader_epoch());
+                            chunks.uploaded.epochs.get_or_insert((epoch, epoch)).1 = epoch;
+                            chunks.add(batch.bytes()).await?;
+                        }
+                    }
+                }
+                Err(_) if offsets.end <= manifest.end => {}
+                Err(cause) => {
+                    chunks.close().await?;
+                    let lost = FoundChunk::lost(
+                        manifest.generation,
+                        chunks.end()..offsets.end,
+                        host.wall_clock_ms().0,
+                    );
+                    chunks.uploaded.entries.push(lost);
+                    chunks.uploaded.causes.push(cause);
+                }
+            }
+        }
+        let open = chunks.transactions.open();
+        // A chunk that was uploaded after the point knows the outcome of the transactions that it has records of.
+        let aborted = match last_chunk.filter(|chunk| !chunk.is_lost() && !chunk.is_page) {
+            Some(chunk) if open.iter().any(|open| open.first_offset < manifest.end) => {
+                Some(remote.objects(id)?.aborted_after(chunk).await?)
+            }
+            _ => None,
+        };
+        for open in open {
+            let committed = match aborted.as_ref().filter(|_| open.first_offset < manifest.end) {
+                Some(aborted) => !aborted.contains(&open.producer_id),
+                None => self.point.committing.contains(&open.producer_id),
+            };
+            let marker = EndTxnMarker { committed, coordinator_epoch: 0 };
+            let mut batch = Vec::from(end_txn_marker(
+                open.producer_id.0,
+                open.producer_epoch,
+                marker,
+                self.point.id.time_ms,
+            ));
+            let epoch =
+                marker_epoch.or(chunks.uploaded.epochs.map(|(_, last)| last)).unwrap_or(LeaderEpoch(0));
+            assign(&mut batch, chunks.end().max(self.saved.end).0, epoch.0, None);
+            iter_batches(&batch).flatten().for_each(|marker| chunks.transactions.observe(&marker));
+            chunks.add(&batch).await?;
+        }
+        chunks.close().await?;
+        Ok(chunks.uploaded)
+    }
+}
+
+/// Keeps producers from committing what a recovered partition has aborted or lost. Its recovery does not wait for a coordinator that is down.
+pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) {
+    let report = steps::ask_all(host, &steps::active_brokers(&**host), 0, Step::AbortTransactions(id)).await;
+    if let Some(error) = report.error {
+        broker_log::warn!(partition = %id, error, "cannot abort the open transactions of a recovered partition");
+    }
+}
+
+/// See [`Step::AbortTransactions`].
+pub(super) async fn abort_on_shard<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> Report {
+    let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { return Report::default() };
+    let mut report = Report::default();
+    for home in host.transactions().coordinators.partitions() {
+        for open in
+            home.look(|coordinator| coordinator.open_in(&topic.name, id.partition.0)).unwrap_or_default()
+        {
+            let abort = move |coordinator: &mut TransactionCoordinator, now, token| {
+                coordinator.abort(&open, token, now)
+            };
+            if let Err(code) = ask::submit(host, home.index, None, abort).await {
+                report = Report::failed(code.name());
+            }
+        }
+    }
+    report
+}

@@ -1,0 +1,141 @@
+//! A cluster takes over a backup by a restore, or by `cluster reclaim`.
+//!
+//! For `remote_quarantine_ms` it keeps the points of earlier owners. While those exist, no chunk is deleted that they may need, so a
+//! predecessor can reclaim the backup, and its topics can be restored.
+
+use std::rc::Rc;
+
+use coord::metadata::decide::Decision;
+use coord::metadata::{Backup, MetadataRecord};
+use storage::remote::{Archive, ClusterInfo, Points, RemoteError};
+
+use super::points::{self, ChosenPoint};
+use super::{Refusal, lease};
+use crate::controller::commands::submit;
+use crate::remote::state::{Failure, proven_now_ms};
+use crate::remote::{RemoteHost, collector, probe};
+
+const LOGGER: &str = "broker::remote";
+
+/// What a reclaim changes.
+#[derive(Debug, Clone, Default)]
+pub struct ReclaimPlan {
+    /// Whether another cluster has taken over. Otherwise this one's disks are older than the bucket.
+    pub is_takeover: bool,
+    /// The newest point of the cluster that is fenced, if it has one.
+    pub other: Option<ChosenPoint>,
+    /// The tiered topics in that point that this cluster does not know.
+    pub unknown_topics: Vec<String>,
+    /// Whether this cluster's own points are gone, so that some of its chunks may be too.
+    pub is_late: bool,
+}
+
+/// Says in the bucket who `owner` is.
+pub(super) async fn describe(
+    host: &impl RemoteHost,
+    archive: Archive<'_>,
+    owner: u64,
+    is_restored: bool,
+) -> Result<(), RemoteError> {
+    let (settings, now_ms) = (&host.remote().settings, host.wall_clock_ms().0);
+    let name =
+        settings.cluster_name.clone().unwrap_or_else(|| protocol::uuid_text(host.image().cluster_id()));
+    let info = ClusterInfo {
+        name,
+        host: settings.host_name.clone(),
+        since_ms: now_ms.max(proven_now_ms(host)),
+        is_restored,
+    };
+    archive.describe(owner, &info, now_ms).await
+}
+
+/// Fails if the cluster of the backup's newest point may be running.
+pub(super) fn check_stopped(
+    host: &impl RemoteHost,
+    newest: &ChosenPoint,
+    interval_ms: i64,
+) -> Result<(), Refusal> {
+    let age_ms = host.wall_clock_ms().0.saturating_sub(newest.id.time_ms);
+    if age_ms / 2 >= interval_ms.max(host.remote().settings.point_interval_ms) {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!(
+        "The newest restore point is only {} s old, so its cluster, {}, may still be running. This command takes over that cluster's objects and stops its uploads. To do so, use --force.",
+        age_ms / 1_000,
+        newest.cluster_text()
+    )))
+}
+
+/// Makes this cluster the current owner of its backup again. Runs on the controller's shard.
+pub async fn reclaim<H: RemoteHost>(
+    host: Rc<H>,
+    is_forced: bool,
+    validate_only: bool,
+) -> Result<ReclaimPlan, Refusal> {
+    let _starting = host.remote().backup.starting.lock().await;
+    let backup = submit(&host, |image, _| Ok(Decision::unchanged(image.backup().cloned()))).await?;
+    let backup = backup.filter(|backup| backup.restoring.is_none());
+    let backup =
+        backup.ok_or_else(|| Refusal::invalid("The cluster has no backup, or is being restored."))?;
+    let is_takeover = match lease::check(&host, &backup).await {
+        Ok(_) => return Err(Refusal::invalid("The cluster is the current owner of its backup.")),
+        Err(Failure::Bucket(RemoteError::Superseded(_))) => true,
+        Err(Failure::Bucket(RemoteError::Outdated(_))) => false,
+        Err(error) => return Err(error.into()),
+    };
+    let archive = host.remote().archive(backup.id)?;
+    let points = archive.points().await?;
+    let is_late = is_takeover && points.of(backup.owner).kept.is_empty() && !points.kept.is_empty();
+    let mut plan = ReclaimPlan { is_takeover, is_late, ..ReclaimPlan::default() };
+    if let Some(id) = points.kept.last().copied().filter(|id| !is_takeover || id.owner > backup.owner) {
+        let other = points::describe(archive, id).await?;
+        // Its point is informative only, and may need a key that this cluster lacks.
+        let loaded = points::load(archive, id).await.ok();
+        if !is_forced && !validate_only {
+            check_stopped(&*host, &other, loaded.as_ref().map_or(0, |(point, _)| point.interval_ms))?;
+        }
+        let image = host.image();
+        let saved = loaded.iter().flat_map(|(_, saved)| saved.topics()).filter(|topic| topic.is_tiered());
+        let unknown =
+            saved.filter(|topic| image.topic_by_id(topic.id).is_none() && !image.is_deleted(topic.id));
+        plan.unknown_topics = unknown.map(|topic| topic.name.to_string()).collect();
+        plan.other = Some(other);
+    }
+    if validate_only {
+        return Ok(plan);
+    }
+    let owner = archive.next_owner(backup.owner).await?.saturating_add(host.random_bits() >> 32);
+    describe(&*host, archive, owner, false).await?;
+    archive.claim(owner).await?;
+    let records = vec![MetadataRecord::Backup(Backup { owner, lease_epoch: 0, ..backup })];
+    submit(&host, move |_, _| Ok(Decision { records, reply: () })).await?;
+    host.remote().probe_wanted.wake();
+    broker_log::warn!(owner = format!("{owner:016x}"), "an operator has reclaimed the backup");
+    Ok(plan)
+}
+
+/// Deletes the points and packs of earlier owners once the takeover is final.
+pub(super) async fn expire_predecessors<H: RemoteHost>(
+    host: &Rc<H>,
+    backup: &Backup,
+    points: &Points,
+) -> Result<(), Failure> {
+    let archive = host.remote().archive(backup.id)?;
+    if backup.owner >> 32 == 0 {
+        return Ok(());
+    }
+    if !points.has_predecessor(backup.owner) {
+        // After the listing, as for chunks.
+        probe::check_current(host).await?;
+        return collector::delete(&**host, archive.leftovers_before(backup.owner).await?).await;
+    }
+    let expired_before_ms = proven_now_ms(&**host).saturating_sub(host.remote().settings.quarantine_ms);
+    if archive.cluster(backup.owner).await?.is_some_and(|info| info.since_ms <= expired_before_ms) {
+        probe::check_current(host).await?;
+        for ids in [&points.expired, &points.kept] {
+            let earlier = ids.iter().filter(|id| id.owner < backup.owner);
+            collector::delete(&**host, earlier.map(|id| archive.point_name(id)).collect()).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,191 @@
+//! Restores one topic from a restore point into the running cluster. Like a clone, it gets a new id and shares the original's chunks.
+//!
+//! Its manifests are imported first, and then the point must still be kept. A collector lists the points before it reads the catalog, so
+//! one of the two notices the other.
+
+use std::rc::Rc;
+
+use coord::metadata::decide::{self, Decision};
+use coord::metadata::{MetadataImage, TopicImage};
+use coord::remote::Command;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use storage::data_dir::FormatVersion;
+use storage::remote::{Archive, Manifest, Point, SavedLogs, family_of};
+use storage::{LeaderEpoch, TopicIdPartition};
+use uuid::Uuid;
+
+use super::points::{self, ChosenPoint};
+use super::tail::Tail;
+use super::verify::{Depth, Finding, Verifier};
+use super::{Refusal, lease};
+use crate::controller::commands::submit;
+use crate::remote::state::Failure;
+use crate::remote::{RemoteHost, catalog};
+
+const LOGGER: &str = "broker::remote";
+const PARTITIONS_AT_ONCE: usize = 8;
+
+/// What an operator asks for.
+#[derive(Debug, Clone)]
+pub struct TopicOptions {
+    /// The topic's name in the point.
+    pub source: String,
+    /// Its name afterward.
+    pub name: String,
+    /// Only the points of this cluster count.
+    pub cluster: Option<String>,
+    /// The point is the newest one that has the topic and is not later.
+    pub time_ms: i64,
+    /// Changes nothing.
+    pub validate_only: bool,
+}
+
+/// What was restored.
+#[derive(Debug, Clone)]
+pub struct RestoredTopic {
+    /// The point.
+    pub point: ChosenPoint,
+    /// The new id.
+    pub id: Uuid,
+    /// How many partitions it has.
+    pub partitions: usize,
+    /// How many offsets they span.
+    pub offsets: i64,
+    /// What they lack.
+    pub findings: Vec<Finding>,
+}
+
+/// Restores a topic, as a [job](crate::remote::jobs). Runs on the controller's shard.
+pub async fn restore_topic<H: RemoteHost>(
+    host: Rc<H>,
+    token: u64,
+    options: TopicOptions,
+) -> Result<Option<RestoredTopic>, Refusal> {
+    let shard = Rc::clone(&host);
+    let job = |_| async move { restore(&shard, &options).await }.boxed_local();
+    Ok(host.remote().backup.topic_restores.poll(&*host, token, job).await?.0)
+}
+
+async fn restore<H: RemoteHost>(host: &Rc<H>, options: &TopicOptions) -> Result<RestoredTopic, Refusal> {
+    host.remote().bucket()?;
+    let image = host.image();
+    if image.format_version() < FormatVersion::V3 {
+        return Err(Refusal::invalid(
+            "Restoring a topic needs format version 3; see 'brokerctl cluster finalize'.",
+        ));
+    } else if image.topic(&options.name).is_some() {
+        return Err(Refusal::invalid(format!(
+            "Topic {} exists. Restore it under another name with --as.",
+            options.name
+        )));
+    }
+    let backup = image.backup().filter(|backup| backup.restoring.is_none()).cloned();
+    drop(image);
+    let backup =
+        backup.ok_or_else(|| Refusal::invalid("The cluster has no restore points, or is being restored."))?;
+    let archive = host.remote().archive(backup.id)?;
+    let (point, image, source) = find(archive, lease::check(host, &backup).await?.1, options).await?;
+    let id = Uuid::from_u64_pair(family_of(source.id), host.random_bits());
+    let create = |epoch: LeaderEpoch, validate_only: bool| {
+        let (source, name) = (source.clone(), options.name.clone());
+        submit(host, move |image, context| {
+            let decision = decide::clone_topic(image, &source, (id, &name), epoch, context)?;
+            Ok(if validate_only { Decision::unchanged(()) } else { decision })
+        })
+    };
+    create(LeaderEpoch(0), true).await?;
+
+    let saved = archive.logs(&point, |id| id.topic_id == source.id).await?;
+    let ids: Vec<_> =
+        source.indexed_partitions().map(|(index, _)| TopicIdPartition::new(source.id, index)).collect();
+    if let Some(absent) = ids.iter().find(|id| saved.logs.get(id).is_none_or(|log| log.manifest.is_none())) {
+        let cause = saved.lost_packs.first().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let text = format!(
+            "The restore point lacks partition {}{cause}. Choose an earlier one with --at {}.",
+            absent.partition,
+            point.id.time_ms - 1
+        );
+        return Err(Refusal::invalid(text));
+    }
+    let mut findings =
+        Verifier { host: &**host, archive, image: &image, depth: Depth::Listing }.run(&saved).await?;
+    if !options.validate_only {
+        let imports =
+            stream::iter(&ids).map(|old| import(host, (archive, &point, &saved), (&source, *old), id));
+        let imported: Vec<_> = imports.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        if !archive.points().await?.kept.contains(&point.id) {
+            return Err(Refusal::invalid("The restore point has just expired."));
+        }
+        let last_epoch = imported
+            .iter()
+            .filter_map(|(epoch, _)| *epoch)
+            .chain(source.partitions.iter().map(|state| state.leader_epoch))
+            .max();
+        create(LeaderEpoch(last_epoch.map_or(0, |epoch| epoch.0.saturating_add(1))), false).await?;
+        let lost: Vec<_> =
+            imported.into_iter().flat_map(|(_, lost)| lost).filter(|lost| !findings.contains(lost)).collect();
+        findings.extend(lost);
+        broker_log::info!(topic = options.name, point = archive.point_name(&point.id), "restored a topic");
+    }
+    let spans = saved.logs.values().filter_map(|log| Some(log.end.0 - log.manifest.as_ref()?.log_start.0));
+    let point = points::describe(archive, point.id).await?;
+    Ok(RestoredTopic { point, id, partitions: ids.len(), offsets: spans.sum(), findings })
+}
+
+/// The newest point that has all partitions of the topic. Those of the latest owner come first.
+async fn find(
+    archive: Archive<'_>,
+    mut points: storage::remote::Points,
+    options: &TopicOptions,
+) -> Result<(Point, MetadataImage, TopicImage), Refusal> {
+    if let Some(cluster) = &options.cluster {
+        let owners = points::owners_named(archive, &points, cluster).await?;
+        points.kept.retain(|id| owners.contains(&id.owner));
+    }
+    for id in points.kept.iter().rev().filter(|id| id.time_ms <= options.time_ms) {
+        let (point, image) = match points::load(archive, *id).await {
+            Err(error) if error.is_damage() => continue,
+            loaded => loaded?,
+        };
+        let Some(topic) = image.topic(&options.source).map(|topic| TopicImage::clone(topic)) else {
+            continue;
+        };
+        if !topic.is_tiered() {
+            return Err(Refusal::invalid(format!(
+                "Topic {} was not tiered, so the restore point lacks its records.",
+                topic.name
+            )));
+        } else if point.missed.iter().all(|missed| missed.topic_id != topic.id) {
+            return Ok((point, image, topic));
+        }
+    }
+    let text = format!(
+        "No restore point at or before that time has topic {}. See 'brokerctl cluster restore-points'.",
+        options.source
+    );
+    Err(Refusal(protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
+}
+
+/// Stores the manifest of one partition of the new topic. Returns its last leader epoch, and what its packs have lost.
+async fn import<H: RemoteHost>(
+    host: &Rc<H>,
+    (archive, point, saved): (Archive<'_>, &Point, &SavedLogs),
+    (source, old): (&TopicImage, TopicIdPartition),
+    topic_id: Uuid,
+) -> Result<(Option<LeaderEpoch>, Vec<Finding>), Failure> {
+    let (log, id) = (&saved.logs[&old], TopicIdPartition { topic_id, ..old });
+    let original = log.manifest.as_ref().expect("that was checked");
+    let mut manifest =
+        original.descendant(Manifest::new_generation(original.tiering_epoch, host.random_bits()));
+    let tail = Tail { backup: archive.id, point, sizes: &saved.sizes, saved: log };
+    let uploaded = tail.upload(&**host, id, &manifest, None, None).await?;
+    uploaded.entries.iter().for_each(|entry| manifest.push(entry));
+    let lost = uploaded.entries.iter().map(|entry| entry.extent).filter(|extent| extent.is_lost());
+    let findings = lost
+        .zip(uploaded.causes)
+        .map(|(lost, cause)| Finding::new(&source.name, old, lost.start..lost.end, cause))
+        .collect();
+    let last_epoch = manifest.last_epoch;
+    catalog::send(host, id, Command::Import(manifest)).await.map_err(Failure::Catalog)?;
+    Ok((last_epoch, findings))
+}

@@ -1,0 +1,315 @@
+//! Checks that a restore point can be restored. It only reads, so any cluster with access to the bucket can.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coord::config::topic::tiering_epoch;
+use coord::metadata::MetadataImage;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use storage::remote::{Archive, ObjectId, PackId, PackSizes, Point, RemoteError, SavedLog, SavedLogs};
+use storage::{Offset, TopicIdPartition};
+
+use super::points::{self, ChosenPoint, Selector};
+use super::{Refusal, lease};
+use crate::remote::jobs::Progress;
+use crate::remote::state::{Failure, take_quota};
+use crate::remote::{RemoteHost, scrub};
+
+/// Partitions that are listed at once, and that are read at once.
+const LISTINGS_AT_ONCE: usize = 32;
+const READS_AT_ONCE: usize = 4;
+/// Limits the size of a response.
+const FINDINGS_MAX: usize = 10_000;
+/// Packs are replaced within hours, so their scrub cannot wait for a day.
+const PACK_SCRUB_INTERVAL_MS: i64 = 3_600_000;
+
+/// A pack that still cannot be read after so long counts as damaged.
+const RETRY_TICKS: i64 = 5;
+const SCRUB_SUBJECT: &str = "scrubbing the newest restore point";
+
+/// Something that a restore would lack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The topic, partition and offsets. They are unknown for a pack without an index.
+    pub records: Option<(String, i32, Range<Offset>)>,
+    /// What is wrong with which object.
+    pub cause: RemoteError,
+    /// If that is a chunk or page.
+    object: Option<ObjectId>,
+}
+
+impl Finding {
+    pub(super) fn new(topic: &str, id: TopicIdPartition, offsets: Range<Offset>, cause: RemoteError) -> Self {
+        Finding { records: Some((topic.to_owned(), id.partition.0, offsets)), cause, object: None }
+    }
+}
+
+/// The result of verifying a point.
+#[derive(Debug, Clone)]
+pub struct Verification {
+    /// The point.
+    pub point: ChosenPoint,
+    /// The first of all that it lacks.
+    pub findings: Vec<Finding>,
+}
+
+/// How thoroughly a point is checked.
+#[derive(Clone, Copy)]
+pub(super) enum Depth<'a> {
+    /// That its objects exist with their sizes, and that its indexes and pages are intact.
+    Listing,
+    /// Also every record, of all chunks or of only some.
+    Contents(&'a Progress, Option<&'a BTreeSet<ObjectId>>),
+}
+
+/// A point that is being checked.
+pub(super) struct Verifier<'a, H> {
+    pub host: &'a H,
+    pub archive: Archive<'a>,
+    pub image: &'a MetadataImage,
+    pub depth: Depth<'a>,
+}
+
+impl<H: RemoteHost> Verifier<'_, H> {
+    /// What `saved` lacks.
+    pub async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, Failure> {
+        let mut findings: Vec<_> = saved
+            .lost_packs
+            .iter()
+            .map(|cause| Finding { records: None, cause: cause.clone(), object: None })
+            .collect();
+        // Packs first, because they expire soon.
+        for has_chunks in [false, true] {
+            let checks = stream::iter(&saved.logs).map(async |(id, log)| match has_chunks {
+                false => self.pieces(*id, log, &saved.sizes).await,
+                true => self.chunks(*id, log).await,
+            });
+            let mut checks = checks.buffered(if matches!(self.depth, Depth::Listing) {
+                LISTINGS_AT_ONCE
+            } else {
+                READS_AT_ONCE
+            });
+            while let Some(found) = checks.try_next().await? {
+                findings.extend(found.into_iter().take(FINDINGS_MAX.saturating_sub(findings.len())));
+            }
+        }
+        Ok(findings)
+    }
+
+    async fn note_read(&self, progress: &Progress, bytes: usize) -> Result<(), Failure> {
+        progress.done_bytes.update(|done| done + bytes as u64);
+        take_quota(self.host, &self.host.remote().settings.fetch_pace, bytes).await;
+        let is_wanted = !progress.is_abandoned(self.host.now_ms()) && !self.host.is_closing();
+        is_wanted.then_some(()).ok_or(Failure::Step("the verification was interrupted".to_owned()))
+    }
+
+    async fn pieces(
+        &self,
+        id: TopicIdPartition,
+        log: &SavedLog,
+        sizes: &PackSizes,
+    ) -> Result<Vec<Finding>, Failure> {
+        let (Some(topic), mut findings) = (self.image.topic_by_id(id.topic_id), Vec::<Finding>::new()) else {
+            return Ok(Vec::new());
+        };
+        for (pack, piece, offsets) in log.piece_ranges() {
+            let checked = match self.depth {
+                Depth::Contents(progress, None) => {
+                    self.note_read(progress, piece.bytes as usize).await?;
+                    self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
+                }
+                // The piece of a lost pack takes no request.
+                _ if piece.bytes == 0 => self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop),
+                _ => Ok(()),
+            };
+            let Err(cause) = checked else { continue };
+            match findings
+                .last_mut()
+                .filter(|last| last.cause == cause)
+                .and_then(|last| last.records.as_mut())
+            {
+                Some((.., last)) if last.end == offsets.start => last.end = offsets.end,
+                _ => findings.push(Finding::new(&topic.name, id, offsets, cause)),
+            }
+        }
+        Ok(findings)
+    }
+
+    async fn chunks(&self, id: TopicIdPartition, log: &SavedLog) -> Result<Vec<Finding>, Failure> {
+        // Packs also have obsolete manifests.
+        let topic = self.image.topic_by_id(id.topic_id).filter(|topic| topic.is_tiered());
+        let Some((topic, manifest)) = topic.zip(log.manifest.as_ref()).filter(|(topic, manifest)| {
+            !manifest.extents.is_empty() && tiering_epoch(&topic.configs) <= manifest.tiering_epoch
+        }) else {
+            return Ok(Vec::new());
+        };
+        let objects = self.host.remote().objects(id)?;
+        let mut inventory = objects.inventory(manifest).await?;
+        if let Depth::Contents(progress, only) = self.depth {
+            let absent: BTreeSet<_> = inventory.damage.iter().map(|damage| damage.extent.object).collect();
+            let is_wanted =
+                |object| !absent.contains(object) && only.is_none_or(|only| only.contains(object));
+            for chunk in inventory
+                .chunks
+                .iter()
+                .filter(|chunk| chunk.end > manifest.log_start && is_wanted(&chunk.object))
+            {
+                let visit = async |block: bytes::Bytes| self.note_read(progress, block.len()).await;
+                match objects.verify(chunk, manifest.log_start..chunk.end, visit).await {
+                    // It has gone since the listing.
+                    Err(Failure::Bucket(_))
+                        if !objects.list(&[chunk.object.generation]).await?.contains_key(&chunk.object) =>
+                    {
+                        let cause = RemoteError::Missing(chunk.object.name(id));
+                        inventory.damage.push(storage::remote::RemoteDamage {
+                            extent: *chunk,
+                            offsets: chunk.start..chunk.end,
+                            cause,
+                        });
+                    }
+                    damage => inventory.damage.extend(damage?),
+                }
+            }
+        }
+        inventory.damage.sort_by_key(|damage| damage.offsets.start);
+        let findings = inventory.damage.into_iter();
+        Ok(findings
+            .map(|damage| Finding {
+                object: Some(damage.extent.object),
+                ..Finding::new(&topic.name, id, damage.offsets, damage.cause)
+            })
+            .collect())
+    }
+}
+
+/// What a whole point lacks.
+pub(super) async fn findings<H: RemoteHost>(
+    host: &H,
+    archive: Archive<'_>,
+    (point, image): (&Point, &MetadataImage),
+    depth: Depth<'_>,
+) -> Result<Vec<Finding>, Failure> {
+    let saved = archive.logs(point, |id| image.topic_by_id(id.topic_id).is_some()).await?;
+    Verifier { host, archive, image, depth }.run(&saved).await
+}
+
+/// Verifies a point, as a [job](crate::remote::jobs). Also returns how many bytes it has read.
+pub async fn verify_point<H: RemoteHost>(
+    host: Rc<H>,
+    token: u64,
+    mut selector: Selector,
+    reads_contents: bool,
+) -> Result<(Option<Verification>, u64), Refusal> {
+    if let Some(own) =
+        host.image().backup().filter(|_| selector.backup.is_none() && selector.cluster.is_none())
+    {
+        (selector.backup, selector.cluster) = (Some(own.id), Some(format!("{:016x}", own.owner)));
+    }
+    let shard = Rc::clone(&host);
+    let job = |progress: Rc<Progress>| {
+        async move { verify_chosen(&*shard, &selector, reads_contents.then_some(&*progress)).await }
+            .boxed_local()
+    };
+    host.remote().backup.verifications.poll(&*host, token, job).await
+}
+
+async fn verify_chosen(
+    host: &impl RemoteHost,
+    selector: &Selector,
+    progress: Option<&Progress>,
+) -> Result<Verification, Refusal> {
+    let (mut point, mut only) = (points::choose(host, selector).await?, None::<BTreeSet<ObjectId>>);
+    let archive = host.remote().archive(point.backup)?;
+    loop {
+        let depth = progress.map_or(Depth::Listing, |progress| Depth::Contents(progress, only.as_ref()));
+        let found = async {
+            let (saved, image) = points::load_chosen(archive, point.id).await?;
+            Ok::<_, Refusal>(findings(host, archive, (&saved, &image), depth).await?)
+        };
+        let (found, points) = (found.await, archive.points().await?);
+        // A long verification outlives its point. Then only what the newest one needs as well is a fault.
+        let newest = points.of(point.id.owner).at(i64::MAX, selector.allows_partial);
+        let Some(newest) =
+            newest.filter(|_| !points.kept.contains(&point.id) && !found.as_ref().is_ok_and(Vec::is_empty))
+        else {
+            return Ok(Verification { point, findings: found? });
+        };
+        if let Ok(found) = found {
+            only = found.iter().map(|finding| finding.object).collect();
+        }
+        point.id = newest;
+    }
+}
+
+/// Reads the packs of the newest point at the scrub's rate, while this node is the active controller. The next point replaces a
+/// damaged one.
+pub(in crate::remote) async fn scrub_packs<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    let pause_ms = settings.scrub_interval_ms.min(PACK_SCRUB_INTERVAL_MS).max(settings.tick_ms);
+    while settings.scrub_bytes_per_second > 0 && !host.is_closing() {
+        host.sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+        if let Err(error) = Box::pin(scrub_newest(&*host)).await
+            && error.is_damage()
+        {
+            remote.note_failure(host.now_ms(), SCRUB_SUBJECT, &error);
+        }
+    }
+}
+
+async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
+    let Some(backup) = host.image().backup().filter(|backup| lease::is_held(host, backup)).cloned() else {
+        return Ok(());
+    };
+    let archive = host.remote().archive(backup.id)?;
+    let Some(id) = archive.points().await?.of(backup.owner).kept.pop() else { return Ok(()) };
+    let point = archive.point(id).await?;
+    let (packs, cause) = match find_damage(host, archive, &point).await {
+        Ok(Some(damage)) => damage,
+        Ok(None) => return Ok(()),
+        Err(error) => {
+            let RemoteError::Request { name, .. } = &error else { return Err(error) };
+            host.sleep(host.remote().settings.ticks(RETRY_TICKS)).await;
+            let Some(pack) = point.packs.iter().find(|pack| archive.pack_name(pack) == *name) else {
+                return Ok(());
+            };
+            match archive.bucket.read(name, 0, vec![1]).await {
+                Ok(_) => return Ok(()),
+                Err(_) => (vec![*pack], error),
+            }
+        }
+    };
+    // The packs of an expired point may be gone.
+    let Some(newest) = archive.points().await?.of(backup.owner).kept.pop() else { return Ok(()) };
+    let in_use = archive.point(newest).await?.packs;
+    if !packs.iter().all(|pack| in_use.contains(pack)) {
+        return Ok(());
+    }
+    host.remote().backup.damaged_packs.borrow_mut().extend(packs);
+    host.remote().note_failure(host.now_ms(), SCRUB_SUBJECT, &cause);
+    Ok(())
+}
+
+/// The first damage that a pass finds, with the packs that it may be in.
+async fn find_damage(
+    host: &impl RemoteHost,
+    archive: Archive<'_>,
+    point: &Point,
+) -> Result<Option<(Vec<PackId>, RemoteError)>, RemoteError> {
+    let saved = archive.logs(point, |_| true).await?;
+    if let Some(cause) = saved.lost_packs.first() {
+        return Ok(Some((point.packs.clone(), cause.clone())));
+    }
+    let mut pieces: Vec<_> = saved.logs.values().flat_map(|log| &log.pieces).collect();
+    // A pass may not get through them all before they are replaced.
+    let first = host.random_bits() as usize % pieces.len().max(1);
+    pieces.rotate_left(first);
+    for (pack, piece) in pieces.into_iter().take_while(|_| !host.is_closing()) {
+        scrub::pace(host, piece.bytes as usize).await;
+        if let Err(cause) = archive.read(&saved.sizes, *pack, &[*piece]).await?.remove(0) {
+            return Ok(Some((vec![*pack], cause)));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,62 @@
+//! Copies part of a chunk to a new one.
+
+use bytes::Bytes;
+use protocol::records::iter_batches;
+use storage::remote::{ChunkBuilder, Extent, FoundChunk, Manifest, RemoteDamage};
+use storage::{Offset, TopicIdPartition};
+
+use super::RemoteHost;
+use super::output::Output;
+use super::state::{Failure, new_nonce};
+
+/// Uploads the intact batches of `chunk` from its start to `end`, if there are any, as an object of the manifest's writer. Also returns
+/// what was not intact.
+pub(super) async fn intact_part(
+    host: &impl RemoteHost,
+    (id, manifest): (TopicIdPartition, &Manifest),
+    chunk: &Extent,
+    end: Offset,
+) -> Result<(Option<Extent>, Vec<RemoteDamage>), Failure> {
+    let (objects, object) = (host.remote().objects(id)?, manifest.object(new_nonce(host)));
+    let mut copy =
+        ChunkBuilder::new(object, chunk.start, host.remote().settings.block_bytes as u32, chunk.created_ms);
+    let mut output = Output::new(host, object.name(id));
+    let write = async |block: Bytes| -> Result<(), Failure> {
+        for batch in iter_batches(&block) {
+            let batch = batch?;
+            if (chunk.start.next()..=end).contains(&Offset(batch.next_offset())) {
+                copy.add(batch.bytes())?;
+                output.write(batch.bytes()).await?;
+            }
+        }
+        Ok(())
+    };
+    let damage = objects.verify(chunk, chunk.start..end, write).await?;
+    if copy.extent().bytes == 0 {
+        return Ok((None, damage));
+    }
+    let (extent, footer) = objects.finish_copy(chunk, copy).await?;
+    output.write(&footer).await?;
+    output.finish().await?;
+    Ok((Some(extent), damage))
+}
+
+/// What a manifest lists for a chunk that was found: the chunk, or a copy of only its offsets up to `end`. If those are damaged, a
+/// placeholder.
+pub(super) async fn fitted(
+    host: &impl RemoteHost,
+    (id, manifest): (TopicIdPartition, &Manifest),
+    found: &FoundChunk,
+    end: Offset,
+) -> Result<Option<Extent>, Failure> {
+    if !found.is_clipped && found.extent.end <= end {
+        return Ok(Some(found.extent));
+    }
+    let (copy, damage) = intact_part(host, (id, manifest), &found.extent, end).await?;
+    let offsets = found.extent.start..end.min(found.extent.end);
+    Ok(if damage.is_empty() {
+        copy
+    } else {
+        Some(Extent::lost(manifest.generation, offsets, found.extent.created_ms))
+    })
+}

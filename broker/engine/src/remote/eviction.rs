@@ -1,0 +1,137 @@
+//! Deletes local records of a tiered log, right after their chunks were found intact.
+//!
+//! The footer of each chunk is always read, which shows that the object exists, and is whole and the right one. Its records are read
+//! too, as far as that stays within the scrub's rate.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use coord::planted::PlantedBug;
+use storage::remote::{Extent, MarkerKind};
+use storage::{Offset, PartitionLog, ProvenWallClockMs};
+
+use super::state::{Failure, name_of, proven_now_ms};
+use super::writer::Writer;
+use super::{RemoteHost, probe, scrub};
+use crate::replication::replicas;
+
+/// Unused rate accumulates for so long.
+const BURST_MS: i64 = 300_000;
+const RETRY_TICKS: i64 = 10;
+
+/// Lets local retention delete the segments that are due. A failure keeps them, and does not hold up uploads.
+pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
+    while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
+        let evicted = async {
+            let end = verify_range(host, log, offsets).await?;
+            let now_ms = ProvenWallClockMs(proven_now_ms(&**host));
+            host.store().evict(log, end, now_ms).await.map_err(storage::ReadError::from)?;
+            replicas::log_start_moved(host, &log.id());
+            Ok(())
+        };
+        if let Err(error) = evicted.await {
+            log.postpone_eviction();
+            report(&**host, log, &error);
+        }
+    }
+}
+
+/// The end of the records that the leader's disk has lost, and that the manifest lists.
+pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
+    let log = &writer.log;
+    let manifest =
+        log.manifest().filter(|_| log.is_damaged() && host.now_ms() >= writer.next_salvage_ms.get())?;
+    let limit = manifest.end.min(log.offsets().high_watermark);
+    let last = log.damage().missing.into_iter().rfind(|missing| missing.start < limit)?;
+    Some(last.end.min(limit)).filter(|end| *end > log.local_start_offset())
+}
+
+/// Has records that the leader's disk has lost read from the bucket instead, along with all before them.
+pub(super) async fn evict_damaged<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+) -> Result<(), Failure> {
+    let (log, Some(end)) = (&writer.log, end_of_tiered_damage(&**host, writer)) else { return Ok(()) };
+    match verify_range(host, log, log.local_start_offset()..end).await {
+        Ok(_) => drop(log.delete_records(end).await?),
+        Err(error) => {
+            writer.next_salvage_ms.set(host.now_ms() + RETRY_TICKS * host.remote().settings.tick_ms);
+            report(&**host, log, &error);
+        }
+    }
+    Ok(())
+}
+
+fn report<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, error: &Failure) {
+    if let Failure::Bucket(cause) = error {
+        scrub::suspect(host, log.id(), cause);
+        host.remote().probe_wanted.wake();
+        host.remote().note_failure(
+            host.now_ms(),
+            &format!("keeping local records of {}", name_of(log)),
+            error,
+        );
+    }
+}
+
+/// Verifies the chunks with these offsets. Returns the end of the last one.
+async fn verify_range<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    offsets: Range<Offset>,
+) -> Result<Offset, Failure> {
+    let (manifest, mut end) = (log.manifest().ok_or(Failure::Outdated)?, offsets.end);
+    assert!(offsets.end <= manifest.end, "only records that the manifest accounts for are evicted");
+    if host.replicas().planted().has(PlantedBug::EvictedUnverified) {
+        return Ok(end);
+    }
+    probe::check_shared(&**host, &[]).map_err(|_| Failure::Outdated)?;
+    let (_transfer, start) = (host.remote().transfers.acquire().await, offsets.start.max(manifest.log_start));
+    let overlaps = |extent: &&Extent| extent.end > start && extent.start < offsets.end;
+    let writer = Writer::of(&**host, log);
+    let markers = match writer {
+        Some(_) => Vec::new(),
+        None => MarkerKind::Damaged.list(host.remote().bucket()?, Some(log.id())).await?,
+    };
+    for extent in manifest.extents.iter().filter(overlaps) {
+        for chunk in host.remote().downloads()?.chunks(log.id(), extent).await?.iter().filter(overlaps) {
+            let is_suspect = match &writer {
+                Some(writer) => scrub::is_suspect(&**host, writer, chunk).await?,
+                None => markers.iter().any(|marker| marker.object == chunk.object),
+            };
+            verify_chunk(&**host, log, chunk, start, is_suspect).await?;
+            end = end.max(chunk.end);
+        }
+    }
+    Ok(end)
+}
+
+/// Verifies a chunk from `start` on, before the other copy of its records is deleted.
+pub(super) async fn verify_chunk<H: RemoteHost>(
+    host: &H,
+    log: &PartitionLog<H::Disk>,
+    chunk: &Extent,
+    start: Offset,
+    is_suspect: bool,
+) -> Result<(), Failure> {
+    let end = if is_suspect || may_read(host, chunk.bytes) { chunk.end } else { start };
+    let damage =
+        host.remote().objects(log.id())?.verify(chunk, start..end, async |_| Ok::<_, Failure>(())).await?;
+    damage.into_iter().next().map_or(Ok(()), |damage| Err(damage.cause.into()))
+}
+
+/// Takes `bytes` from the scrub's rate, unless earlier reads have used that up. So a chunk of any size gets its turn.
+fn may_read(host: &impl RemoteHost, bytes: u64) -> bool {
+    let (remote, now_ms) = (host.remote(), host.now_ms());
+    let Some(cost_ms) = bytes.saturating_mul(1_000).checked_div(remote.settings.scrub_bytes_per_second)
+    else {
+        return false;
+    };
+    let spare_ms = remote.eviction_reads_ms.get().map_or(BURST_MS, |used_ms| BURST_MS.min(now_ms - used_ms));
+    if spare_ms >= 0 {
+        remote
+            .eviction_reads_ms
+            .set(Some(now_ms + -spare_ms.saturating_sub_unsigned(cost_ms.min(i64::MAX as u64 / 4))));
+    }
+    spare_ms >= 0
+}

@@ -1,0 +1,114 @@
+//! Why tiered storage or the backup does not work, for the health check.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use coord::metadata::MetadataImage;
+use storage::MonotonicMs;
+use storage::data_dir::FormatVersion;
+
+use super::state::name_of;
+use super::{Remote, RemoteHost};
+use crate::replication::Host;
+
+/// For so many ticks a failure makes the broker unhealthy. Whatever has failed is retried sooner.
+const FAILURE_TICKS: i64 = 60;
+/// So many intervals without a complete restore point make the broker unhealthy.
+const MISSED_POINTS: i64 = 5;
+/// Between two listings of the points: at most, and while one is overdue.
+const LISTING_TICKS: i64 = 60;
+const OVERDUE_LISTING_TICKS: i64 = 5;
+
+/// One shard's findings.
+#[derive(Default)]
+pub(super) struct Health {
+    pub last_failure: RefCell<Option<(MonotonicMs, String)>>,
+    /// On shard 0: the time of the newest complete restore point, and since when that is known.
+    pub newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
+    /// On shard 0: why there is no recent one.
+    backup: RefCell<Option<String>>,
+}
+
+/// Why tiered storage does not work on this shard.
+pub fn problem(host: &impl RemoteHost) -> Option<String> {
+    let image = host.image();
+    if image.restoring().is_some() {
+        return Some("the cluster is being restored".to_owned());
+    }
+    if host.remote().bucket().is_err()
+        && let Some(topic) = image.topics().find(|topic| topic.is_tiered())
+    {
+        return Some(format!("topic {} is tiered, but remote_url is not set", topic.name));
+    }
+    host.remote().failure(host.now_ms())
+}
+
+impl<H: Host> Remote<H> {
+    /// The part of [`problem`] that needs no metadata.
+    pub(super) fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
+        if let Some(Err(error)) = &*self.probed.borrow() {
+            return Some(error.to_string());
+        }
+        let damage = self.writers.borrow().values().find_map(|writer| {
+            let damage = writer.condition.damage.borrow();
+            let Some(first) = damage.first() else { return writer.condition.failure.borrow().clone() };
+            let name = name_of(&writer.log);
+            Some(format!(
+                "offsets {} to {} of {name} cannot be read: {}; put the object back, or see 'brokerctl log repair'",
+                first.offsets.start,
+                first.offsets.end.0 - 1,
+                first.cause
+            ))
+        });
+        let is_recent = |at_ms| now_ms - at_ms < FAILURE_TICKS * self.settings.tick_ms;
+        let last = self.health.last_failure.borrow().clone().filter(|(at_ms, _)| is_recent(*at_ms));
+        damage.or(last.map(|(_, text)| text)).or(self.health.backup.borrow().clone())
+    }
+}
+
+/// Watches the bucket for restore points. It does not ask the controller, which may be unable to write or to tell.
+pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    while !host.is_closing() {
+        let mut ticks = OVERDUE_LISTING_TICKS;
+        if settings.tiers_all_topics && host.image().format_version() < FormatVersion::V2 {
+            let text = "remote_tier_all_topics has no effect until 'brokerctl cluster finalize' has run";
+            remote.health.backup.replace(Some(text.to_owned()));
+        } else if settings.point_interval_ms == 0 || !expects_points(&host.image()) {
+            remote.health.backup.take();
+        } else if note_newest_point(&*host).await {
+            ticks = (settings.point_interval_ms / settings.tick_ms / 2).clamp(1, LISTING_TICKS);
+        }
+        host.sleep(settings.ticks(ticks)).await;
+    }
+}
+
+fn expects_points(image: &MetadataImage) -> bool {
+    image.restoring().is_none() && (image.backup().is_some() || image.topics().any(|topic| topic.is_tiered()))
+}
+
+/// Returns whether there is a recent one.
+async fn note_newest_point(host: &impl RemoteHost) -> bool {
+    let (health, settings) = (&host.remote().health, &host.remote().settings);
+    let known_ms = health.newest_point.get().and_then(|(time_ms, _)| time_ms);
+    let newest_ms = match host.image().backup().cloned() {
+        Some(backup) => {
+            let listed = async { host.remote().archive(backup.id)?.points().await }.await;
+            listed.map_or(known_ms, |points| points.of(backup.owner).at(i64::MAX, false).map(|id| id.time_ms))
+        }
+        None => None,
+    };
+    let now_ms = host.now_ms();
+    let (_, since_ms) = health.newest_point.get().filter(|_| known_ms == newest_ms).unwrap_or((None, now_ms));
+    health.newest_point.set(Some((newest_ms, since_ms)));
+    // A restart must not make an old point look new.
+    let age_ms =
+        newest_ms.map(|time_ms| host.wall_clock_ms().0.saturating_sub(time_ms).max(now_ms - since_ms));
+    let is_recent = age_ms.is_some_and(|age_ms| age_ms / MISSED_POINTS <= settings.point_interval_ms);
+    let is_overdue = !is_recent && now_ms - since_ms >= FAILURE_TICKS * settings.tick_ms;
+    health.backup.replace(is_overdue.then(|| {
+        let age = age_ms.map(|age_ms| format!(" for {} s", age_ms / 1_000)).unwrap_or_default();
+        format!("no complete restore point{age}; see the active controller's log")
+    }));
+    is_recent
+}

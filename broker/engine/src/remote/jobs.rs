@@ -1,0 +1,80 @@
+//! Operator commands that outlast a request. The client repeats its request with the same token until the job has ended.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, Shared};
+use protocol::ErrorCode;
+use storage::MonotonicMs;
+
+use super::RemoteHost;
+use super::backup::Refusal;
+
+/// How long a request waits for its job.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// After so long without a request, the client is gone.
+const ABANDONED_MS: i64 = 60_000;
+const RUNNING_MAX: usize = 4;
+
+/// What a job and its requests tell each other.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub done_bytes: Cell<u64>,
+    polled_ms: Cell<MonotonicMs>,
+}
+
+impl Progress {
+    pub fn is_abandoned(&self, now_ms: MonotonicMs) -> bool {
+        now_ms - self.polled_ms.get() > ABANDONED_MS
+    }
+}
+
+type Job<T> = (Rc<Progress>, Shared<LocalBoxFuture<'static, Result<T, Refusal>>>);
+
+/// The jobs of one kind, by token.
+pub(super) struct Jobs<T>(RefCell<BTreeMap<u64, Job<T>>>);
+
+impl<T> Default for Jobs<T> {
+    fn default() -> Self {
+        Jobs(RefCell::default())
+    }
+}
+
+impl<T: Clone + 'static> Jobs<T> {
+    /// Starts the job of a new token. Returns its result if it ends soon, and the bytes that it has read.
+    pub async fn poll(
+        &self,
+        host: &impl RemoteHost,
+        token: u64,
+        start: impl FnOnce(Rc<Progress>) -> LocalBoxFuture<'static, Result<T, Refusal>>,
+    ) -> Result<(Option<T>, u64), Refusal> {
+        let is_new = !self.0.borrow().contains_key(&token);
+        let (progress, result) = {
+            let (mut jobs, now_ms) = (self.0.borrow_mut(), host.now_ms());
+            if is_new {
+                jobs.retain(|_, (progress, result)| {
+                    result.peek().is_none() || !progress.is_abandoned(now_ms)
+                });
+                if jobs.values().filter(|(_, result)| result.peek().is_none()).count() >= RUNNING_MAX {
+                    let text = format!("The node is already running {RUNNING_MAX} such commands.");
+                    return Err(Refusal(ErrorCode::THROTTLING_QUOTA_EXCEEDED, text));
+                }
+                let progress = Rc::new(Progress { polled_ms: now_ms.into(), ..Progress::default() });
+                jobs.insert(token, (Rc::clone(&progress), start(progress).shared()));
+            }
+            jobs[&token].clone()
+        };
+        progress.polled_ms.set(host.now_ms());
+        if is_new {
+            host.spawn(result.clone().map(drop).boxed_local());
+        }
+        let ended = host.timeout(POLL_TIMEOUT, result).await;
+        if ended.is_some() {
+            self.0.borrow_mut().remove(&token);
+        }
+        Ok((ended.transpose()?, progress.done_bytes.get()))
+    }
+}

@@ -1,0 +1,188 @@
+//! Objects that no manifest lists, and that nobody has asked to delete.
+//!
+//! Most are left by failed uploads. But after a catalog was rolled back, they may be the only copy of their records. So a marker notes
+//! when each was first seen, and it is deleted only after `remote_quarantine_ms`, and only if the partition has all of its offsets in
+//! other chunks or has deleted them. Whole generations and topics that the cluster does not know are listed, and never deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use storage::TopicIdPartition;
+use storage::remote::{Marker, MarkerKind, ObjectId, RemoteError, backups, directory_of, family_of};
+
+use super::RemoteHost;
+use super::backup::Refusal;
+use super::collector::{Survey, delete_uncounted};
+use super::state::{Failure, proven_now_ms};
+
+const LOGGER: &str = "broker::remote";
+/// Directories in one log line.
+const REPORTED_MAX: usize = 20;
+
+/// An object or directory that the cluster does not know.
+#[derive(Debug, Clone)]
+pub struct Quarantined {
+    /// Its name in the bucket.
+    pub name: String,
+    /// The partition that it was found with, as `topic-partition`.
+    pub partition: Option<String>,
+    /// When it was first seen.
+    pub since_ms: Option<i64>,
+    /// The earliest time of its deletion.
+    pub deleted_after_ms: Option<i64>,
+}
+
+/// Notes the partition's unlisted objects. Returns those that may be deleted.
+pub(super) async fn sweep(host: &impl RemoteHost, survey: &Survey) -> Result<BTreeSet<ObjectId>, Failure> {
+    let (Survey { id, family, listed }, remote) = (survey, host.remote());
+    let (manifest, objects) = (family.manifests.get(id).ok_or(Failure::Outdated)?, remote.objects(*id)?);
+    // A generation is swept once: for the manifest that writes it, or else for the first that has inherited it.
+    let sweeper = |generation: &u64| {
+        let holders = family.manifests.iter().filter(|(_, theirs)| theirs.generations().contains(generation));
+        holders.min_by_key(|(_, theirs)| theirs.generation != *generation).map(|(holder, _)| holder)
+    };
+    let is_removed = |generation: &u64| {
+        family
+            .garbage
+            .iter()
+            .any(|(key, garbage)| key.generation == *generation && !garbage.generations.is_empty())
+    };
+    let mut generations = manifest.generations();
+    generations.retain(|generation| sweeper(generation) == Some(id) && !is_removed(generation));
+    let stored = objects.list(&generations).await?;
+    let garbage: BTreeSet<_> = family.garbage.values().flat_map(|garbage| &garbage.objects).collect();
+    let is_unlisted = |object: &ObjectId| {
+        let may_be_added = object.generation == manifest.generation && object.writer >= manifest.writer;
+        !may_be_added && !listed.contains(object) && !garbage.contains(object)
+    };
+    let mut unlisted: BTreeMap<_, _> = stored
+        .iter()
+        .filter(|(object, _)| is_unlisted(object))
+        .map(|(object, size)| (*object, *size))
+        .collect();
+
+    // An interrupted write was never a copy of anything.
+    let mut deletable = BTreeSet::new();
+    for generation in &generations {
+        let files = objects.bucket.list_unfinished(&directory_of(*id, *generation)).await?;
+        let unfinished = files.iter().filter_map(|file| ObjectId::parse(*generation, file));
+        deletable.extend(unfinished.filter(|object| is_unlisted(object) && !stored.contains_key(object)));
+    }
+
+    let mut unknown: BTreeSet<_> = unlisted.keys().copied().collect();
+    let is_known = |generation: &u64| {
+        family.manifests.values().any(|manifest| manifest.generations().contains(generation))
+            || family.garbage.values().any(|garbage| garbage.generations.contains(generation))
+    };
+    for generation in objects.generations().await?.into_iter().filter(|generation| !is_known(generation)) {
+        unknown.extend((!objects.list(&[generation]).await?.is_empty()).then(|| ObjectId::whole(generation)));
+    }
+    let since_ms = update_markers(host, *id, unknown).await?;
+    let expired_before_ms = proven_now_ms(host).saturating_sub(remote.settings.quarantine_ms);
+    unlisted.retain(|object, _| since_ms[object] <= expired_before_ms);
+    if !unlisted.is_empty()
+        && objects.inventory(manifest).await?.damage.is_empty()
+        && MarkerKind::Damaged.list(objects.bucket, Some(*id)).await?.is_empty()
+    {
+        for chunk in objects
+            .identify(&unlisted, 0)
+            .await?
+            .chunks
+            .iter()
+            .filter(|chunk| chunk.extent.end > manifest.end)
+        {
+            unlisted.remove(&chunk.extent.object);
+        }
+        deletable.extend(unlisted.keys());
+    }
+    Ok(deletable)
+}
+
+/// Leaves a marker for exactly these objects. Returns when each was first seen.
+async fn update_markers(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+    objects: BTreeSet<ObjectId>,
+) -> Result<BTreeMap<ObjectId, i64>, RemoteError> {
+    let (bucket, mut since_ms, mut obsolete) = (host.remote().bucket()?, BTreeMap::new(), Vec::new());
+    for marker in MarkerKind::Quarantine.list(bucket, Some(id)).await? {
+        match objects.contains(&marker.object) && !since_ms.contains_key(&marker.object) {
+            true => drop(since_ms.insert(marker.object, marker.time_ms)),
+            false => obsolete.push(MarkerKind::Quarantine.name(&marker)),
+        }
+    }
+    let new: Vec<_> = objects.into_iter().filter(|object| !since_ms.contains_key(object)).collect();
+    for object in &new {
+        let marker = Marker { id, object: *object, time_ms: host.wall_clock_ms().0.max(proven_now_ms(host)) };
+        MarkerKind::Quarantine.put(bucket, &marker).await?;
+        since_ms.insert(*object, marker.time_ms);
+    }
+    if !new.is_empty() {
+        broker_log::info!(partition = %id, objects = new.len(), "quarantined objects that no manifest lists; see 'brokerctl cluster quarantine'");
+    }
+    delete_uncounted(host, obsolete).await?;
+    Ok(since_ms)
+}
+
+/// Removes the markers of a partition that has no manifest any more.
+pub(super) async fn remove_markers(
+    host: &impl RemoteHost,
+    kind: MarkerKind,
+    id: TopicIdPartition,
+) -> Result<(), RemoteError> {
+    let markers = kind.list(host.remote().bucket()?, Some(id)).await?;
+    delete_uncounted(host, markers.iter().map(|marker| kind.name(marker)).collect()).await
+}
+
+/// All objects and directories that the cluster does not know.
+pub async fn list(host: &impl RemoteHost) -> Result<Vec<Quarantined>, Refusal> {
+    let (bucket, mut all) = (host.remote().bucket()?, BTreeMap::new());
+    for Marker { id, object, time_ms } in MarkerKind::Quarantine.list(bucket, None).await? {
+        let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { continue };
+        let is_directory = object == ObjectId::whole(object.generation);
+        let name = if is_directory { directory_of(id, object.generation) + "/" } else { object.name(id) };
+        let deleted_after_ms =
+            (!is_directory).then(|| time_ms.saturating_add(host.remote().settings.quarantine_ms));
+        let partition = Some(format!("{}-{}", topic.name, id.partition));
+        all.insert(name.clone(), Quarantined { name, partition, since_ms: Some(time_ms), deleted_after_ms });
+    }
+    let topics = unknown_topics(host, usize::MAX).await?.into_iter();
+    let topics = topics.map(|name| Quarantined {
+        name: name + "/",
+        partition: None,
+        since_ms: None,
+        deleted_after_ms: None,
+    });
+    Ok(all.into_values().chain(topics).collect())
+}
+
+/// The directories of topics that the metadata neither has nor has deleted. Those of another backup would all look like that.
+async fn unknown_topics(host: &impl RemoteHost, limit: usize) -> Result<Vec<String>, RemoteError> {
+    let bucket = host.remote().bucket()?;
+    if backups(bucket).await?.len() > 1 {
+        return Ok(Vec::new());
+    }
+    let (stored, mut unknown) = (bucket.list_directories("chunks").await?, Vec::new());
+    let image = host.image();
+    let known: BTreeSet<_> =
+        image.topics().map(|topic| topic.id).chain(image.deleted_topics()).map(family_of).collect();
+    drop(image);
+    for name in stored
+        .iter()
+        .filter(|name| u64::from_str_radix(name, 16).is_ok_and(|family| !known.contains(&family)))
+    {
+        let directory = format!("chunks/{name}");
+        if unknown.len() < limit && !bucket.list(&directory).await?.is_empty() {
+            unknown.push(directory);
+        }
+    }
+    Ok(unknown)
+}
+
+/// Logs the directories of unknown topics.
+pub(super) async fn report_unknown_topics(host: &impl RemoteHost) -> Result<(), RemoteError> {
+    let directories = unknown_topics(host, REPORTED_MAX).await?.join(" ");
+    if !directories.is_empty() {
+        broker_log::warn!(directories, "the bucket has chunks of unknown topics, which are never deleted");
+    }
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! Rebuilds a partition's manifest before its leader opens it, if the catalog has lost it or is behind.
+//!
+//! The sources are the manifest that the leader still has in memory, the newest restore point, and the footers of later chunks. Offsets
+//! that none of them accounts for get a [placeholder](storage::remote::Extent::lost), so they are reported as missing instead of being
+//! skipped. A log that may have lost its end also gets the records that the point has in its packs.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coord::planted::PlantedBug;
+use coord::remote::Command;
+use storage::remote::{
+    Extent, FoundChunk, Identified, Manifest, Point, PointId, RemoteError, SavedLog, SavedLogs, cover,
+    family_of,
+};
+use storage::{LeaderEpoch, MonotonicMs, Offset, TopicIdPartition};
+
+use super::backup::tail::{Tail, abort_transactions};
+use super::state::{Failure, is_own_object, name_of};
+use super::writer::Writer;
+use super::{RemoteHost, copy, pages, probe, rescue};
+
+const LOGGER: &str = "broker::remote";
+
+/// For so long, recoveries share one listing of the points.
+const LISTING_TICKS: i64 = 5;
+/// For so long they share its indexes.
+const CACHE_TICKS: i64 = 60;
+
+/// The shard's logs in the newest restore point.
+struct Newest {
+    backup: u64,
+    point: Point,
+    saved: SavedLogs,
+}
+
+struct Cached {
+    listed_ms: MonotonicMs,
+    /// The shard's partitions at the time.
+    wanted: BTreeSet<TopicIdPartition>,
+    newest: Option<Rc<Newest>>,
+}
+
+/// Many logs of a shard recover at once, and reading a point's indexes takes many requests.
+#[derive(Default)]
+pub(super) struct State {
+    loading: tokio::sync::Mutex<()>,
+    cached: RefCell<Option<Cached>>,
+}
+
+/// Frees what no recovery has used lately.
+pub(super) fn tick(host: &impl RemoteHost) {
+    let (remote, now_ms) = (host.remote(), host.now_ms());
+    remote
+        .recovery
+        .cached
+        .borrow_mut()
+        .take_if(|cached| now_ms - cached.listed_ms > CACHE_TICKS * remote.settings.tick_ms);
+}
+
+async fn newest_point(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+) -> Result<Option<Rc<Newest>>, RemoteError> {
+    let (remote, state) = (host.remote(), &host.remote().recovery);
+    let _loading = state.loading.lock().await;
+    let known = state.cached.take().filter(|cached| cached.wanted.contains(&id));
+    let is_fresh =
+        |cached: &Cached| host.now_ms() - cached.listed_ms < LISTING_TICKS * remote.settings.tick_ms;
+    let cached = match known {
+        Some(cached) if is_fresh(&cached) => cached,
+        known => load(host, known).await?,
+    };
+    Ok(state.cached.borrow_mut().insert(cached).newest.clone())
+}
+
+async fn load(host: &impl RemoteHost, known: Option<Cached>) -> Result<Cached, RemoteError> {
+    probe::check_right_bucket(host).await?;
+    let wanted = BTreeSet::from_iter(host.store().partitions());
+    if let Some(backup) = host.image().backup().cloned() {
+        let archive = host.remote().archive(backup.id)?;
+        for id in archive.points().await?.of(backup.owner).kept.into_iter().rev() {
+            if known
+                .as_ref()
+                .and_then(|known| known.newest.as_ref())
+                .is_some_and(|newest| newest.point.id == id)
+            {
+                return Ok(Cached { listed_ms: host.now_ms(), ..known.expect("it has a point") });
+            }
+            let point = match archive.point(id).await {
+                Err(error) if error.is_damage() => continue,
+                point => point?,
+            };
+            let saved = archive.logs(&point, |id| wanted.contains(id)).await?;
+            let newest = Some(Rc::new(Newest { backup: backup.id, point, saved }));
+            return Ok(Cached { listed_ms: host.now_ms(), wanted, newest });
+        }
+    }
+    Ok(Cached { listed_ms: host.now_ms(), wanted, newest: None })
+}
+
+/// Brings the catalog's manifest up to date if there is a sign that it is not. Returns the manifest to store if it has none.
+pub(super) async fn check_catalog<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+) -> Result<Manifest, Failure> {
+    let (log, tiering_epoch) = (&writer.log, writer.log.config().tiering_epoch);
+    let is_unopened = |known: &Manifest| known.leader_epoch == LeaderEpoch::UNKNOWN;
+    let known = writer.send(host, Command::Describe).await?;
+    let known = known.filter(|known| known.tiering_epoch >= tiering_epoch || is_unopened(known));
+    let last_unclean_epoch = host.partition_state(&log.id()).ok_or(Failure::Outdated)?.last_unclean_epoch;
+    let is_suspect = writer.has_lost_end()
+        || match &known {
+            None => {
+                log.local_start_offset() > Offset::ZERO || log.is_unverified() || log.manifest().is_some()
+            }
+            Some(known) => {
+                known.end < log.local_start_offset()
+                    || log.manifest().is_some_and(|held| held.is_ahead_of(known))
+                    // The first leader after an unclean election. A clone starts like that, but has lost nothing.
+                    || log.is_unverified() && !is_unopened(known) && known.leader_epoch < last_unclean_epoch
+            }
+        };
+    let empty = writer.new_manifest(&**host, Offset::ZERO);
+    if !is_suspect {
+        return Ok(empty);
+    }
+    let _permit = host.remote().recoveries.acquire().await;
+    let Some(known) = known else { return Rebuild::new(host, writer, empty).run(false).await };
+    if known.leader_epoch > writer.epoch {
+        return Err(Failure::Outdated);
+    }
+    // With the old leader epoch, so that the next attempt starts over if this one fails.
+    let stored =
+        writer.fence_others(host, Manifest { leader_epoch: known.leader_epoch, ..empty.clone() }).await?;
+    let rebuilt = Rebuild::new(host, writer, stored.clone()).run(true).await?;
+    if rebuilt != stored {
+        writer
+            .send(host, Command::Update(Manifest { revision: stored.revision + 1, ..rebuilt }, Vec::new()))
+            .await?;
+    }
+    Ok(empty)
+}
+
+struct Rebuild<'a, H: RemoteHost> {
+    host: &'a H,
+    shard: &'a Rc<H>,
+    writer: &'a Writer<H::Disk>,
+    manifest: Manifest,
+    /// Where the chunks after the manifest's end would be.
+    generation: u64,
+    /// The bucket may have records beyond the end of the log.
+    may_lack_end: bool,
+}
+
+impl<'a, H: RemoteHost> Rebuild<'a, H> {
+    fn new(shard: &'a Rc<H>, writer: &'a Writer<H::Disk>, manifest: Manifest) -> Self {
+        let may_lack_end = writer.log.is_unverified() || writer.has_lost_end();
+        Rebuild { host: shard, shard, writer, generation: manifest.generation, manifest, may_lack_end }
+    }
+
+    async fn run(mut self, is_stored: bool) -> Result<Manifest, Failure> {
+        let (log, original) = (&self.writer.log, self.manifest.clone());
+        if self.host.replicas().planted().has(PlantedBug::CatalogGapTakenForDeletion) {
+            self.manifest.raise_log_start(log.local_start_offset());
+            return Ok(self.manifest);
+        }
+        let (newest, objects) =
+            (newest_point(self.host, log.id()).await?, self.host.remote().objects(log.id())?);
+        let saved = newest.as_ref().and_then(|newest| newest.saved.logs.get(&log.id())).filter(|saved| {
+            saved.manifest.as_ref().is_some_and(|manifest| manifest.tiering_epoch == original.tiering_epoch)
+        });
+        let copies = [log.manifest().as_deref().cloned(), saved.and_then(|saved| self.manifest_of(saved))];
+        let mut is_known = is_stored;
+        for copy in copies.into_iter().flatten() {
+            if !std::mem::replace(&mut is_known, true) || copy.is_ahead_of(&self.manifest) {
+                self.take_over(copy);
+            }
+        }
+        let inventory = objects.inventory(&self.manifest).await?;
+        let (mut chunks, mut unlisted) = (inventory.chunks, inventory.unlisted);
+        let mut has_doubtful = false;
+        let (found, end) = if is_known {
+            unlisted.retain(|object, _| object.generation == self.generation);
+            let mut found = objects.identify(&unlisted, self.host.wall_clock_ms().0).await?;
+            has_doubtful =
+                found.has_unreadable || !unlisted.keys().all(|object| is_own_object(self.host, object));
+            found.chunks.retain(|chunk| is_own_object(self.host, &chunk.extent.object));
+            self.continuation(found.chunks)
+        } else {
+            self.search().await?
+        };
+        // Retention may have overtaken the first upload, or uploads that are disabled.
+        let is_local_only = self.manifest.last_epoch.is_none()
+            || log.config().tiering.is_some_and(|tiering| tiering.is_copy_disabled);
+        if chunks.is_empty()
+            && found.is_empty()
+            && !has_doubtful
+            && is_local_only
+            && self.generation == self.manifest.generation
+            && is_known
+        {
+            self.manifest.raise_log_start(log.local_start_offset());
+        }
+        let mut entries = cover(&found, self.manifest.end..end, self.generation, self.host.wall_clock_ms().0);
+        for entry in &mut entries {
+            let fitted = copy::fitted(self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
+            entry.extent = fitted.ok_or(Failure::Outdated)?;
+        }
+        self.append(&mut chunks, entries);
+        if let Some((newest, saved)) = newest.as_deref().zip(saved) {
+            let entries = self.tail(newest, saved, chunks.last()).await?;
+            self.append(&mut chunks, entries);
+        }
+        let is_rescued = self.may_lack_end
+            && !log.continues(self.manifest.end, self.manifest.last_epoch)
+            && rescue::upload_last_copies(self.shard, self.writer, &self.manifest, &mut chunks).await?;
+        if (is_rescued || self.manifest != original) && !chunks.is_empty() {
+            let lost = chunks.iter().filter(|chunk| chunk.is_lost()).count();
+            // Only through pages can a writer list the chunks of others.
+            self.manifest.extents = pages::write(self.host, log.id(), &self.manifest, &chunks).await?;
+            let (partition, tiered_end) = (name_of(log), self.manifest.end.0);
+            broker_log::warn!(
+                partition,
+                tiered_end,
+                missing_ranges = lost,
+                "rebuilt the list of chunks from the bucket"
+            );
+        }
+        Ok(self.manifest)
+    }
+
+    /// While uploads are disabled, a point's manifest ends at the cut. That must not hide records that the log has.
+    fn manifest_of(&self, saved: &SavedLog) -> Option<Manifest> {
+        let (log, mut manifest) = (&self.writer.log, saved.manifest.clone()?);
+        if manifest.last_epoch.is_none() && manifest.end <= log.offsets().log_end_offset {
+            let uploaded = manifest.extents.last().map_or(Offset::ZERO, |last| last.end);
+            manifest.end = manifest.end.min(uploaded.max(log.local_start_offset()));
+            manifest.log_start = manifest.log_start.min(manifest.end);
+        }
+        Some(manifest)
+    }
+
+    fn take_over(&mut self, copy: Manifest) {
+        let own = &mut self.manifest;
+        own.inherit(copy.generations());
+        own.log_start = own.log_start.max(copy.log_start);
+        (own.end, own.last_epoch, own.clean_end, own.extents) =
+            (copy.end, copy.last_epoch, copy.clean_end, copy.extents);
+        self.generation = copy.generation;
+    }
+
+    /// Without any manifest, the chunks are the partition's only if no clone, predecessor or earlier manifest can have written them.
+    async fn search(&mut self) -> Result<(Vec<FoundChunk>, Offset), Failure> {
+        let (id, local_start) = (self.writer.log.id(), self.writer.log.local_start_offset());
+        let objects = self.host.remote().objects(id)?;
+        let mut generations = objects.generations().await?;
+        generations.retain(|generation| Manifest::is_of_epoch(*generation, self.manifest.tiering_epoch));
+        let Identified { chunks: found, has_unreadable } =
+            objects.identify(&objects.list(&generations).await?, self.host.wall_clock_ms().0).await?;
+        let start = found.iter().map(|chunk| chunk.extent.start).min().unwrap_or(local_start);
+        if !has_unreadable {
+            let has_lost_log = self.writer.log.offsets().log_end_offset < start;
+            self.manifest.raise_log_start(if has_lost_log { start } else { start.min(local_start) });
+        }
+        let generations = BTreeSet::from_iter(found.iter().map(|chunk| chunk.extent.object.generation));
+        let image = self.host.image();
+        let is_alone = image.backup().is_none_or(|backup| PointId::restores_of(backup.owner) == 0)
+            && image.topics().filter(|topic| family_of(topic.id) == family_of(id.topic_id)).count() == 1;
+        let (mut found, end) = self.continuation(found);
+        match generations.first().filter(|_| is_alone && generations.len() == 1) {
+            Some(generation) => {
+                self.generation = *generation;
+                self.manifest.inherit([*generation]);
+            }
+            None => found.clear(),
+        }
+        Ok((found, end))
+    }
+
+    /// The chunks that may follow the manifest's end, and how far they have to reach.
+    fn continuation(&self, mut found: Vec<FoundChunk>) -> (Vec<FoundChunk>, Offset) {
+        found.retain(|chunk| self.may_follow(chunk.extent.end, chunk.last_epoch));
+        let ends = found.iter().map(|chunk| chunk.extent.end).filter(|_| self.may_lack_end);
+        let end = ends.fold(self.writer.log.local_start_offset(), Offset::max);
+        (found, end)
+    }
+
+    /// Whether records that end like this are of the partition's history, and not of one that an earlier unclean election has ended.
+    fn may_follow(&self, end: Offset, last_epoch: LeaderEpoch) -> bool {
+        let log = &self.writer.log;
+        end > self.manifest.end
+            && Some(last_epoch) >= self.manifest.last_epoch
+            && last_epoch <= self.writer.epoch
+            && (log.continues(end, Some(last_epoch))
+                || self.may_lack_end && Some(last_epoch) >= log.latest_leader_epoch())
+    }
+
+    fn append(&mut self, chunks: &mut Vec<Extent>, entries: Vec<FoundChunk>) {
+        entries.iter().for_each(|entry| self.manifest.push(entry));
+        chunks.extend(entries.iter().map(|entry| entry.extent));
+    }
+
+    /// The records that only the point's packs have, as chunks.
+    async fn tail(
+        &self,
+        newest: &Newest,
+        saved: &SavedLog,
+        last_chunk: Option<&Extent>,
+    ) -> Result<Vec<FoundChunk>, Failure> {
+        let log = &self.writer.log;
+        if !self.may_lack_end
+            || saved.end <= log.offsets().log_end_offset
+            || !(saved.start..saved.end).contains(&self.manifest.end)
+        {
+            return Ok(Vec::new());
+        }
+        let tail = Tail { backup: newest.backup, point: &newest.point, sizes: &newest.saved.sizes, saved };
+        let uploaded =
+            tail.upload(self.host, log.id(), &self.manifest, last_chunk, Some(self.writer.epoch)).await?;
+        let follows = uploaded.epochs.is_none_or(|(first, last)| {
+            Some(first) >= self.manifest.last_epoch && self.may_follow(saved.end, last)
+        });
+        if !follows {
+            return Ok(Vec::new());
+        }
+        abort_transactions(self.shard, log.id()).await;
+        Ok(uploaded.entries)
+    }
+}

@@ -1,0 +1,336 @@
+//! Replaces the damaged chunks of a log that this shard leads.
+//!
+//! | source of the records | used |
+//! |---|---|
+//! | the local log | automatically |
+//! | unlisted chunks of the same generation with the same end, size and newest timestamp | automatically |
+//! | any other unlisted chunks | by `log rebuild` |
+//! | none | `log repair` gives the offsets up |
+//!
+//! A replaced object never becomes garbage. It goes by way of the [quarantine](super::quarantine).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+
+use futures::FutureExt;
+use protocol::ErrorCode;
+use storage::remote::{Extent, FoundChunk, Inventory, Manifest, cover};
+use storage::{Offset, PartitionLog, TopicIdPartition};
+
+use super::backup::Refusal;
+use super::scrub::{Checked, check};
+use super::state::{Failure, name_of, new_nonce};
+use super::writer::Writer;
+use super::{RemoteHost, copy, pages, probe, upload};
+use crate::repair::Loss;
+
+const LOGGER: &str = "broker::remote";
+
+/// What `log rebuild` finds, and does.
+#[derive(Debug, Clone, Default)]
+pub struct RebuildPlan {
+    /// The missing offsets that each generation has.
+    pub available: BTreeMap<u64, Vec<Range<Offset>>>,
+    /// The generations that are used, in this order.
+    pub chosen: Vec<u64>,
+    /// The offsets that none of those has.
+    pub missing: Vec<Range<Offset>>,
+}
+
+/// What an operator asks of `log rebuild`.
+#[derive(Debug, Clone)]
+pub struct RebuildOptions {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// Where to take missing offsets from, in this order.
+    pub generations: Vec<u64>,
+    /// Changes nothing.
+    pub validate_only: bool,
+}
+
+/// Changes to the chunks of a manifest. The caller holds `editing`.
+struct Edit<'a, H: RemoteHost> {
+    host: &'a Rc<H>,
+    writer: &'a Writer<H::Disk>,
+    manifest: &'a Manifest,
+    inventory: &'a Inventory,
+    chunks: Vec<Extent>,
+}
+
+impl<'a, H: RemoteHost> Edit<'a, H> {
+    fn new(
+        host: &'a Rc<H>,
+        writer: &'a Writer<H::Disk>,
+        manifest: &'a Manifest,
+        inventory: &'a Inventory,
+    ) -> Self {
+        Edit { host, writer, manifest, inventory, chunks: inventory.chunks.clone() }
+    }
+
+    /// Replaces the entries within `offsets`.
+    fn splice(&mut self, offsets: &Range<Offset>, new: Vec<Extent>) {
+        let first = self.chunks.partition_point(|chunk| chunk.end <= offsets.start);
+        let end = self.chunks.partition_point(|chunk| chunk.start < offsets.end);
+        self.chunks.splice(first..end, new);
+    }
+
+    async fn commit(self) -> Result<(), Failure> {
+        if self.chunks == self.inventory.chunks {
+            return Ok(());
+        }
+        pages::rewrite(self.host, self.writer, (self.manifest, &self.inventory.chunks), &self.chunks).await
+    }
+
+    /// The runs of damaged entries that are still listed, each with the generation of its last one.
+    fn holes(&self) -> Vec<(Range<Offset>, u64)> {
+        let damaged: BTreeSet<_> = self.inventory.damage.iter().map(|damage| damage.extent.object).collect();
+        let is_damaged = |chunk: &Extent| damaged.contains(&chunk.object);
+        let runs =
+            self.chunks.chunk_by(|a, b| is_damaged(a) == is_damaged(b)).filter(|run| is_damaged(&run[0]));
+        runs.map(|run| (run[0].start..run[run.len() - 1].end, run[run.len() - 1].object.generation)).collect()
+    }
+
+    /// The chunks of these generations that the manifest does not list.
+    async fn unlisted(&self, generations: &[u64]) -> Result<Vec<FoundChunk>, Failure> {
+        let objects = self.host.remote().objects(self.writer.log.id())?;
+        let mut stored = objects.list(generations).await?;
+        self.inventory.chunks.iter().for_each(|chunk| _ = stored.remove(&chunk.object));
+        let mut found = objects.identify(&stored, self.host.wall_clock_ms().0).await?.chunks;
+        found.retain(|chunk| chunk.last_epoch <= self.writer.epoch);
+        Ok(found)
+    }
+
+    /// Entries for a hole, from each of the generations in turn. The last one may end after it.
+    fn cover(&self, found: &[FoundChunk], hole: &Range<Offset>, generations: &[u64]) -> Vec<FoundChunk> {
+        let (own_generation, now_ms) = (self.manifest.generation, self.host.wall_clock_ms().0);
+        let mut entries =
+            vec![FoundChunk::lost(own_generation, hole.start.max(self.manifest.log_start)..hole.end, now_ms)];
+        for generation in generations {
+            let own: Vec<_> =
+                found.iter().copied().filter(|chunk| chunk.extent.object.generation == *generation).collect();
+            let fill = |entry: &FoundChunk| match entry.extent.is_lost() {
+                true => cover(&own, entry.extent.start..entry.extent.end, own_generation, now_ms),
+                false => vec![*entry],
+            };
+            entries = entries.iter().flat_map(fill).collect();
+        }
+        entries
+    }
+
+    /// Lists `entries` instead of a hole.
+    async fn fill(&mut self, hole: &Range<Offset>, entries: &[FoundChunk]) -> Result<(), Failure> {
+        let mut new = Vec::new();
+        for (entry, end) in
+            entries.iter().zip(entries.iter().skip(1).map(|next| next.extent.start).chain([hole.end]))
+        {
+            new.extend(copy::fitted(&**self.host, (self.writer.log.id(), self.manifest), entry, end).await?);
+        }
+        self.splice(hole, new);
+        Ok(())
+    }
+
+    /// Replaces a damaged entry with what is intact of it, and with what the local log has.
+    async fn salvage(&mut self, old: &Extent) -> Result<(), Failure> {
+        let mut next = self.writer.log.local_start_offset().clamp(old.start, old.end);
+        let is_whole = |damage: &storage::remote::RemoteDamage| {
+            damage.extent == *old && damage.offsets == (old.start.max(self.manifest.log_start)..old.end)
+        };
+        let mut new = Vec::new();
+        if next > old.start && !self.inventory.damage.iter().any(is_whole) {
+            new.extend(
+                copy::intact_part(&**self.host, (self.writer.log.id(), self.manifest), old, next).await?.0,
+            );
+        }
+        // Under its old name, the chunk is back for clones and restore points too.
+        let mut name = Some(old.object).filter(|_| next == old.start && !old.is_page && !old.is_lost());
+        while next < old.end {
+            let max_bytes =
+                if name.is_some() { u64::MAX } else { self.host.remote().settings.chunk_bytes as u64 };
+            let object = name.take().unwrap_or_else(|| self.manifest.object(new_nonce(&**self.host)));
+            let (chunk, _) =
+                upload::write_chunk(self.host, self.writer, object, next..old.end, max_bytes).await?;
+            new.push(Extent { created_ms: old.created_ms, ..chunk });
+            next = chunk.end;
+        }
+        self.splice(&(old.start..old.end), new);
+        Ok(())
+    }
+}
+
+/// What tells a copy of some chunks from another history with their offsets, and from a less compacted version.
+fn summary(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
+    let newest = chunks.iter().map(|chunk| chunk.max_timestamp).max();
+    (chunks.last().map(|last| last.end), chunks.iter().map(|chunk| chunk.bytes).sum(), newest)
+}
+
+/// Repairs what needs no operator. Returns whether there was any.
+pub(super) async fn replace_damaged<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    inventory: &Inventory,
+) -> Result<bool, Failure> {
+    let (mut edit, local_start) =
+        (Edit::new(host, writer, manifest, inventory), writer.log.local_start_offset());
+    let mut replaced = BTreeSet::new();
+    for of_chunk in inventory.damage.chunk_by(|a, b| a.extent == b.extent) {
+        if of_chunk[0].offsets.start >= local_start {
+            edit.salvage(&of_chunk[0].extent).await?;
+            replaced.insert(of_chunk[0].extent.object);
+        }
+    }
+    let mut holes = edit.holes();
+    holes.retain(|_| replaced.is_empty());
+    let generations: Vec<_> = holes.iter().map(|(_, generation)| *generation).collect();
+    let (found, mut count) = (edit.unlisted(&generations).await?, replaced.len());
+    for (hole, generation) in holes {
+        let own: Vec<_> =
+            found.iter().copied().filter(|chunk| chunk.extent.object.generation == generation).collect();
+        let mut entries = cover(&own, hole.clone(), generation, 0);
+        entries.retain(|entry| !entry.extent.is_lost());
+        let old: Vec<_> = edit.chunks.iter().copied().filter(|chunk| hole.contains(&chunk.start)).collect();
+        let new: Vec<_> = entries.iter().map(|entry| entry.extent).collect();
+        if !old.iter().any(Extent::is_lost)
+            && !entries.iter().any(|entry| entry.is_clipped)
+            && summary(&old) == summary(&new)
+        {
+            edit.splice(&hole, new);
+            count += 1;
+        }
+    }
+    edit.commit().await?;
+    if count > 0 {
+        broker_log::warn!(partition = name_of(&writer.log), count, cause = %inventory.damage[0].cause, "replaced damaged chunks");
+    }
+    Ok(count > 0)
+}
+
+fn leader<H: RemoteHost>(host: &H, id: TopicIdPartition) -> Result<Rc<Writer<H::Disk>>, Refusal> {
+    let log = host.store().partition(&id).filter(|log| log.led_in().is_some());
+    let log = log.ok_or(Refusal(
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        "This broker does not lead the partition.".to_owned(),
+    ))?;
+    let writer = log.config().tiering.and_then(|_| Writer::of(host, &log));
+    probe::check_shared(host, &[])?;
+    writer.ok_or_else(|| Refusal::invalid("The topic is not tiered."))
+}
+
+/// The offsets of `entries` within `hole` that have chunks, or that have none.
+fn ranges(entries: &[FoundChunk], hole: &Range<Offset>, is_lost: bool) -> Vec<Range<Offset>> {
+    let runs = entries.chunk_by(|a, b| a.extent.is_lost() == b.extent.is_lost());
+    let runs = runs.filter(|run| run[0].extent.is_lost() == is_lost);
+    runs.map(|run| run[0].extent.start..run[run.len() - 1].extent.end.min(hole.end)).collect()
+}
+
+/// All unlisted chunks, and the missing offsets that each generation has.
+async fn survey<H: RemoteHost>(
+    edit: &Edit<'_, H>,
+) -> Result<(Vec<FoundChunk>, BTreeMap<u64, Vec<Range<Offset>>>), Failure> {
+    let mut generations = edit.host.remote().objects(edit.writer.log.id())?.generations().await?;
+    generations.retain(|generation| {
+        edit.manifest.generations().contains(generation)
+            || Manifest::is_of_epoch(*generation, edit.manifest.tiering_epoch)
+    });
+    let holes = edit.holes();
+    let found = if holes.is_empty() { Vec::new() } else { edit.unlisted(&generations).await? };
+    let of = |generation: u64| {
+        holes
+            .iter()
+            .flat_map(|(hole, _)| ranges(&edit.cover(&found, hole, &[generation]), hole, false))
+            .collect::<Vec<_>>()
+    };
+    let available = generations
+        .into_iter()
+        .map(|generation| (generation, of(generation)))
+        .filter(|(_, ranges)| !ranges.is_empty())
+        .collect();
+    Ok((found, available))
+}
+
+/// Fills missing offsets from unlisted chunks, as a [job](super::jobs). Runs on the shard that owns the partition.
+pub async fn rebuild<H: RemoteHost>(
+    host: Rc<H>,
+    token: u64,
+    options: RebuildOptions,
+) -> Result<Option<RebuildPlan>, Refusal> {
+    let shard = Rc::clone(&host);
+    let job = |_| async move { rebuild_now(&shard, &options).await }.boxed_local();
+    Ok(host.remote().rebuilds.poll(&*host, token, job).await?.0)
+}
+
+async fn rebuild_now<H: RemoteHost>(host: &Rc<H>, options: &RebuildOptions) -> Result<RebuildPlan, Refusal> {
+    let writer = leader(&**host, options.id)?;
+    let checked = check(host, &writer).await?;
+    let Checked { manifest, inventory, .. } = &checked;
+    let mut edit = Edit::new(host, &writer, manifest, inventory);
+    let (found, available) = survey(&edit).await?;
+    let mut chosen = options.generations.clone();
+    chosen.retain(|generation| available.contains_key(generation));
+    let mut missing = Vec::new();
+    for (hole, _) in edit.holes() {
+        let entries = edit.cover(&found, &hole, &chosen);
+        missing.extend(ranges(&entries, &hole, true));
+        // A placeholder must not take the place of a chunk that is intact in part.
+        let is_partly_intact = inventory.damage.iter().any(|damage| {
+            hole.contains(&damage.extent.start)
+                && damage.offsets != (damage.extent.start.max(manifest.log_start)..damage.extent.end)
+        });
+        let lost = entries.iter().filter(|entry| entry.extent.is_lost()).count();
+        if !options.validate_only && lost < entries.len() && (lost == 0 || !is_partly_intact) {
+            edit.fill(&hole, &entries).await?;
+        }
+    }
+    edit.commit().await?;
+    drop(checked);
+    check(host, &writer).await?;
+    if !options.validate_only {
+        missing = super::missing_offsets(&**host, &writer.log);
+    }
+    Ok(RebuildPlan { available, chosen, missing })
+}
+
+/// Whether `log repair` means tiered records with these offsets.
+pub fn is_tiered_loss<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, loss: &Loss) -> bool {
+    log.config().tiering.is_some() && loss.start < loss.end && loss.end <= log.local_start_offset()
+        || super::missing_offsets(host, log).contains(&(loss.start..loss.end))
+}
+
+/// Gives up offsets whose chunk is damaged, along with its other damaged offsets. Its intact records stay.
+pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), Refusal> {
+    let writer = leader(&*host, loss.id)?;
+    let checked = check(&host, &writer).await?;
+    let Checked { manifest, inventory, .. } = &checked;
+    let mut edit = Edit::new(&host, &writer, manifest, inventory);
+    let damage = writer
+        .condition
+        .damage
+        .borrow()
+        .iter()
+        .find(|damage| damage.offsets == (loss.start..loss.end))
+        .cloned();
+    // It went with an earlier range of its chunk, or was repaired meanwhile.
+    let Some(damage) = damage else { return Ok(()) };
+    let overlaps = |ranges: &Vec<Range<Offset>>| {
+        ranges.iter().any(|range| range.start < loss.end && loss.start < range.end)
+    };
+    if !loss.force && survey(&edit).await?.1.values().any(overlaps) {
+        let text = "Other chunks in the bucket have these offsets, possibly with other records. See 'brokerctl log rebuild', or add --force.";
+        return Err(Refusal(ErrorCode::REPLICA_NOT_AVAILABLE, text.to_owned()));
+    }
+    if loss.validate_only {
+        return Ok(());
+    }
+    edit.salvage(&damage.extent).await?;
+    edit.commit().await?;
+    broker_log::warn!(
+        partition = name_of(&writer.log),
+        first_offset = loss.start.0,
+        end_offset = loss.end.0,
+        "an operator has accepted the loss of tiered records"
+    );
+    drop(checked);
+    check(&host, &writer).await?;
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! A log that lacks the tiered end is replaced by the bucket's records. Before that, it replaces the chunks that are damaged.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use storage::Offset;
+use storage::remote::{Extent, FoundChunk, Manifest};
+
+use super::state::{Failure, new_nonce};
+use super::writer::Writer;
+use super::{RemoteHost, copy, upload};
+
+/// Reads the `chunks` whose records the log has too, and uploads those of damaged ones again. Returns whether any was replaced.
+pub(super) async fn upload_last_copies<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    chunks: &mut Vec<Extent>,
+) -> Result<bool, Failure> {
+    let (log, objects) = (&writer.log, host.remote().objects(writer.log.id())?);
+    let local = log.local_start_offset().max(manifest.log_start)..log.decided_end();
+    let (mut listed, mut stored) = (Vec::new(), None);
+    for chunk in chunks.iter() {
+        let shared = chunk.start.max(local.start)..chunk.end.min(local.end);
+        if shared.is_empty() {
+            listed.push(*chunk);
+            continue;
+        }
+        let stored = match &mut stored {
+            None => stored.insert(objects.list(&manifest.generations()).await?),
+            Some(stored) => stored,
+        };
+        let is_whole =
+            !chunk.is_page && stored.get(&chunk.object).is_some_and(|size| *size >= chunk.object_bytes());
+        if is_whole
+            && objects.verify(chunk, shared.clone(), async |_| writer.check_leadership()).await?.is_empty()
+        {
+            listed.push(*chunk);
+            continue;
+        }
+        let uploaded = upload_range(host, writer, manifest, shared.clone()).await?;
+        let Some(end) = uploaded.last().map(|last| last.end) else {
+            listed.push(*chunk);
+            continue;
+        };
+        let rest = async |offsets: Range<Offset>| match offsets.is_empty() {
+            true => Ok(None),
+            false if !is_whole => Ok(Some(Extent::lost(chunk.object.generation, offsets, chunk.created_ms))),
+            false => {
+                let part = FoundChunk {
+                    is_clipped: true,
+                    ..FoundChunk::new(Extent { start: offsets.start, ..*chunk }, writer.epoch)
+                };
+                copy::fitted(&**host, (log.id(), manifest), &part, offsets.end).await
+            }
+        };
+        listed.extend(rest(chunk.start.max(manifest.log_start)..shared.start).await?);
+        listed.extend(uploaded);
+        listed.extend(rest(end..chunk.end).await?);
+    }
+    Ok(std::mem::replace(chunks, listed) != *chunks)
+}
+
+/// Uploads the log's records with these offsets, as far as it has no damage itself.
+async fn upload_range<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &Writer<H::Disk>,
+    manifest: &Manifest,
+    mut offsets: Range<Offset>,
+) -> Result<Vec<Extent>, Failure> {
+    let missing = writer.log.damage().missing;
+    let first_missing = missing.iter().find(|missing| missing.end > offsets.start);
+    offsets.end = first_missing.map_or(offsets.end, |missing| missing.start.min(offsets.end));
+    let (mut uploaded, max_bytes) = (Vec::new(), host.remote().settings.chunk_bytes as u64);
+    while !offsets.is_empty() {
+        let object = manifest.object(new_nonce(&**host));
+        let (chunk, _) = upload::write_chunk(host, writer, object, offsets.clone(), max_bytes).await?;
+        offsets.start = chunk.end;
+        uploaded.push(chunk);
+    }
+    Ok(uploaded)
+}

@@ -1,0 +1,347 @@
+//! Finds the damaged chunks of the logs that this shard leads.
+//!
+//! A *check* lists a partition's objects, which finds those that are missing or truncated, and has them [repaired](super::repair). The
+//! *scrub* reads all chunks at a low rate. What it, a consumer or an eviction finds corrupt is a *suspect*: each check reads it again,
+//! and a marker in the bucket tells the other replicas of all damage.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use storage::remote::{Extent, Inventory, Manifest, Marker, MarkerKind, ObjectId, RemoteDamage, RemoteError};
+use storage::{MonotonicMs, Offset, PartitionLog, TopicIdPartition};
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::backup::Refusal;
+use super::state::{Failure, name_of};
+use super::writer::Writer;
+use super::{RemoteHost, collector, pages, probe, repair};
+
+const LOGGER: &str = "broker::remote";
+
+/// A shard lists about so many objects per tick, which is one request.
+const OBJECTS_PER_TICK: usize = 1_000;
+/// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
+const FIRST_DELAY_MS: i64 = 600_000;
+/// What reading a footer counts as.
+const CHUNK_COST_BYTES: usize = 256 << 10;
+/// Between two checks that fail, and between two listings of all markers.
+const RETRY_TICKS: i64 = 30;
+const ALL_OFFSETS: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
+
+/// What a leader knows about the damage of its chunks.
+#[derive(Default)]
+pub(super) struct Condition {
+    /// What the last check has found, and could not repair.
+    pub damage: RefCell<Vec<RemoteDamage>>,
+    /// Why the last check has failed.
+    pub failure: RefCell<Option<String>>,
+    /// With the offsets to read again. The footer is read in any case.
+    suspects: RefCell<BTreeMap<ObjectId, Range<Offset>>>,
+    /// `None` until they are listed.
+    markers: RefCell<Option<Vec<Marker>>>,
+    /// `None` if a check is due at once.
+    checked_ms: Cell<Option<MonotonicMs>>,
+    checking: Mutex<()>,
+}
+
+/// A check's result, which stays valid while this lives.
+pub(super) struct Checked<'a> {
+    pub manifest: Rc<Manifest>,
+    pub inventory: Inventory,
+    _locks: (MutexGuard<'a, ()>, Option<MutexGuard<'a, ()>>),
+}
+
+/// The offsets of a log that neither its chunks nor this broker's disk have, if it leads the partition.
+pub fn missing_offsets<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Vec<Range<Offset>> {
+    let Some(writer) = host.remote().writers.borrow().get(&log.id()).cloned() else { return Vec::new() };
+    let damage = writer.condition.damage.borrow();
+    damage.iter().map(|damage| damage.offsets.clone()).collect()
+}
+
+/// A read of the partition's objects has failed.
+pub(super) fn suspect(host: &impl RemoteHost, id: TopicIdPartition, error: &RemoteError) {
+    let Some(writer) = host.remote().writers.borrow().get(&id).cloned() else { return };
+    let (RemoteError::Corrupt(name, _) | RemoteError::Request { name, .. }) = error else { return };
+    let (condition, Some(object)) = (&writer.condition, ObjectId::parse_name(name)) else { return };
+    if condition.damage.borrow().iter().all(|known| known.extent.object != object) {
+        condition.suspect(object, error.is_damage());
+    }
+}
+
+impl Condition {
+    /// Makes a check due. After a mere failure of a request, it only has to show that the object can be read.
+    fn suspect(&self, object: ObjectId, is_corrupt: bool) {
+        let mut suspects = self.suspects.borrow_mut();
+        let offsets = suspects.entry(object).or_insert(Offset::ZERO..Offset::ZERO);
+        if is_corrupt {
+            *offsets = ALL_OFFSETS;
+        }
+        self.checked_ms.set(None);
+    }
+}
+
+/// Whether this or an earlier leader has found the chunk corrupt.
+pub(super) async fn is_suspect<H: RemoteHost>(
+    host: &H,
+    writer: &Writer<H::Disk>,
+    chunk: &Extent,
+) -> Result<bool, Failure> {
+    load_markers(host, writer).await?;
+    Ok(writer.condition.suspects.borrow().contains_key(&chunk.object))
+}
+
+async fn load_markers<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Result<(), Failure> {
+    let condition = &writer.condition;
+    if condition.markers.borrow().is_none() {
+        let markers = MarkerKind::Damaged.list(host.remote().bucket()?, Some(writer.log.id())).await?;
+        condition.suspects.borrow_mut().extend(markers.iter().map(|marker| (marker.object, ALL_OFFSETS)));
+        condition.markers.borrow_mut().get_or_insert(markers);
+    }
+    Ok(())
+}
+
+/// Checks each partition once per retention check, as far as one listing per tick allows. Those with markers come first.
+pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    let (mut marked, mut marked_ms) = (BTreeSet::new(), None);
+    while !host.is_closing() {
+        let is_due = |writer: &&Rc<Writer<H::Disk>>| {
+            let Condition { damage, failure, checked_ms, .. } = &writer.condition;
+            let has_objects = writer.log.manifest().is_some_and(|manifest| !manifest.extents.is_empty());
+            let has_failed = failure.borrow().is_some();
+            let interval_ms = settings.retention_interval_ms.min(if has_failed {
+                RETRY_TICKS * settings.tick_ms
+            } else {
+                i64::MAX
+            });
+            writer.is_open.get()
+                && (has_objects || has_failed || !damage.borrow().is_empty())
+                && checked_ms.get().is_none_or(|at_ms| host.now_ms() - at_ms >= interval_ms)
+        };
+        let due: Vec<_> = remote.writers.borrow().values().filter(is_due).cloned().collect();
+        let unchecked = due.iter().filter(|writer| writer.condition.checked_ms.get().is_none()).count();
+        if unchecked > 1
+            && marked_ms.is_none_or(|at_ms| host.now_ms() - at_ms >= RETRY_TICKS * settings.tick_ms)
+            && let Ok(markers) = async { MarkerKind::Damaged.list(remote.bucket()?, None).await }.await
+        {
+            (marked, marked_ms) = (markers.iter().map(|marker| marker.id).collect(), Some(host.now_ms()));
+        }
+        let next = due.into_iter().min_by_key(|writer| {
+            let is_urgent =
+                marked.contains(&writer.log.id()) || !writer.condition.suspects.borrow().is_empty();
+            (writer.condition.checked_ms.get(), !is_urgent)
+        });
+        let mut listed = 0;
+        if let Some(writer) = next.filter(|_| probe::check_shared(&*host, &[]).is_ok()) {
+            match Box::pin(check(&host, &writer)).await {
+                Ok(checked) => listed = checked.inventory.chunks.len() + checked.inventory.unlisted.len(),
+                Err(error @ (Failure::Bucket(_) | Failure::Log(_) | Failure::Batch(_))) => {
+                    let subject = format!("checking {}", name_of(&writer.log));
+                    remote.note_failure(host.now_ms(), &subject, &error);
+                    writer.condition.failure.replace(Some(format!("{subject}: {error}")));
+                    remote.probe_wanted.wake();
+                }
+                Err(_) => writer.condition.checked_ms.set(None),
+            }
+        }
+        host.sleep(settings.ticks(1 + (listed / OBJECTS_PER_TICK) as i64)).await;
+    }
+}
+
+/// Compares the partition's objects with its manifest, and repairs what it can.
+pub(super) async fn check<'a, H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &'a Writer<H::Disk>,
+) -> Result<Checked<'a>, Failure> {
+    let checking = writer.condition.checking.lock().await;
+    writer.condition.checked_ms.set(Some(host.now_ms()));
+    load_markers(&**host, writer).await?;
+    let (mut editing, mut found) = (None, inspect(&**host, writer).await?);
+    if !found.1.damage.is_empty() {
+        // Retention or compaction may have dropped the objects meanwhile.
+        editing = Some(writer.editing.lock().await);
+        found = inspect(&**host, writer).await?;
+        probe::check_right_bucket(&**host).await?;
+        let repaired = repair::replace_damaged(host, writer, &found.0, &found.1).await;
+        if matches!(repaired, Ok(true)) {
+            found = inspect(&**host, writer).await?;
+        } else if let Err(error) = repaired {
+            writer.abandon().await;
+            broker_log::warn!(partition = name_of(&writer.log), %error, "cannot replace a damaged chunk");
+        }
+    }
+    publish(&**host, writer, &found.1).await?;
+    writer.condition.failure.take();
+    Ok(Checked { manifest: found.0, inventory: found.1, _locks: (checking, editing) })
+}
+
+async fn inspect<H: RemoteHost>(
+    host: &H,
+    writer: &Writer<H::Disk>,
+) -> Result<(Rc<Manifest>, Inventory), Failure> {
+    let (manifest, objects) = (writer.current().await?, host.remote().objects(writer.log.id())?);
+    let (mut inventory, suspects) =
+        (objects.inventory(&manifest).await?, writer.condition.suspects.borrow().clone());
+    let mut confirmed = BTreeMap::new();
+    for (chunk, offsets) in
+        inventory.chunks.iter().filter_map(|chunk| Some((chunk, suspects.get(&chunk.object)?)))
+    {
+        if inventory.damage.iter().all(|known| known.extent != *chunk) {
+            let offsets = offsets.start.max(manifest.log_start)..offsets.end;
+            let mut damage = objects.verify(chunk, offsets, async |_| Ok::<_, Failure>(())).await?;
+            damage
+                .iter_mut()
+                .for_each(|damage| damage.offsets.start = damage.offsets.start.max(manifest.log_start));
+            damage.retain(|damage| !damage.offsets.is_empty());
+            confirmed.extend(
+                damage
+                    .first()
+                    .zip(damage.last())
+                    .map(|(first, last)| (chunk.object, first.offsets.start..last.offsets.end)),
+            );
+            inventory.damage.extend(damage);
+        }
+    }
+    inventory.damage.sort_by_key(|damage| damage.offsets.start);
+    let mut current = writer.condition.suspects.borrow_mut();
+    current.retain(|object, offsets| suspects.get(object) != Some(offsets));
+    confirmed.append(&mut current);
+    *current = confirmed;
+    Ok((manifest, inventory))
+}
+
+/// Tells the health check and the next leader.
+async fn publish<H: RemoteHost>(
+    host: &H,
+    writer: &Writer<H::Disk>,
+    inventory: &Inventory,
+) -> Result<(), Failure> {
+    let (condition, local_start) = (&writer.condition, writer.log.local_start_offset());
+    let mut damage = inventory.damage.clone();
+    for damage in damage.iter_mut().filter(|damage| damage.offsets.start < local_start) {
+        damage.offsets.end = damage.offsets.end.min(local_start);
+    }
+    for new in damage.iter().filter(|new| !condition.damage.borrow().contains(new)) {
+        let (first_offset, last_offset) = (new.offsets.start.0, new.offsets.end.0 - 1);
+        broker_log::error!(partition = name_of(&writer.log), first_offset, last_offset, cause = %new.cause, "tiered records cannot be read");
+    }
+    condition.damage.replace(damage);
+
+    let (bucket, mut suspects) = (host.remote().bucket()?, condition.suspects.borrow().clone());
+    suspects.retain(|_, offsets| !offsets.is_empty());
+    suspects.extend(inventory.damage.iter().map(|damage| (damage.extent.object, ALL_OFFSETS)));
+    let known = condition.markers.borrow().clone().unwrap_or_default();
+    let (mut kept, obsolete): (Vec<_>, Vec<_>) =
+        known.into_iter().partition(|marker| suspects.remove(&marker.object).is_some());
+    for object in suspects.into_keys() {
+        kept.push(Marker { id: writer.log.id(), object, time_ms: 0 });
+        MarkerKind::Damaged.put(bucket, &kept[kept.len() - 1]).await?;
+    }
+    collector::delete_uncounted(
+        host,
+        obsolete.iter().map(|marker| MarkerKind::Damaged.name(marker)).collect(),
+    )
+    .await?;
+    condition.markers.replace(Some(kept));
+    Ok(())
+}
+
+/// Waits as long as reading `bytes` takes at the scrub's rate.
+pub(super) async fn pace(host: &impl RemoteHost, bytes: usize) {
+    host.sleep(Duration::from_secs_f64(bytes as f64 / host.remote().settings.scrub_bytes_per_second as f64))
+        .await;
+}
+
+/// Reads all chunks, once per interval.
+pub(super) async fn run_passes<H: RemoteHost>(host: Rc<H>) {
+    let (remote, settings) = (host.remote(), &host.remote().settings);
+    let mut pause_ms = settings.scrub_interval_ms.min(FIRST_DELAY_MS);
+    while settings.scrub_bytes_per_second > 0 && !host.is_closing() {
+        host.sleep(Duration::from_millis(pause_ms.max(settings.tick_ms).unsigned_abs())).await;
+        pause_ms = settings.scrub_interval_ms;
+        let ids = remote.writers.borrow().keys().copied().collect();
+        for id in rotated(&*host, ids) {
+            let Some(writer) = remote.writers.borrow().get(&id).cloned() else { continue };
+            let Some(manifest) = writer.log.manifest().filter(|_| probe::check_shared(&*host, &[]).is_ok())
+            else {
+                continue;
+            };
+            for extent in rotated(&*host, manifest.extents.clone()) {
+                for chunk in rotated(&*host, pages::chunks(&*host, id, &[extent]).await.unwrap_or_default()) {
+                    let is_retained =
+                        writer.log.manifest().is_some_and(|manifest| chunk.end > manifest.log_start);
+                    if is_retained && writer.check_leadership().is_ok() && !host.is_closing() {
+                        read(&*host, &writer, &chunk, async |bytes| pace(&*host, bytes).await).await;
+                        pace(&*host, CHUNK_COST_BYTES.min(settings.block_bytes)).await;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Restarts must not keep the same chunks from their turn.
+fn rotated<T>(host: &impl RemoteHost, mut items: Vec<T>) -> Vec<T> {
+    let first = host.random_bits() as usize % items.len().max(1);
+    items.rotate_left(first);
+    items
+}
+
+/// Returns whether the chunk is intact. Otherwise a check is due.
+async fn read<H: RemoteHost>(
+    host: &H,
+    writer: &Writer<H::Disk>,
+    chunk: &Extent,
+    pace: impl AsyncFn(usize),
+) -> bool {
+    let visit = async |block: bytes::Bytes| {
+        pace(block.len()).await;
+        writer.check_leadership()
+    };
+    let verified =
+        async { host.remote().objects(writer.log.id())?.verify(chunk, ALL_OFFSETS, visit).await }.await;
+    let is_intact = verified.as_ref().is_ok_and(Vec::is_empty);
+    if !is_intact {
+        writer.condition.suspect(chunk.object, verified.is_ok());
+    }
+    is_intact
+}
+
+/// For `log verify`: reads the chunk with `from`, or the next one, if this broker leads the partition. Returns where to go on, and
+/// whether a chunk was damaged.
+pub async fn verify_from<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    from: Offset,
+) -> Result<(Option<Offset>, bool), Refusal> {
+    let Some(writer) = log.config().tiering.and_then(|_| Writer::of(&**host, log)) else {
+        return Ok((None, false));
+    };
+    let manifest = writer.commit(host, |_| Some(Vec::new())).await?;
+    let from = from.max(manifest.log_start);
+    let Some(extent) = manifest.extents.iter().find(|extent| extent.end > from) else {
+        return Ok((None, false));
+    };
+    let chunks = pages::chunks(&**host, log.id(), &[*extent]).await.unwrap_or_default();
+    let chunk = chunks.iter().find(|chunk| chunk.end > from);
+    if let Some(chunk) = chunk
+        && read(&**host, &writer, chunk, async |_| ()).await
+    {
+        // An object that was put back is no longer damage.
+        if writer
+            .condition
+            .damage
+            .borrow()
+            .iter()
+            .any(|known| known.extent.start < chunk.end && chunk.start < known.extent.end)
+        {
+            check(host, &writer).await?;
+        }
+        return Ok((Some(chunk.end), false));
+    }
+    check(host, &writer).await?;
+    Ok((Some(chunk.unwrap_or(extent).end), true))
+}

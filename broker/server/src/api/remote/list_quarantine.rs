@@ -1,0 +1,35 @@
+//! ListQuarantine (key 20039): the objects in the bucket that the cluster does not know.
+
+use broker_engine::remote::backup::Refusal;
+use broker_engine::remote::quarantine;
+use coord::security::Operation;
+use protocol::messages::list_quarantine::{ListQuarantineRequest, ListQuarantineResponse, QuarantinedObject};
+
+use crate::api::call::{Answer, Call};
+
+/// Lists the bucket.
+pub async fn handle(call: Call) -> Answer {
+    let request: ListQuarantineRequest<'_> = call.decode()?;
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+        ListQuarantineResponse {
+            error_code: code.0,
+            error_message: Some(message.into()),
+            ..Default::default()
+        }
+    }))
+}
+
+async fn respond(
+    call: &Call,
+    _: &ListQuarantineRequest<'_>,
+) -> Result<ListQuarantineResponse<'static>, Refusal> {
+    call.check_cluster(Operation::Describe).map_err(super::denied)?;
+    let objects = quarantine::list(&*call.shard).await?.into_iter().map(|object| QuarantinedObject {
+        name: object.name.into(),
+        partition: object.partition.map(Into::into),
+        since_ms: object.since_ms.unwrap_or(-1),
+        deleted_after_ms: object.deleted_after_ms.unwrap_or(-1),
+        ..Default::default()
+    });
+    Ok(ListQuarantineResponse { objects: objects.collect(), ..Default::default() })
+}

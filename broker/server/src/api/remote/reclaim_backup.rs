@@ -1,0 +1,51 @@
+//! ReclaimBackup (key 20038): makes the cluster the current owner of its objects again.
+
+use std::rc::Rc;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::remote::backup::{Refusal, reclaim};
+use coord::security::Operation;
+use protocol::messages::{ReclaimBackupRequest, ReclaimBackupResponse};
+
+use crate::api::call::{Answer, Call};
+
+/// Responds when the claim is in the bucket and in the metadata.
+pub async fn handle(call: Call) -> Answer {
+    let request: ReclaimBackupRequest<'_> = call.decode()?;
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+        ReclaimBackupResponse {
+            error_code: code.0,
+            error_message: Some(message.into()),
+            ..Default::default()
+        }
+    }))
+}
+
+async fn respond(
+    call: &Call,
+    request: &ReclaimBackupRequest<'_>,
+) -> Result<ReclaimBackupResponse<'static>, Refusal> {
+    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+    let (force, validate_only) = (request.force, request.validate_only);
+    let plan = call
+        .shard
+        .mesh
+        .call(CONTROLLER_SHARD, move |shard| reclaim(Rc::clone(shard), force, validate_only))
+        .await?;
+    let response = ReclaimBackupResponse {
+        is_takeover: plan.is_takeover,
+        is_late: plan.is_late,
+        unknown_topics: plan.unknown_topics.into_iter().map(Into::into).collect(),
+        ..Default::default()
+    };
+    let Some(point) = plan.other else { return Ok(response) };
+    Ok(ReclaimBackupResponse {
+        has_point: true,
+        backup: point.backup as i64,
+        owner: point.id.owner as i64,
+        cluster_name: point.cluster.name.into(),
+        cluster_host: point.cluster.host.into(),
+        time_ms: point.id.time_ms,
+        ..response
+    })
+}

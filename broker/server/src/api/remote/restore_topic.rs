@@ -1,0 +1,65 @@
+//! RestoreTopic (key 20037): brings a topic back from a restore point.
+
+use std::rc::Rc;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::remote::backup::{Refusal, RestoredTopic, TopicOptions, restore_topic};
+use coord::security::Operation;
+use protocol::messages::restore_topic::{RestoreTopicRequest, RestoreTopicResponse, UnrestoredRecords};
+
+use crate::api::call::{Answer, Call};
+
+/// Responds when the topic is in the metadata, or after a few seconds that it is not yet.
+pub async fn handle(call: Call) -> Answer {
+    let request: RestoreTopicRequest<'_> = call.decode()?;
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+        RestoreTopicResponse { error_code: code.0, error_message: Some(message.into()), ..Default::default() }
+    }))
+}
+
+async fn respond(
+    call: &Call,
+    request: &RestoreTopicRequest<'_>,
+) -> Result<RestoreTopicResponse<'static>, Refusal> {
+    // The ACLs of a name say nothing about who may read an earlier topic that had it.
+    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+    let options = TopicOptions {
+        source: request.source.to_string(),
+        name: request.name.to_string(),
+        cluster: request.cluster.as_deref().map(str::to_owned),
+        time_ms: request.time_ms,
+        validate_only: request.validate_only,
+    };
+    let token = request.token as u64;
+    let restored = call
+        .shard
+        .mesh
+        .call(CONTROLLER_SHARD, move |shard| restore_topic(Rc::clone(shard), token, options))
+        .await?;
+    let Some(RestoredTopic { point, id, partitions, offsets, findings }) = restored else {
+        return Ok(RestoreTopicResponse { is_running: true, ..Default::default() });
+    };
+    let missing = findings.iter().map(|finding| {
+        let (topic, partition, start_offset, end_offset) = super::records_of(finding);
+        UnrestoredRecords {
+            topic,
+            partition,
+            start_offset,
+            end_offset,
+            cause: finding.cause.to_string().into(),
+            ..Default::default()
+        }
+    });
+    Ok(RestoreTopicResponse {
+        topic_id: id,
+        partitions: partitions as i32,
+        offsets,
+        backup: point.backup as i64,
+        owner: point.id.owner as i64,
+        cluster_name: point.cluster.name.into(),
+        cluster_host: point.cluster.host.into(),
+        time_ms: point.id.time_ms,
+        missing: missing.collect(),
+        ..Default::default()
+    })
+}

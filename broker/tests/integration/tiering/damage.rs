@@ -1,0 +1,196 @@
+//! A green health check means that the backup works, and damage costs only the records that it hits.
+
+use super::*;
+
+const PROMPT: &str = "remote_upload_delay_max_ms=0";
+
+#[test]
+fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_goes() {
+    let damages: [fn(&Path); 3] = [
+        |path| fs::remove_file(path).unwrap(),
+        |path| fs::write(path, "").unwrap(),
+        |path| corrupt("record", path),
+    ];
+    for damage in damages {
+        let bucket = Bucket::new();
+        let broker = RunningBroker::start(&bucket.flags(&[PROMPT]));
+        run(&broker, &format!("topic create t {KEPT}"));
+        upload(&broker, "t", "record\n");
+        damage(&bucket.chunks_with("record")[0]);
+        run(&broker, "topic alter t --set local.retention.ms=0");
+        tier(&broker, "t", "", "next\n");
+        assert_eq!(run(&broker, "consume t"), "record\nnext\n");
+        let newest_ms = await_point(&broker, true);
+        run(&broker, &format!("cluster verify --newer-than {newest_ms}"));
+        assert!(refusal(&broker, "cluster verify --newer-than 2999-01-01T00:00:00Z").contains("is older"));
+    }
+}
+
+#[test]
+fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&["log_scrub_interval_ms=100"]));
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "record\n");
+    let chunk = bucket.chunks_with("record").remove(0);
+    let intact = fs::read(&chunk).unwrap();
+    corrupt("record", &chunk);
+    await_problem(&broker, "offsets 0 to 0 of t-0 cannot be read");
+    // A write in progress has a suffix.
+    wait_until(|| bucket.objects("damaged").iter().any(|path| !path.to_string_lossy().contains('#')));
+    let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&["remote_scrub_bytes_per_second=0"]));
+    await_problem(&broker, "checksum mismatch");
+    fs::write(chunk, intact).unwrap();
+    run(&broker, "cluster --wait 60");
+    wait_until(|| bucket.objects("damaged").is_empty());
+}
+
+#[test]
+fn only_the_offsets_of_a_lost_chunk_are_given_up() {
+    for policy in ["delete", "compact"] {
+        let bucket = Bucket::new();
+        let broker = RunningBroker::start(&bucket.flags(&[]));
+        let configs = format!("--config cleanup.policy={policy} --config min.compaction.lag.ms=3600000");
+        run(&broker, &format!("topic create t {TIERED} {configs}"));
+        ["a:first\n", "b:lost\nc:too\n", "d:last\n"]
+            .iter()
+            .for_each(|records| tier(&broker, "t", "-K :", records));
+        fs::write(&bucket.chunks_with("lost")[0], "").unwrap();
+        await_problem(&broker, "offsets 1 to 2 of t-0 cannot be read");
+        await_point(&broker, true);
+        assert!(
+            output_of_failure(&broker, "cluster verify --quick").contains("missing: t-0, offsets 1 to 2")
+        );
+        assert!(run(&broker, "log repair").contains("offsets 1 to 2 are missing"));
+        assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+        run(&broker, "log repair --execute");
+        assert_eq!(run(&broker, "consume t --format %o:%s,"), "0:first,3:last,");
+        run(&broker, "topic alter t --set min.compaction.lag.ms=0");
+        tier(&broker, "t", "-K :", "e:more\n");
+        await_point(&broker, true);
+        run(&broker, "cluster verify");
+        assert_eq!(run(&broker, "consume t --format %o:%s,"), "0:first,3:last,4:more,");
+    }
+}
+
+#[test]
+fn the_intact_blocks_of_a_corrupt_chunk_are_kept() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    run(&broker, &format!("topic create t {KEPT}"));
+    for text in ["first", "corrupt", "last"] {
+        brokerctl(&broker, "produce t -K :", &format!("{text}:{}\n", "x".repeat(300_000)));
+    }
+    run(&broker, "topic alter t --set local.retention.ms=0");
+    tier(&broker, "t", "-K :", "small:x\n");
+    assert_eq!(bucket.chunks_with("first"), bucket.chunks_with("last"));
+    await_point(&broker, true);
+    corrupt("corrupt", &bucket.chunks_with("corrupt")[0]);
+    run(&broker, "cluster verify --quick");
+    assert!(output_of_failure(&broker, "cluster verify").contains("missing: t-0, offsets 1 to 1"));
+    assert!(output_of_failure(&broker, "log verify t").contains("offsets 1 to 1"));
+    run(&broker, "log repair --execute");
+    assert_eq!(run(&broker, "consume t --format %o:%k,"), "0:first,2:last,3:small,");
+}
+
+#[test]
+fn deleted_or_corrupt_packs_fail_the_health_check_and_are_written_anew() {
+    let damages: [fn(&Path); 2] = [|path| fs::remove_file(path).unwrap(), |path| corrupt("record", path)];
+    for damage in damages {
+        let bucket = Bucket::new();
+        let broker = RunningBroker::start(&bucket.flags(&["log_scrub_interval_ms=100"]));
+        run(&broker, &format!("topic create t {KEPT}"));
+        brokerctl(&broker, "produce t", "record\n");
+        await_point(&broker, true);
+        bucket
+            .objects("packs")
+            .iter()
+            .filter(|path| position_of("record", path).is_some())
+            .for_each(|path| damage(path));
+        await_problem(&broker, "packs/");
+        await_point(&broker, true);
+        drop(broker);
+        let new = RunningBroker::start(&bucket.flags(&[]));
+        run(&new, "cluster verify");
+        assert_eq!(bucket.objects("owners").len(), 1);
+        bucket.restore(&new, "--force").unwrap();
+        assert_eq!(run(&new, "consume t"), "record\n");
+    }
+}
+
+#[test]
+fn a_node_without_the_bucket_fails_the_health_check() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    run(&broker, &format!("topic create t {KEPT}"));
+    let broker = RunningBroker::start_in(broker.kill(), &[]);
+    await_problem(&broker, "topic t is tiered, but remote_url is not set");
+
+    let (unmounted, bucket) = (Bucket::new(), Bucket::new());
+    let cluster = RunningCluster::start_controllers(1, &unmounted.settings(&[]));
+    let broker = cluster.join(2, &[&bucket.setting]);
+    run(&broker, &format!("topic create t {KEPT}"));
+    wait_until(|| try_brokerctl(&broker, "cluster --check", "").is_err());
+    assert_eq!(broker.metric("broker_restore_point_timestamp_seconds"), 0.0);
+    assert!(crate::harness::has_metric(
+        &broker.http_get("/metrics").1,
+        "broker_restore_point_timestamp_seconds"
+    ));
+}
+
+/// A stopped cluster whose topics `t` and `other` are only in packs, with one pack for each record of `t`.
+fn packed(records: &[&str]) -> Bucket {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    ["t", "other"].iter().for_each(|topic| drop(run(&broker, &format!("topic create {topic} {KEPT}"))));
+    brokerctl(&broker, "produce other", "safe\n");
+    for record in records {
+        await_point(&broker, true);
+        brokerctl(&broker, "produce t", &format!("{record}\n"));
+    }
+    await_point(&broker, true);
+    bucket
+}
+
+fn pack_with(bucket: &Bucket, text: &str) -> PathBuf {
+    bucket.objects("packs").into_iter().find(|path| position_of(text, path).is_some()).unwrap()
+}
+
+#[test]
+fn a_restore_leaves_out_only_the_damaged_pieces_of_packs() {
+    let bucket = packed(&["first", "second", "third", "fourth"]);
+    corrupt("PACK", &pack_with(&bucket, "first"));
+    ["second", "fourth"].iter().for_each(|text| corrupt(text, &pack_with(&bucket, text)));
+    let new = RunningBroker::start(&bucket.flags(&[]));
+    let report =
+        output_of_failure(&new, &format!("cluster restore file://{} --force", bucket.dir.path().display()));
+    let missing: Vec<_> =
+        report.lines().filter_map(|line| line.strip_prefix("missing: ")?.split(" (").next()).collect();
+    assert_eq!(missing, ["t-0, offsets 1 to 1", "t-0, offsets 3 to 3"], "{report}");
+    assert!(!report.contains("is restored"));
+    assert_eq!(run(&new, "consume other"), "safe\n");
+    let new = RunningBroker::start_in(new.kill(), &bucket.flags(&[]));
+    assert!(refusal(&new, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+    run(&new, "log repair --execute");
+    brokerctl(&new, "produce t", "new\n");
+    assert_eq!(run(&new, "consume t"), "first\nthird\nnew\n");
+    await_point(&new, true);
+}
+
+#[test]
+fn a_restore_without_a_whole_pack_needs_consent() {
+    let bucket = packed(&["first", "second", "third"]);
+    fs::remove_file(pack_with(&bucket, "second")).unwrap();
+    let new = RunningBroker::start(&bucket.flags(&[]));
+    assert!(bucket.restore(&new, "--force").unwrap_err().contains("--allow-partial"));
+    let report = output_of_failure(
+        &new,
+        &format!("cluster restore file://{} --force --allow-partial", bucket.dir.path().display()),
+    );
+    assert!(report.contains("missing: t-0, offsets 1 to 1"), "{report}");
+    run(&new, "log repair --execute");
+    assert_eq!(
+        ["t", "other"].map(|topic| run(&new, &format!("consume {topic}"))),
+        ["first\nthird\n", "safe\n"]
+    );
+}

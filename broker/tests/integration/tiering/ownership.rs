@@ -1,0 +1,173 @@
+//! Only the current cluster deletes: copies of its disks, drills and takeovers.
+
+use super::*;
+
+const WEEK: &str = "remote_quarantine_ms=604800000";
+
+/// A copy of the broker's disk from a moment when it was frozen.
+fn snapshot(broker: RunningBroker, flags: &[&str]) -> (RunningBroker, tempfile::TempDir) {
+    let (dir, copy) = (broker.kill(), tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+    copy_new(&dir.path().join("data"), &copy.path().join("data"));
+    (RunningBroker::start_in(dir, flags), copy)
+}
+
+#[test]
+fn a_snapshot_that_is_started_by_mistake_deletes_nothing() {
+    for points in ["restore_point_interval_ms=200", "restore_point_interval_ms=0"] {
+        let bucket = Bucket::new();
+        let flags = bucket.flags(&[points]);
+        let broker = RunningBroker::start(&flags);
+        run(&broker, &format!("topic create t {TIERED}"));
+        tier(&broker, "t", "", &numbers(1..=10));
+        wait_until(|| !bucket.objects("leases").is_empty());
+        let (production, copy) = snapshot(broker, &flags);
+        tier(&production, "t", "", &numbers(11..=20));
+        bucket.await_cleanup(&production);
+
+        let mistake = RunningBroker::start_in(copy, &flags);
+        await_problem(&mistake, "the bucket is newer than this cluster's disks");
+        run(&mistake, "topic delete t");
+        bucket.await_cleanup(&production);
+        bucket.await_cleanup(&production);
+        run(&production, "cluster --check");
+        assert_eq!(run(&production, "consume t"), numbers(1..=20));
+    }
+}
+
+#[test]
+fn restored_disks_reclaim_the_backup_and_can_fetch_what_came_later() {
+    let bucket = Bucket::new();
+    let flags = bucket.flags(&[WEEK]);
+    let broker = RunningBroker::start(&flags);
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "early\n");
+    await_point(&broker, true);
+    assert!(refusal(&broker, "cluster reclaim").contains("is the current owner"));
+    let (broker, copy) = snapshot(broker, &flags);
+    tier(&broker, "t", "", "late\n");
+    await_point(&broker, true);
+    drop(broker);
+
+    let broker = RunningBroker::start_in(copy, &flags);
+    await_problem(&broker, "brokerctl cluster reclaim");
+    let earlier = json(&broker, "cluster reclaim")["other"]["cluster"]["id"].as_str().unwrap().to_owned();
+    run(&broker, "cluster reclaim --execute --force");
+    await_point(&broker, true);
+    run(&broker, "cluster --wait 60");
+    run(&broker, &format!("topic restore t --cluster {earlier} --as later"));
+    assert_eq!(run(&broker, "consume later"), "early\nlate\n");
+}
+
+#[test]
+fn a_restore_does_not_choose_between_a_drill_and_production() {
+    let (bucket, copy) = (Bucket::new(), Bucket::new());
+    let keeps = "restore_point_retention_ms=3600000";
+    let production = RunningBroker::start(&bucket.flags(&["cluster_name=production", keeps]));
+    run(&production, &format!("topic create t {TIERED}"));
+    tier(&production, "t", "", "1\n");
+    await_point(&production, true);
+    production.suspend();
+    copy_new(bucket.dir.path(), copy.dir.path());
+    production.resume();
+    let drill = RunningBroker::start(&copy.flags(&["cluster_name=drill", WEEK]));
+    copy.restore(&drill, "--force").unwrap();
+    await_point(&drill, true);
+    drop(drill);
+    tier(&production, "t", "", "2\n");
+    let time_ms = await_point(&production, true);
+    drop(production);
+    copy_new(bucket.dir.path(), copy.dir.path());
+
+    let new = RunningBroker::start(&copy.flags(&[]));
+    let listed = run(&new, "cluster restore-points");
+    assert!(
+        ["production", "drill", &broker_config::host_name()].iter().all(|text| listed.contains(text)),
+        "{listed}"
+    );
+    for options in ["--force".to_owned(), format!("--force --at {time_ms}")] {
+        let error = copy.restore(&new, &options).unwrap_err();
+        assert!(
+            ["(production on", "(drill on", "--cluster"].iter().all(|text| error.contains(text)),
+            "{error}"
+        );
+    }
+    assert!(copy.restore(&new, "--force --cluster production").unwrap().contains("written by production"));
+    assert_eq!(run(&new, "consume t"), "1\n2\n");
+}
+
+#[test]
+fn a_forced_takeover_can_be_reversed_although_the_other_cluster_has_deleted_the_topic() {
+    let bucket = Bucket::new();
+    let production = RunningBroker::start(&bucket.flags(&[WEEK]));
+    run(&production, &format!("topic create t {TIERED}"));
+    tier(&production, "t", "", &numbers(1..=10));
+    await_point(&production, true);
+    let staging = RunningBroker::start(&bucket.flags(&[WEEK, "cluster_name=staging"]));
+    wait_until(|| bucket.restore(&staging, "--force").is_ok());
+    run(&staging, "topic delete t");
+    bucket.await_cleanup(&staging);
+    await_problem(&production, "brokerctl cluster reclaim");
+    assert!(run(&production, "cluster reclaim").contains("written by staging"));
+    run(&production, "cluster reclaim --execute --force");
+    await_problem(&staging, "has taken over");
+    tier(&production, "t", "", &numbers(11..=20));
+    await_point(&production, true);
+    run(&production, "cluster --wait 60");
+    run(&production, "cluster verify");
+    assert_eq!(run(&production, "consume t"), numbers(1..=20));
+}
+
+#[test]
+fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewhere() {
+    let bucket = Bucket::new();
+    let flags = bucket.flags(&[WEEK]);
+    let broker = RunningBroker::start(&flags);
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "first\n");
+    await_point(&broker, true);
+    let (broker, copy) = snapshot(broker, &flags);
+    tier(&broker, "t", "", "forgotten\n");
+    await_point(&broker, true);
+    drop(broker);
+    let broker = RunningBroker::start_in(copy, &flags);
+    wait_until(|| try_brokerctl(&broker, "cluster reclaim --execute --force", "").is_ok());
+    // Only then is its writer fenced.
+    let broker = RunningBroker::start_in(broker.kill(), &flags);
+    wait_until(|| json(&broker, "cluster quarantine")[0]["partition"] == "t-0");
+    let listed = json(&broker, "cluster quarantine")[0].take();
+    assert!(bucket.chunks_with("forgotten")[0].ends_with(listed["name"].as_str().unwrap()));
+    assert_eq!(
+        listed["deleted_after_ms"].as_i64().unwrap() - listed["since_ms"].as_i64().unwrap(),
+        604_800_000
+    );
+
+    let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&[]));
+    bucket.await_cleanup(&broker);
+    bucket.await_cleanup(&broker);
+    assert_eq!(bucket.chunks_with("forgotten").len(), 1);
+    tier(&broker, "t", "", "second\n");
+    wait_until(|| bucket.chunks_with("forgotten").is_empty() && bucket.objects("quarantine").is_empty());
+    assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
+}
+
+#[test]
+fn the_chunks_of_an_abandoned_history_replace_none_after_a_reclaim() {
+    let bucket = Bucket::new();
+    let flags = bucket.flags(&[WEEK]);
+    let broker = RunningBroker::start(&flags);
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "early\n");
+    await_point(&broker, true);
+    let (broker, copy) = snapshot(broker, &flags);
+    tier(&broker, "t", "", "theirs\n");
+    await_point(&broker, true);
+    drop(broker);
+    let broker = RunningBroker::start_in(copy, &flags);
+    await_problem(&broker, "brokerctl cluster reclaim");
+    run(&broker, "cluster reclaim --execute --force");
+    tier(&broker, "t", "", "actual\n");
+    fs::remove_file(&bucket.chunks_with("actual")[0]).unwrap();
+    await_problem(&broker, "offsets 1 to 1 of t-0 cannot be read");
+    assert!(run(&broker, "log rebuild t").contains("choose it with --generation"));
+    assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+}

@@ -1,0 +1,43 @@
+//! `topic restore`.
+
+use super::*;
+
+#[test]
+fn a_deleted_topic_comes_back_and_outlives_the_garbage_of_its_original() {
+    let bucket = Bucket::new();
+    let flags = bucket.flags(&["restore_point_retention_ms=3600000"]);
+    let broker = RunningBroker::start(&flags);
+    run(&broker, &format!("topic create t {TIERED} --config max.message.bytes=12345"));
+    run(&broker, "topic create untiered");
+    tier(&broker, "t", "", &numbers(1..=5));
+    let early_ms = await_point(&broker, true);
+    run(&broker, "topic alter t --unset local.retention.ms");
+    brokerctl(&broker, "produce t", &numbers(6..=10));
+    await_point(&broker, true);
+    assert!(refusal(&broker, "topic restore t").contains("--as"));
+    assert!(refusal(&broker, "topic restore untiered --as u").contains("was not tiered"));
+    assert!(refusal(&broker, "topic restore absent").contains("No restore point"));
+    assert!(refusal(&broker, "topic restore t --as a/b").contains("a/b"));
+    let original = json(&broker, "topic describe t");
+    run(&broker, "topic delete t");
+    await_point(&broker, true);
+
+    assert!(
+        run(&broker, "topic restore t --dry-run").contains("would restore topic t (1 partition, 10 offsets)")
+    );
+    assert!(try_brokerctl(&broker, "topic describe t", "").is_err());
+    run(&broker, "topic restore t");
+    run(&broker, &format!("topic restore t --at {early_ms} --as early"));
+    let restored = json(&broker, "topic describe t");
+    assert!(restored["configs"] == original["configs"] && restored["id"] != original["id"]);
+    brokerctl(&broker, "produce t", "11\n");
+
+    let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&[]));
+    bucket.await_cleanup(&broker);
+    assert_eq!(
+        ["t", "early"].map(|topic| run(&broker, &format!("consume {topic}"))),
+        [numbers(1..=11), numbers(1..=5)]
+    );
+    run(&broker, "topic delete t early");
+    wait_until(|| bucket.objects("chunks").is_empty());
+}

@@ -1,0 +1,202 @@
+//! Compares a partition's objects with its manifest. It reads the bucket itself, never a cache.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::chunk::{Block, Footer};
+use super::codec::FormatError;
+use super::downloads::{Index, decode_index};
+use super::manifest::from;
+use super::{Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_of, rereading};
+use crate::{Offset, TopicIdPartition};
+
+/// 4 MiB with the usual block size.
+const REQUEST_BLOCKS: usize = 16;
+
+/// Records that a manifest lists, and that cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteDamage {
+    /// The chunk or page.
+    pub extent: Extent,
+    /// All of its offsets, or those of consecutive corrupt blocks.
+    pub offsets: Range<Offset>,
+    /// What is wrong.
+    pub cause: RemoteError,
+}
+
+/// What a listing shows of a manifest's objects.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// Its chunks, and its pages that cannot be read, in offset order.
+    pub chunks: Vec<Extent>,
+    /// Those of them that are absent, have the wrong size, or are unreadable pages.
+    pub damage: Vec<RemoteDamage>,
+    /// The other objects of its generations, with their sizes.
+    pub unlisted: BTreeMap<ObjectId, u64>,
+}
+
+/// The objects of one partition and its clones.
+#[derive(Clone, Copy)]
+pub struct Objects<'a> {
+    /// Where they are.
+    pub bucket: &'a dyn Bucket,
+    /// The partition.
+    pub id: TopicIdPartition,
+}
+
+impl Objects<'_> {
+    /// The objects of some generations, with their sizes.
+    pub async fn list(&self, generations: &[u64]) -> Result<BTreeMap<ObjectId, u64>, RemoteError> {
+        let mut stored = BTreeMap::new();
+        for generation in BTreeSet::from_iter(generations) {
+            let files = self.bucket.list_sizes(&directory_of(self.id, *generation)).await?;
+            stored.extend(
+                files.iter().filter_map(|(file, size)| Some((ObjectId::parse(*generation, file)?, *size))),
+            );
+        }
+        Ok(stored)
+    }
+
+    /// The generations that have a directory, which may be empty.
+    pub async fn generations(&self) -> Result<Vec<u64>, RemoteError> {
+        let names = self.bucket.list_directories(&super::generations_directory(self.id)).await?;
+        Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect())
+    }
+
+    /// Lists the manifest's generations, and reads its pages.
+    pub async fn inventory(&self, manifest: &Manifest) -> Result<Inventory, RemoteError> {
+        let mut found =
+            Inventory { unlisted: self.list(&manifest.generations()).await?, ..Inventory::default() };
+        let mut note = |extent: Extent, checked: Result<(), RemoteError>| {
+            found.chunks.push(extent);
+            let offsets = extent.start.max(manifest.log_start)..extent.end;
+            let damage = checked.err().filter(|_| !offsets.is_empty());
+            found.damage.extend(damage.map(|cause| RemoteDamage { extent, offsets, cause }));
+        };
+        for extent in &manifest.extents {
+            let checked = self.check_size(extent, found.unlisted.remove(&extent.object));
+            if !extent.is_page || checked.is_err() {
+                note(*extent, checked);
+                continue;
+            }
+            match self.index(extent).await {
+                Ok(Index::Page(page)) => {
+                    for chunk in from(&page.chunks, extent.start) {
+                        note(*chunk, self.check_size(chunk, found.unlisted.remove(&chunk.object)));
+                    }
+                }
+                Ok(Index::Footer(_)) => unreachable!("the index of a page is a page"),
+                Err(error) if error.is_damage() => note(*extent, Err(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    fn check_size(&self, extent: &Extent, size: Option<u64>) -> Result<(), RemoteError> {
+        match size {
+            _ if extent.is_lost() => Err(RemoteError::Lost(extent.start, extent.end)),
+            None => Err(RemoteError::Missing(extent.object.name(self.id))),
+            Some(size) if size < extent.object_bytes() => Err(self.corrupt(extent, FormatError::Content)),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn corrupt(&self, extent: &Extent, error: FormatError) -> RemoteError {
+        RemoteError::Corrupt(extent.object.name(self.id), error)
+    }
+
+    async fn index(&self, extent: &Extent) -> Result<Index, RemoteError> {
+        if extent.is_lost() {
+            return Err(RemoteError::Lost(extent.start, extent.end));
+        }
+        let (name, length) = (extent.object.name(self.id), extent.index_bytes as usize);
+        rereading(async || {
+            let read = self.bucket.read(&name, extent.object_bytes() - length as u64, vec![length]).await?;
+            decode_index(extent, &read[0].bytes).map_err(|error| self.corrupt(extent, error))
+        })
+        .await
+    }
+
+    async fn footer(&self, chunk: &Extent) -> Result<std::rc::Rc<Footer>, RemoteError> {
+        match self.index(chunk).await? {
+            Index::Footer(footer) => Ok(footer),
+            Index::Page(_) => Err(self.corrupt(chunk, FormatError::Content)),
+        }
+    }
+
+    /// Verifies a chunk's footer, and its blocks with `offsets`. `visit` gets each intact one of those.
+    pub async fn verify<E: From<RemoteError>>(
+        &self,
+        chunk: &Extent,
+        offsets: Range<Offset>,
+        mut visit: impl AsyncFnMut(Bytes) -> Result<(), E>,
+    ) -> Result<Vec<RemoteDamage>, E> {
+        let damage_at = |offsets, cause| RemoteDamage { extent: *chunk, offsets, cause };
+        let footer = match self.footer(chunk).await {
+            Err(cause) if cause.is_damage() => return Ok(vec![damage_at(chunk.start..chunk.end, cause)]),
+            footer => footer?,
+        };
+        let first = footer.blocks.partition_point(|block| block.end <= offsets.start.max(chunk.start));
+        let last = footer.blocks.partition_point(|block| block.end < offsets.end);
+        let blocks =
+            footer.blocks.get(first..footer.blocks.len().min(last + 1)).filter(|_| !offsets.is_empty());
+        let mut start =
+            first.checked_sub(1).map_or(chunk.start, |before| footer.blocks[before].end.max(chunk.start));
+        let mut damage: Vec<RemoteDamage> = Vec::new();
+        for request in blocks.unwrap_or_default().chunks(REQUEST_BLOCKS) {
+            for (block, read) in request.iter().zip(self.read_blocks(chunk, request).await?) {
+                let read = match read {
+                    None => rereading(|| self.read_block(chunk, block)).await,
+                    Some(bytes) => Ok(bytes),
+                };
+                match (read, damage.last_mut()) {
+                    (Ok(bytes), _) => visit(bytes).await?,
+                    (Err(error), _) if !error.is_damage() => return Err(error.into()),
+                    (Err(_), Some(last)) if last.offsets.end == start => last.offsets.end = block.end,
+                    (Err(cause), _) => damage.push(damage_at(start..block.end, cause)),
+                }
+                start = block.end;
+            }
+        }
+        Ok(damage)
+    }
+
+    /// `None` for a block that fails its checksum.
+    async fn read_blocks(&self, chunk: &Extent, blocks: &[Block]) -> Result<Vec<Option<Bytes>>, RemoteError> {
+        let lengths = blocks.iter().map(|block| block.bytes as usize).collect();
+        let read = self.bucket.read(&chunk.object.name(self.id), blocks[0].position, lengths).await?;
+        Ok(read
+            .into_iter()
+            .zip(blocks)
+            .map(|(read, block)| (read.crc == block.crc).then_some(read.bytes))
+            .collect())
+    }
+
+    async fn read_block(&self, chunk: &Extent, block: &Block) -> Result<Bytes, RemoteError> {
+        let read = self.read_blocks(chunk, &[*block]).await?.remove(0);
+        read.ok_or_else(|| self.corrupt(chunk, FormatError::Checksum))
+    }
+
+    /// Completes a chunk of some batches of `original`, with its aborted transactions.
+    pub async fn finish_copy(
+        &self,
+        original: &Extent,
+        copy: ChunkBuilder,
+    ) -> Result<(Extent, Bytes), RemoteError> {
+        Ok(copy.finish(self.footer(original).await?.aborted.clone()))
+    }
+
+    /// The producers with an aborted transaction that continues after the chunk.
+    pub async fn aborted_after(&self, chunk: &Extent) -> Result<Vec<crate::ProducerId>, RemoteError> {
+        let footer = self.footer(chunk).await?;
+        Ok(footer
+            .aborted
+            .iter()
+            .filter(|entry| entry.marker >= chunk.end)
+            .map(|entry| entry.producer_id)
+            .collect())
+    }
+}
