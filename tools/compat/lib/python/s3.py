@@ -1,6 +1,8 @@
 """An S3 server (SeaweedFS) with one bucket, behind a proxy that delays requests and answers some with 503."""
 
 import atexit
+import hashlib
+import hmac
 import http.client
 import os
 import random
@@ -9,9 +11,11 @@ import subprocess
 import tempfile
 import threading
 import time
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote, urlencode
 
 import ports
 from patience import wait_until
@@ -78,10 +82,30 @@ class S3:
             command = [os.environ["WEED_BIN"], "server", *options, *(f"-{name}={port}" for name, port in self.ports.items())]
             self.process = subprocess.Popen(command, env=environment, cwd=self.folder, stdout=log, stderr=log)
 
-    def put(self, path: str) -> bool:
-        signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{KEY}:{SECRET}", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-        url = f"http://127.0.0.1:{self.ports['s3.port']}/{path}"
-        return subprocess.run(["curl", "--fail", "--noproxy", "*", "--max-time", "10", *signed, "--request", "PUT", url], capture_output=True, check=False).returncode == 0
+    def request(self, method: str, path: str, body: bytes = b"", query: dict[str, str] | None = None) -> bytes | None:
+        """Sends a signed request past the proxy. Returns None for a 404, and raises OSError for other failures."""
+        host, now = f"127.0.0.1:{self.ports['s3.port']}", time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        path, parameters = quote(f"/{path}"), urlencode(sorted((query or {}).items()), quote_via=quote)
+        headers = {"host": host, "x-amz-content-sha256": hashlib.sha256(body).hexdigest(), "x-amz-date": now}
+        names, scope = ";".join(headers), f"{now[:8]}/us-east-1/s3/aws4_request"
+        canonical = "\n".join([method, path, parameters, *(f"{name}:{value}" for name, value in headers.items()), "", names, headers["x-amz-content-sha256"]])
+        signature = f"AWS4{SECRET}".encode()
+        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"):
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY}/{scope}, SignedHeaders={names}, Signature={signature.hex()}"
+        with closing(http.client.HTTPConnection(host, timeout=30)) as connection:
+            connection.request(method, f"{path}?{parameters}".rstrip("?"), body, headers)
+            response = connection.getresponse()
+            content = response.read()
+        if response.status >= 300 and response.status != 404:
+            raise OSError(f"{method} {path}: {response.status} {content!r}")
+        return None if response.status == 404 else content
+
+    def put(self, path: str, body: bytes = b"") -> bool:
+        try:
+            return self.request("PUT", path, body) is not None
+        except OSError:
+            return False
 
     def kill(self) -> None:
         self.process.kill()

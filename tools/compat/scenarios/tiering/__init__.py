@@ -1,0 +1,1 @@
+"""The cases of accidents.py, and what they share."""
