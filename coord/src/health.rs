@@ -12,7 +12,7 @@ use crate::config::{TopicDefaults, replication_config};
 use crate::metadata::names::is_internal;
 use crate::metadata::{BrokerRegistration, PartitionImage, TopicImage};
 
-/// What an operator is told about a node that has committed metadata which the quorum has lost.
+/// The message for a node that has committed metadata which the quorum has lost.
 pub const DIVERGED_ADVICE: &str = "keep its data directory, which may hold the only copy, stop all nodes, and run 'brokerctl quorum recover' on it; see \"A voter was rolled back\" in docs/cluster.md";
 
 /// A class of problems.

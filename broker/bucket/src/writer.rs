@@ -44,7 +44,7 @@ impl Writer {
         self.client().put_multipart(path).await
     }
 
-    /// Enables checksums if the error asks for them, and returns whether it does.
+    /// Enables checksums if the error demands them, and returns whether it does.
     pub fn note_error(&self, error: &Error) -> bool {
         // AWS has no error code for this. Its message names the header, as do those of other servers.
         let is_required =

@@ -104,7 +104,7 @@ impl QuorumMessage {
         Some(QuorumSnapshot { position: snapshot.position, data: snapshot.data })
     }
 
-    /// Whether the sender is a candidate that asks for a vote or a pre-vote.
+    /// Whether the sender is a candidate that requests a vote or a pre-vote.
     pub fn is_vote_request(&self) -> bool {
         matches!(self.raft.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
     }

@@ -97,7 +97,7 @@ pub struct QuorumNode {
     /// The last term whose leader has shown that it has all entries committed here. `None` since the start.
     verified_term: Option<u64>,
     has_diverged: bool,
-    /// Members that have told this leader that they have diverged.
+    /// Members that have reported to this leader that they have diverged.
     diverged_members: BTreeSet<BrokerId>,
     /// Messages that do not come from the crate.
     outbox: Vec<Message>,

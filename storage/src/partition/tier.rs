@@ -104,7 +104,7 @@ impl<D: Disk> LogInner<D> {
     pub(super) fn eviction_due(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
         let tier = state.tier();
-        // Otherwise each eviction would cause the next upload at once, however small.
+        // Otherwise each eviction would cause the next upload immediately, however small.
         if tier.verified_end == Offset::ZERO {
             tier.needed_end = tier.needed_end.max(end);
         }

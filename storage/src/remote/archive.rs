@@ -27,7 +27,7 @@ pub struct PackSizes(BTreeMap<String, u64>);
 /// What a point has of some partitions.
 #[derive(Debug, Default)]
 pub struct SavedLogs {
-    /// As far as the intact indexes tell.
+    /// According to the intact indexes.
     pub logs: BTreeMap<TopicIdPartition, SavedLog>,
     /// Why packs have no readable index. The logs of their shards may be absent, or end too early.
     pub lost_packs: Vec<RemoteError>,

@@ -69,7 +69,7 @@ pub enum RemoteError {
 }
 
 impl RemoteError {
-    /// Whether it says that stored data is lost. An object of a later release is not.
+    /// Whether it means that stored data is lost. An object of a later release is not.
     pub fn is_damage(&self) -> bool {
         matches!(
             self,

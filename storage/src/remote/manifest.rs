@@ -157,7 +157,7 @@ impl Manifest {
         tiering_epoch == 0 || generation >> 32 == epoch_tag(tiering_epoch)
     }
 
-    /// Whether it has a change that `other` lacks. Revisions cannot tell, because a rebuilt manifest reuses them.
+    /// Whether it has a change that `other` lacks. Revisions do not show that, because a rebuilt manifest reuses them.
     pub fn is_ahead_of(&self, other: &Manifest) -> bool {
         self.end > other.end
             || self.end == other.end && (self.log_start > other.log_start || self.clean_end > other.clean_end)

@@ -6,7 +6,7 @@ use super::owners::NO_CONTENT;
 use super::{Bucket, ObjectId, RemoteError};
 use crate::{PartitionId, TopicIdPartition};
 
-/// What a marker says about its object.
+/// The meaning of a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerKind {
     /// No manifest lists it.

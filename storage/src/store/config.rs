@@ -11,7 +11,7 @@ use crate::{
 use std::{path::PathBuf, rc::Rc, sync::Arc};
 use uuid::Uuid;
 
-/// What the cluster's metadata says about a partition that the disk holds data of.
+/// The metadata's view of a partition that the disk holds data of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicStatus {
     /// The partition exists. If it is not wanted here, it has been reassigned, and the data here may go.
@@ -97,7 +97,7 @@ pub struct StoreConfig {
     /// When the store is opened: what a crash has left in the journal counts as appended then, for segments whose records have no timestamps. Unless it is
     /// given they are kept.
     pub opened: WallClockMs,
-    /// What the metadata says about a partition.
+    /// The metadata's view of a partition.
     pub topic_status: Rc<dyn Fn(TopicIdPartition) -> TopicStatus>,
 }
 

@@ -31,7 +31,7 @@ const STEP_BYTES_MIN: u64 = 1 << 20;
 /// A reservation is idle if its log has not used [`PROGRESS_FRACTION`] of it in this time.
 const IDLE_MS: i64 = 60_000;
 const PROGRESS_FRACTION: u64 = 16;
-/// Idle space that a shard releases per tick. Freeing much at once can delay commits.
+/// Idle space that a shard releases per tick. Freeing much in one call can delay commits.
 const IDLE_RELEASE_BYTES: u64 = 64 << 20;
 
 /// What the shards of one file system share.

@@ -57,7 +57,7 @@ impl SpaceUse {
         }
     }
 
-    /// Whether so much can be preallocated without touching the reserve.
+    /// Whether this much can be preallocated without touching the reserve.
     pub fn has_headroom(&self, bytes: u64) -> bool {
         self.unmeasured_bytes() + bytes <= self.headroom_bytes.get()
     }

@@ -91,7 +91,7 @@ impl<D: Disk> Shared<D> {
                     });
                 }
             },
-            // A log that was created meanwhile may be writing its first files.
+            // A log that was just created may be writing its first files.
             None if self.log_by_id(&id).is_some() => {}
             None if files.iter().all(|file| file.name.starts_with(METADATA_FILE)) => {}
             None => set_aside(disk, data_dir, directory).await?,

@@ -79,7 +79,7 @@ impl Shard {
         segments.saturating_sub(self.expected.iter().map(|log| log.len() as u64).sum())
     }
 
-    /// Another program takes all but so much of the volume.
+    /// Another program takes all but this much of the volume.
     fn leave_free(&self, bytes: u64) {
         self.disk.set_capacity(self.file_bytes(|_| true) + bytes);
     }

@@ -65,7 +65,7 @@ impl Peers {
         queue.arrived.notify_one();
     }
 
-    /// Dials a member at once if the last attempt has failed: it has just sent a request that cannot wait.
+    /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot wait.
     pub fn redial(&self, member: BrokerId) {
         if let Some(queue) = self.queues.borrow().get(&member) {
             queue.redial.notify_waiters();

@@ -277,7 +277,7 @@ async fn commit<H: RemoteHost>(
     committed.await.flatten().map(drop).map_err(Failure::Catalog)
 }
 
-/// What the catalog says about the objects of a partition and its clones.
+/// The catalog's view of the objects of a partition and its clones.
 pub(super) struct Survey {
     pub id: TopicIdPartition,
     pub family: Family,
@@ -327,7 +327,7 @@ impl Survey {
         self.family.manifests.keys().chain(of_garbage).map(|id| id.topic_id).collect()
     }
 
-    /// The unlisted objects of some garbage. Of a removed manifest, that is its own generation, and those that nobody else has.
+    /// The unlisted objects of some garbage. Of a removed manifest, that is its own generation, and those that no other manifest has.
     async fn garbage(&self, host: &impl RemoteHost, key: GarbageKey) -> Result<BTreeSet<ObjectId>, Failure> {
         let garbage = self.family.garbage.get(&key).ok_or(Failure::Outdated)?;
         let mut objects = BTreeSet::from_iter(garbage.objects.iter().copied());

@@ -15,7 +15,7 @@ use super::writer::Writer;
 use super::{RemoteHost, probe, scrub};
 use crate::replication::replicas;
 
-/// Unused rate accumulates for so long.
+/// The burst window of the rate limit.
 const BURST_MS: i64 = 300_000;
 const RETRY_TICKS: i64 = 10;
 

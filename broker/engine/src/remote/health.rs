@@ -11,9 +11,9 @@ use super::state::name_of;
 use super::{Remote, RemoteHost};
 use crate::replication::Host;
 
-/// For so many ticks a failure makes the broker unhealthy. Whatever has failed is retried sooner.
+/// How long a failure keeps the broker unhealthy. Whatever has failed is retried sooner.
 const FAILURE_TICKS: i64 = 60;
-/// So many intervals without a complete restore point make the broker unhealthy.
+/// This many intervals without a complete restore point make the broker unhealthy.
 const MISSED_POINTS: i64 = 5;
 /// Between two listings of the points: at most, and while one is overdue.
 const LISTING_TICKS: i64 = 60;
@@ -66,7 +66,7 @@ impl<H: Host> Remote<H> {
     }
 }
 
-/// Watches the bucket for restore points. It does not ask the controller, which may be unable to write or to tell.
+/// Watches the bucket for restore points. It does not ask the controller, which may be unable to write or to respond.
 pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     while !host.is_closing() {

@@ -15,11 +15,11 @@ use super::backup::Refusal;
 
 /// How long a request waits for its job.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// After so long without a request, the client is gone.
+/// The idle timeout of a job's client.
 const ABANDONED_MS: i64 = 60_000;
 const RUNNING_MAX: usize = 4;
 
-/// What a job and its requests tell each other.
+/// The state that a job shares with its requests.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub done_bytes: Cell<u64>,

@@ -1,4 +1,4 @@
-//! Objects that no manifest lists, and that nobody has asked to delete.
+//! Objects that no manifest lists, and whose deletion was never requested.
 //!
 //! Most are left by failed uploads. But after a catalog was rolled back, they may be the only copy of their records. So a marker notes
 //! when each was first seen, and it is deleted only after `remote_quarantine_ms`, and only if the partition has all of its offsets in

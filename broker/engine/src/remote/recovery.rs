@@ -23,9 +23,9 @@ use super::{RemoteHost, copy, pages, probe, rescue};
 
 const LOGGER: &str = "broker::remote";
 
-/// For so long, recoveries share one listing of the points.
+/// How long recoveries share one listing of the points.
 const LISTING_TICKS: i64 = 5;
-/// For so long they share its indexes.
+/// How long they share its indexes.
 const CACHE_TICKS: i64 = 60;
 
 /// The shard's logs in the newest restore point.
@@ -42,14 +42,14 @@ struct Cached {
     newest: Option<Rc<Newest>>,
 }
 
-/// Many logs of a shard recover at once, and reading a point's indexes takes many requests.
+/// Many logs of a shard recover concurrently, and reading a point's indexes takes many requests.
 #[derive(Default)]
 pub(super) struct State {
     loading: tokio::sync::Mutex<()>,
     cached: RefCell<Option<Cached>>,
 }
 
-/// Frees what no recovery has used lately.
+/// Frees what no recovery has used recently.
 pub(super) fn tick(host: &impl RemoteHost) {
     let (remote, now_ms) = (host.remote(), host.now_ms());
     remote

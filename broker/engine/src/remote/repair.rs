@@ -101,7 +101,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         Ok(found)
     }
 
-    /// Entries for a hole, from each of the generations in turn. The last one may end after it.
+    /// Entries for a hole, from the generations in this order. The last one may end after it.
     fn cover(&self, found: &[FoundChunk], hole: &Range<Offset>, generations: &[u64]) -> Vec<FoundChunk> {
         let (own_generation, now_ms) = (self.manifest.generation, self.host.wall_clock_ms().0);
         let mut entries =
@@ -158,7 +158,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
     }
 }
 
-/// What tells a copy of some chunks from another history with their offsets, and from a less compacted version.
+/// What distinguishes a copy of some chunks from another history with their offsets, and from a less compacted version.
 fn summary(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
     let newest = chunks.iter().map(|chunk| chunk.max_timestamp).max();
     (chunks.last().map(|last| last.end), chunks.iter().map(|chunk| chunk.bytes).sum(), newest)
@@ -310,7 +310,7 @@ pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), R
         .iter()
         .find(|damage| damage.offsets == (loss.start..loss.end))
         .cloned();
-    // It went with an earlier range of its chunk, or was repaired meanwhile.
+    // It went with an earlier range of its chunk, or was repaired since.
     let Some(damage) = damage else { return Ok(()) };
     let overlaps = |ranges: &Vec<Range<Offset>>| {
         ranges.iter().any(|range| range.start < loss.end && loss.start < range.end)

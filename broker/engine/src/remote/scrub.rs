@@ -2,7 +2,7 @@
 //!
 //! A *check* lists a partition's objects, which finds those that are missing or truncated, and has them [repaired](super::repair). The
 //! *scrub* reads all chunks at a low rate. What it, a consumer or an eviction finds corrupt is a *suspect*: each check reads it again,
-//! and a marker in the bucket tells the other replicas of all damage.
+//! and markers in the bucket report all damage to the other replicas.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use super::{RemoteHost, collector, pages, probe, repair};
 
 const LOGGER: &str = "broker::remote";
 
-/// A shard lists about so many objects per tick, which is one request.
+/// A shard lists about this many objects per tick, which is one request.
 const OBJECTS_PER_TICK: usize = 1_000;
 /// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
 const FIRST_DELAY_MS: i64 = 600_000;
@@ -42,7 +42,7 @@ pub(super) struct Condition {
     suspects: RefCell<BTreeMap<ObjectId, Range<Offset>>>,
     /// `None` until they are listed.
     markers: RefCell<Option<Vec<Marker>>>,
-    /// `None` if a check is due at once.
+    /// `None` if a check is due immediately.
     checked_ms: Cell<Option<MonotonicMs>>,
     checking: Mutex<()>,
 }
@@ -161,7 +161,7 @@ pub(super) async fn check<'a, H: RemoteHost>(
     load_markers(&**host, writer).await?;
     let (mut editing, mut found) = (None, inspect(&**host, writer).await?);
     if !found.1.damage.is_empty() {
-        // Retention or compaction may have dropped the objects meanwhile.
+        // Retention or compaction may have dropped the objects since.
         editing = Some(writer.editing.lock().await);
         found = inspect(&**host, writer).await?;
         probe::check_right_bucket(&**host).await?;
@@ -213,7 +213,7 @@ async fn inspect<H: RemoteHost>(
     Ok((manifest, inventory))
 }
 
-/// Tells the health check and the next leader.
+/// Publishes the damage to the health check and to the other replicas.
 async fn publish<H: RemoteHost>(
     host: &H,
     writer: &Writer<H::Disk>,
@@ -310,7 +310,7 @@ async fn read<H: RemoteHost>(
     is_intact
 }
 
-/// For `log verify`: reads the chunk with `from`, or the next one, if this broker leads the partition. Returns where to go on, and
+/// For `log verify`: reads the chunk with `from`, or the next one, if this broker leads the partition. Returns the next offset, and
 /// whether a chunk was damaged.
 pub async fn verify_from<H: RemoteHost>(
     host: &Rc<H>,

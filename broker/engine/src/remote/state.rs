@@ -27,7 +27,7 @@ const LOGGER: &str = "broker::remote";
 const TRANSFERS_MAX: usize = 8;
 /// Commands to catalogs in flight.
 const COMMANDS_MAX: usize = 256;
-/// Manifests that are rebuilt at once.
+/// Manifests that are rebuilt concurrently.
 const RECOVERIES_MAX: usize = 8;
 /// The longest time between two leases.
 const LEASE_TICKS: i64 = 20;

@@ -79,7 +79,7 @@ pub struct QuarantinedObject {
     pub partition: Option<String>,
     /// When it was first seen.
     pub since_ms: Option<i64>,
-    /// The earliest time of its deletion, unless it is kept for ever.
+    /// The earliest time of its deletion, unless it is kept indefinitely.
     pub deleted_after_ms: Option<i64>,
 }
 
@@ -94,7 +94,7 @@ pub struct RebuiltRange {
     pub is_chosen: bool,
 }
 
-/// Tells the repetitions of a request from other requests.
+/// Distinguishes the retries of a request from other requests.
 fn new_token() -> i64 {
     Uuid::new_v4().as_u64_pair().1 as i64
 }

@@ -91,7 +91,7 @@ impl RemoteHost for Shard {
 
     async fn witness_loaded(&self, log: &PartitionLog<Self::Disk>) {
         match read_up_to(log, log.offsets().log_end_offset).await {
-            // A reassignment has removed the replica meanwhile.
+            // A reassignment has removed the replica during the read.
             Ok(_) if self.store().partition(&log.id()).is_none_or(|current| !current.is_same(log)) => {}
             Ok(content) => self.tell(Event::Created(log.id(), content)),
             Err(ReadError::Deleted) => {}

@@ -22,9 +22,9 @@ use crate::simulator::Settings;
 use crate::simulator::shard::Shard;
 use crate::simulator::world::World;
 
-/// For so long the copy of a cluster runs. µs.
+/// How long the copy of a cluster runs. µs.
 const COPY_RUNS_US: u64 = 8_000_000;
-/// The health check notices a lost object within so long. µs.
+/// The health check notices a lost object within this time. µs.
 const DETECTION_US: u64 = 10_000_000;
 
 /// A copy of all disks of a cluster.

@@ -52,7 +52,7 @@ impl Objects {
         }
     }
 
-    /// Loses an object, truncates it, or flips a bit. Says which.
+    /// Loses an object, truncates it, or flips a bit. Returns which.
     pub(super) fn damage(&mut self, name: &str, random: &mut Random) -> &'static str {
         let Some(mut bytes) = self.stored.get(name).map(|bytes| bytes.to_vec()) else {
             return "gone already";

@@ -15,9 +15,9 @@ use crate::remote::{RemoteHost, collector, probe};
 
 /// Two copies that renew at the same moment take different steps, so the one with the lower epoch notices the other.
 const STEP_MAX: u64 = 1 << 24;
-/// After two missed renewals and so many ticks, the cluster that these disks may be a copy of is not running.
+/// After two missed renewals and this many ticks, the cluster that these disks may be a copy of is not running.
 const MARGIN_TICKS: i64 = 10;
-/// A failover or a single bad request explains so many consecutive failures.
+/// A failover or a single bad request explains this many consecutive failures.
 const TOLERATED_FAILURES: u32 = 4;
 
 pub(super) fn term(host: &impl RemoteHost) -> Option<u64> {
@@ -121,7 +121,7 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
         return Err(Failure::Outdated);
     }
     archive.put_lease(backup.owner, epoch).await?;
-    // The one before stays, because a listing may miss both an object that is added and one that is deleted meanwhile.
+    // The one before stays, because a listing may miss both an object that is added and one that is deleted concurrently.
     let obsolete = leases.iter().rev().skip(1).map(|old| archive.lease_name(backup.owner, *old));
     collector::delete_uncounted(&**host, obsolete.collect()).await?;
     Ok(true)

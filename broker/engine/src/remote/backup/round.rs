@@ -32,7 +32,7 @@ const LOGGER: &str = "broker::remote";
 const PAUSE_MS: u32 = 100;
 /// After so many failed attempts a partial point is better than none.
 pub(super) const ATTEMPTS: u32 = 4;
-/// Expired points are deleted so many at a time.
+/// The batch size for deleting expired points.
 const EXPIRED_POINTS: usize = 4;
 
 /// Writes a point.

@@ -30,7 +30,7 @@ pub struct ReclaimPlan {
     pub is_late: bool,
 }
 
-/// Says in the bucket who `owner` is.
+/// Stores the description of `owner` in the bucket.
 pub(super) async fn describe(
     host: &impl RemoteHost,
     archive: Archive<'_>,

@@ -25,7 +25,7 @@ use crate::remote::{RemoteHost, catalog};
 const LOGGER: &str = "broker::remote";
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// What an operator asks for.
+/// The options of the request.
 #[derive(Debug, Clone)]
 pub struct TopicOptions {
     /// The topic's name in the point.

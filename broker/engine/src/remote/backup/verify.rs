@@ -17,7 +17,7 @@ use crate::remote::jobs::Progress;
 use crate::remote::state::{Failure, take_quota};
 use crate::remote::{RemoteHost, scrub};
 
-/// Partitions that are listed at once, and that are read at once.
+/// Partitions that are listed concurrently, and that are read concurrently.
 const LISTINGS_AT_ONCE: usize = 32;
 const READS_AT_ONCE: usize = 4;
 /// Limits the size of a response.
@@ -25,7 +25,7 @@ const FINDINGS_MAX: usize = 10_000;
 /// Packs are replaced within hours, so their scrub cannot wait for a day.
 const PACK_SCRUB_INTERVAL_MS: i64 = 3_600_000;
 
-/// A pack that still cannot be read after so long counts as damaged.
+/// A pack that still cannot be read after this delay counts as damaged.
 const RETRY_TICKS: i64 = 5;
 const SCRUB_SUBJECT: &str = "scrubbing the newest restore point";
 

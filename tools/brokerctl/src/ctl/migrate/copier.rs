@@ -335,7 +335,7 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Verifies the partitions in turn, one step each, so that one that always gets more records does not starve the others.
+    /// Verifies the partitions round-robin, one step each, so that one that always gets more records does not starve the others.
     fn check(&mut self) -> Result<(), ClientError> {
         let (own, began) = (self.board.of(self.number), Instant::now());
         let next = own.keys().position(|partition| Some(partition) > self.last_checked.as_ref()).unwrap_or(0);

@@ -54,7 +54,7 @@ impl Mismatch {
     }
 }
 
-/// What the `migration.source` of a target topic says about it.
+/// The parsed `migration.source` of a target topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mark {
     /// It accepts producers.

@@ -129,7 +129,7 @@ fn add_recorded(topic: &Planned, found: &mut Vec<Mismatch>) {
     }
 }
 
-/// The lines that tell how to copy a topic again without losing the target's records.
+/// The instructions to copy a topic again without losing the target's records.
 fn remedy(name: &str, found: &[Mismatch], is_compacted: bool, brokerctl: &str) -> Vec<String> {
     let mut lines = vec![format!(
         "Save the differing records of {name}, which may be their only copy, and delete the target topic:"
