@@ -1,7 +1,7 @@
 //! Deletes chunks and pages, for the catalogs that this shard leads.
 //!
 //! It *marks* garbage, which a manifest has dropped on behalf of a user or a retention policy, and unlisted objects whose
-//! [quarantine](super::quarantine) has ended. A marked object is deleted when all of this holds:
+//! [quarantine] has ended. A marked object is deleted when all of this holds:
 //!
 //! - readers have had their time, and all restore points from before the mark have expired;
 //! - the cluster has renewed its lease since the mark, so it is no copy of a running one;

@@ -249,7 +249,7 @@ async fn survey<H: RemoteHost>(
     Ok((found, available))
 }
 
-/// Fills missing offsets from unlisted chunks, as a [job](super::jobs). Runs on the shard that owns the partition.
+/// Fills missing offsets from unlisted chunks, as a job. Runs on the shard that owns the partition.
 pub async fn rebuild<H: RemoteHost>(
     host: Rc<H>,
     token: u64,

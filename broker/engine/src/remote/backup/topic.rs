@@ -55,7 +55,7 @@ pub struct RestoredTopic {
     pub findings: Vec<Finding>,
 }
 
-/// Restores a topic, as a [job](crate::remote::jobs). Runs on the controller's shard.
+/// Restores a topic, as a job. Runs on the controller's shard.
 pub async fn restore_topic<H: RemoteHost>(
     host: Rc<H>,
     token: u64,

@@ -195,7 +195,7 @@ pub(super) async fn findings<H: RemoteHost>(
     Verifier { host, archive, image, depth }.run(&saved).await
 }
 
-/// Verifies a point, as a [job](crate::remote::jobs). Also returns how many bytes it has read.
+/// Verifies a point, as a job. Also returns how many bytes it has read.
 pub async fn verify_point<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
