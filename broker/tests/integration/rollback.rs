@@ -127,6 +127,9 @@ fn a_serving_broker_stops_when_it_meets_the_other_history() {
     let mut cluster = roll_back();
     cluster.node(INTACT).suspend();
     start_the_others(&mut cluster);
+    // Until it is fenced, the frozen broker may become the new topic's leader.
+    let fenced = |id| cluster.node(id).metric("kafka_controller_fenced_broker_count");
+    wait_until(|| fenced(RESTORED) + fenced(BEHIND) > 0.0);
     create(&cluster, BEHIND, "other");
     cluster.node(INTACT).resume();
     wait_until(|| cluster.log(INTACT).contains(&format!("stopped: this node {DIVERGED}")));
