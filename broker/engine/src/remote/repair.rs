@@ -297,6 +297,21 @@ pub fn is_tiered_loss<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, loss
         || super::missing_offsets(host, log).contains(&(loss.start..loss.end))
 }
 
+/// Fails if the local records that `log repair` would give up are in chunks without known damage.
+pub fn check_bucket_lacks<H: RemoteHost>(
+    host: &H,
+    log: &PartitionLog<H::Disk>,
+    loss: &Loss,
+) -> Result<(), Refusal> {
+    let is_tiered = loss.start < loss.end && log.manifest().is_some_and(|manifest| loss.start < manifest.end);
+    let overlaps = |missing: &Range<Offset>| missing.start < loss.end && loss.start < missing.end;
+    if is_tiered && !loss.force && !super::missing_offsets(host, log).iter().any(overlaps) {
+        let text = format!("The bucket has offset {}; the broker is repairing the log.", loss.start);
+        return Err(Refusal(ErrorCode::REPLICA_NOT_AVAILABLE, text));
+    }
+    Ok(())
+}
+
 /// Gives up offsets whose chunk is damaged, along with its other damaged offsets. Its intact records stay.
 pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), Refusal> {
     let writer = leader(&*host, loss.id)?;

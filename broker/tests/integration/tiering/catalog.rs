@@ -223,7 +223,7 @@ fn a_corrupt_first_chunk_is_reported_instead_of_being_skipped() {
 }
 
 #[test]
-fn a_log_that_has_lost_its_end_replaces_lost_chunks_before_it_is_dropped() {
+fn log_repair_does_not_give_up_local_records_that_the_bucket_has() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&["remote_upload_delay_max_ms=0"]);
     let broker = RunningBroker::start(&flags);
@@ -242,5 +242,29 @@ fn a_log_that_has_lost_its_end_replaces_lost_chunks_before_it_is_dropped() {
         drop(try_brokerctl(&broker, "log repair t --execute", ""));
         try_brokerctl(&broker, "cluster --check", "").is_ok() && !bucket.chunks_with("first").is_empty()
     });
+    assert_eq!(partition(&broker, "t")["local_start_offset"], 2);
     assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
+}
+
+#[test]
+fn an_unclean_leader_replaces_lost_chunks_before_its_log_is_dropped() {
+    let bucket = Bucket::new();
+    let settings = bucket.settings(&["remote_upload_delay_max_ms=0"]);
+    let mut cluster = RunningCluster::start(3, &settings);
+    run(cluster.node(3), "cluster --wait 60");
+    run(
+        cluster.node(3),
+        &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"),
+    );
+    run(cluster.node(3), "partition move t --to 2,1");
+    upload(cluster.node(3), "t", "first\n");
+    cluster.terminate(1);
+    upload(cluster.node(3), "t", "second\n");
+    cluster.kill(2);
+    fs::remove_file(&bucket.chunks_with("first")[0]).unwrap();
+    cluster.restart(1);
+    wait_until(|| try_brokerctl(cluster.node(3), "partition elect t --unclean", "").is_ok());
+    upload(cluster.node(3), "t", "third\n");
+    assert_eq!(partition(cluster.node(3), "t")["local_start_offset"], 2);
+    assert_eq!(run(cluster.node(3), "consume t"), "first\nsecond\nthird\n");
 }

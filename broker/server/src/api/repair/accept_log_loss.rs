@@ -26,12 +26,11 @@ pub async fn handle(call: Call) -> Answer {
 }
 
 async fn accept(shard: Rc<Shard>, loss: Loss) -> Result<(), Refusal> {
-    match shard
-        .store()
-        .partition(&loss.id)
-        .is_some_and(|log| remote::repair::is_tiered_loss(&*shard, &log, &loss))
-    {
-        true => remote::repair::accept_loss(shard, loss).await.map_err(of_tiering),
-        false => accept_loss(shard, loss).await,
+    if let Some(log) = shard.store().partition(&loss.id) {
+        if remote::repair::is_tiered_loss(&*shard, &log, &loss) {
+            return remote::repair::accept_loss(shard, loss).await.map_err(of_tiering);
+        }
+        remote::repair::check_bucket_lacks(&*shard, &log, &loss).map_err(of_tiering)?;
     }
+    accept_loss(shard, loss).await
 }
