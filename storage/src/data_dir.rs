@@ -318,8 +318,8 @@ mod tests {
     fn a_newer_format_and_foreign_files_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         drop(open(dir.path()).unwrap());
-        fs::write(dir.path().join(FORMAT_FILE), "version: 3\n").unwrap();
-        assert!(matches!(open(dir.path()), Err(DataDirError::NewerFormat { found: 3, .. })));
+        fs::write(dir.path().join(FORMAT_FILE), "version: 4\n").unwrap();
+        assert!(matches!(open(dir.path()), Err(DataDirError::NewerFormat { found: 4, .. })));
         fs::write(dir.path().join(FORMAT_FILE), "what?").unwrap();
         assert!(matches!(open(dir.path()), Err(DataDirError::UnknownFormat(_))));
         fs::remove_file(dir.path().join(FORMAT_FILE)).unwrap();
