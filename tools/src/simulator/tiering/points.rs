@@ -110,11 +110,8 @@ impl World {
             return None;
         }
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
-        // A predecessor's later records stay, and so does what a clock that was ahead has dated.
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
-        let now_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().wall.0).max();
-        let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
-        markers.retain(|marker| self.predecessor.is_some() || Some(marker.time_ms) > now_ms);
+        let markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
         let is_kept = |name: &String| {
             newest.objects.contains(name)
                 || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
