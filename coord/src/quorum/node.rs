@@ -221,6 +221,10 @@ impl QuorumNode {
             MessageType::MsgTimeoutNow if self.is_restoring() => {}
             _ if is_vote_request
                 && divergence::excludes_committed(&self.raft.raft.raft_log, their_commit) => {}
+            // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices the other history.
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+                if message.term == self.term()
+                    && ![INVALID_ID, message.from].contains(&self.raft.raft.leader_id) => {}
             // A deposed leader may have other entries, and may remember an earlier disk of this node.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term >= self.term() =>

@@ -24,6 +24,8 @@ pub(super) struct Cluster {
     seed: u64,
     /// Nothing gets to it or away from it.
     pub(super) cut_off: Option<BrokerId>,
+    /// It is cut off, and no time passes for it.
+    pub(super) frozen: Option<BrokerId>,
     /// A voter was rolled back, so Raft no longer guarantees agreement.
     pub(super) may_diverge: bool,
     pub(super) committed: BTreeMap<u64, CommittedEntry>,
@@ -51,6 +53,7 @@ impl Cluster {
             network: Vec::new(),
             seed,
             cut_off: None,
+            frozen: None,
             may_diverge: false,
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -143,7 +146,9 @@ impl Cluster {
     }
 
     pub(super) fn tick(&mut self, id: BrokerId) {
-        self.input(id, QuorumNode::tick);
+        if self.frozen != Some(id) {
+            self.input(id, QuorumNode::tick);
+        }
     }
 
     pub(super) fn propose(&mut self, id: BrokerId, number: u64) -> Result<LogPosition, QuorumError> {
@@ -197,7 +202,7 @@ impl Cluster {
             true => self.network[at].clone(),
             false => self.network.remove(at),
         };
-        if self.cut_off.is_some_and(|id| id == from || id == to) {
+        if [self.cut_off, self.frozen].iter().flatten().any(|id| *id == from || *id == to) {
             return;
         }
         let message = QuorumMessage::decode(&bytes).expect("it was encoded here");
@@ -231,7 +236,10 @@ impl Cluster {
     pub(super) fn elect(&mut self) -> BrokerId {
         for _ in 0..100 {
             self.settle(1);
-            if let Some(id) = self.ids().into_iter().find(|id| self.is_up(*id) && self.node(*id).may_decide())
+            if let Some(id) = self
+                .ids()
+                .into_iter()
+                .find(|id| self.frozen != Some(*id) && self.is_up(*id) && self.node(*id).may_decide())
             {
                 return id;
             }

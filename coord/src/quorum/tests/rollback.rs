@@ -110,3 +110,28 @@ fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
     }
     assert!(reported > SEEDS / 2, "{reported}");
 }
+
+#[test]
+fn a_frozen_leader_does_not_stop_a_majority_that_has_the_same_term() {
+    let mut equal_terms = 0;
+    for seed in 0..SEEDS {
+        let mut it = Accident::new(seed);
+        let (intact, others) = (it.intact, it.others);
+        it.cluster.network.clear();
+        it.cluster.frozen = Some(intact);
+        it.work(&others);
+        it.commit();
+        let leader = it.cluster.elect();
+        let cluster = &mut it.cluster;
+        if cluster.node(intact).leads() && cluster.node(intact).term() == cluster.node(leader).term() {
+            equal_terms += 1;
+            cluster.frozen = None;
+            cluster.propose(intact, u64::MAX).unwrap();
+            cluster.settle(100);
+            let diverged: Vec<_> =
+                cluster.ids().into_iter().filter(|id| cluster.node(*id).has_diverged()).collect();
+            assert_eq!(diverged, [intact], "seed {seed}");
+        }
+    }
+    assert!(equal_terms > 0);
+}
