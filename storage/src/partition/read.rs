@@ -32,6 +32,12 @@ pub struct ReadOutcome {
 }
 
 impl ReadOutcome {
+    fn placeholders(from: Offset, next_offset: Offset) -> Self {
+        let mut batches = Vec::new();
+        protocol::records::fill_gap(from.0, next_offset.0, &mut batches);
+        ReadOutcome { bytes: batches.len(), slices: Few::from_iter([batches.into()]), next_offset }
+    }
+
     fn without_placeholders(&self) -> Self {
         let mut slices = Few::new();
         for slice in &self.slices {
@@ -140,6 +146,9 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
+        if self.is_in_final_gap(from, upper) {
+            return Ok(ReadOutcome::placeholders(from, upper));
+        }
         let from = self.past_gap(from);
         let wanted = Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false };
         let read = self.read_wanted(wanted).await?;
@@ -240,6 +249,9 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// Why `from` cannot be read, as [`read`](Self::read) would tell.
     pub fn available_bytes(&self, from: Offset, upper: Offset, cap: usize) -> Result<usize, ReadError> {
+        if self.is_in_final_gap(from, upper) {
+            return Ok(ReadOutcome::placeholders(from, upper).bytes.min(cap));
+        }
         let from = self.past_gap(from);
         if self.is_remote(from) {
             return self.available_remote_bytes(from, upper, cap);

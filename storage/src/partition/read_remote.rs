@@ -21,7 +21,8 @@ impl<D: Disk> PartitionLog<D> {
         offset < state.log_start && offset >= state.visible_start() && self.past_gap(offset) == offset
     }
 
-    /// The local start instead of an offset between the last chunk and there. A restore leaves such a gap if uploads were disabled.
+    /// The local start instead of an offset between the last chunk and there. `log repair` leaves such a gap, and so does a restore
+    /// if uploads were disabled.
     pub(super) fn past_gap(&self, offset: Offset) -> Offset {
         let state = self.inner.state.borrow();
         let is_in_gap = offset < state.log_start
@@ -31,6 +32,11 @@ impl<D: Disk> PartitionLog<D> {
                     && manifest.extents.last().is_none_or(|last| last.end <= offset)
             });
         if is_in_gap { state.log_start } else { offset }
+    }
+
+    /// Whether that gap reaches from `offset` to `upper`, so that no record would move a consumer's position there.
+    pub(super) fn is_in_final_gap(&self, offset: Offset, upper: Offset) -> bool {
+        offset < upper && self.past_gap(offset) >= upper
     }
 
     /// `Pending` until there is a manifest that reaches `end`.
