@@ -1,6 +1,6 @@
 //! Restore points, and which of them are kept. Pure.
 //!
-//! A point's name says which earlier ones of its owner have expired. One listing therefore tells what may be deleted, and a point that a former
+//! A point's name records which earlier points of its owner have expired. So one listing shows what may be deleted, and a point that a former
 //! controller publishes late does not count.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Accidents with tiered storage. None destroys the last copy of a record, so none may be lost.
 //!
 //! Under load, a chunk is lost or changed while its replicas still have the records, and a snapshot of the cluster is started beside
-//! it. At rest, a catalog is rolled back, all log disks are lost at once, and objects are destroyed. Those break what the oracle assumes
+//! it. At rest, a catalog is rolled back, all log disks are lost together, and objects are destroyed. Those break what the oracle assumes
 //! about replicas, so from then on only the restore points and the health check are judged.
 
 use std::rc::Rc;

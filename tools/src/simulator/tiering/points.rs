@@ -82,7 +82,7 @@ impl World {
         bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
     }
 
-    /// Besides, the health check passes, and other chunks are quarantined or gone.
+    /// Besides, the health check passes, and other chunks are gone unless their quarantine cannot end.
     pub(in crate::simulator) fn unsettled_bucket(&self) -> Option<String> {
         let bucket = self.bucket.as_ref()?.borrow();
         if let Some(text) = self.incomplete_point().or_else(|| self.tiering_problem()) {
@@ -111,7 +111,10 @@ impl World {
         }
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
-        let markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
+        let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
+        // A predecessor's later records stay. So does what has a date that some node has yet to prove, after a jump of a clock.
+        let proven_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().proven.0).min()?;
+        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
         let is_kept = |name: &String| {
             newest.objects.contains(name)
                 || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
