@@ -178,7 +178,13 @@ fn tell_partition<H: MetadataHost>(
     let is_adding_compacted = found.adding_replicas.contains(&me)
         && !state.is_eligible(me)
         && host.log_config(&topic.configs).cleanup_compact;
-    let state = PartitionState { is_adding_compacted, follows_gap: source == Source::Image, ..state };
+    let is_tiered_leader_leaving = topic.is_tiered() && found.removing_replicas.contains(&found.leader);
+    let state = PartitionState {
+        is_adding_compacted,
+        is_tiered_leader_leaving,
+        follows_gap: source == Source::Image,
+        ..state
+    };
     replicas::state_changed(host, &id, state);
 }
 

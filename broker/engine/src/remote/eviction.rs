@@ -1,4 +1,4 @@
-//! Deletes local records of a tiered log, right after their chunks were found intact.
+//! Lets the local records of a tiered log go, right after their chunks were found intact.
 //!
 //! The footer of each chunk is always read, which shows that the object exists, and is whole and the right one. Its records are read
 //! too, as far as that stays within the scrub's rate.
@@ -40,7 +40,7 @@ pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Dis
 pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
     let log = &writer.log;
     let manifest =
-        log.manifest().filter(|_| log.is_damaged() && host.now_ms() >= writer.next_salvage_ms.get())?;
+        log.manifest().filter(|_| log.is_damaged() && host.now_ms() >= writer.next_verification_ms.get())?;
     let limit = manifest.end.min(log.offsets().high_watermark);
     let last = log.damage().missing.into_iter().rfind(|missing| missing.start < limit)?;
     Some(last.end.min(limit)).filter(|end| *end > log.local_start_offset())
@@ -54,12 +54,29 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
     let (log, Some(end)) = (&writer.log, end_of_tiered_damage(&**host, writer)) else { return Ok(()) };
     match verify_range(host, log, log.local_start_offset()..end).await {
         Ok(_) => drop(log.delete_records(end).await?),
-        Err(error) => {
-            writer.next_salvage_ms.set(host.now_ms() + RETRY_TICKS * host.remote().settings.tick_ms);
-            report(&**host, log, &error);
-        }
+        Err(error) => retry_later(&**host, writer, &error),
     }
     Ok(())
+}
+
+/// The end of the records that new replicas have skipped, if a reassignment waits to delete them from the leader's disk.
+pub(super) fn end_of_skipped<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
+    let end = replicas::unverified_end(host, &writer.log.id())?;
+    (host.now_ms() >= writer.next_verification_ms.get() && end <= writer.log.manifest()?.end).then_some(end)
+}
+
+/// Lets that reassignment complete.
+pub(super) async fn verify_skipped<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
+    let (log, Some(end)) = (&writer.log, end_of_skipped(&**host, writer)) else { return };
+    match verify_range(host, log, log.local_start_offset()..end).await {
+        Ok(_) => replicas::chunks_verified(host, &log.id(), end),
+        Err(error) => retry_later(&**host, writer, &error),
+    }
+}
+
+fn retry_later<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>, error: &Failure) {
+    writer.next_verification_ms.set(host.now_ms() + RETRY_TICKS * host.remote().settings.tick_ms);
+    report(host, &writer.log, error);
 }
 
 fn report<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, error: &Failure) {

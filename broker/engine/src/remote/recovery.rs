@@ -144,8 +144,7 @@ pub(super) async fn check_catalog<H: RemoteHost>(
 }
 
 struct Rebuild<'a, H: RemoteHost> {
-    host: &'a H,
-    shard: &'a Rc<H>,
+    host: &'a Rc<H>,
     writer: &'a Writer<H::Disk>,
     manifest: Manifest,
     /// Where the chunks after the manifest's end would be.
@@ -155,9 +154,9 @@ struct Rebuild<'a, H: RemoteHost> {
 }
 
 impl<'a, H: RemoteHost> Rebuild<'a, H> {
-    fn new(shard: &'a Rc<H>, writer: &'a Writer<H::Disk>, manifest: Manifest) -> Self {
+    fn new(host: &'a Rc<H>, writer: &'a Writer<H::Disk>, manifest: Manifest) -> Self {
         let may_lack_end = writer.log.is_unverified() || writer.has_lost_end();
-        Rebuild { host: shard, shard, writer, generation: manifest.generation, manifest, may_lack_end }
+        Rebuild { host, writer, generation: manifest.generation, manifest, may_lack_end }
     }
 
     async fn run(mut self, is_stored: bool) -> Result<Manifest, Failure> {
@@ -167,7 +166,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
             return Ok(self.manifest);
         }
         let (newest, objects) =
-            (newest_point(self.host, log.id()).await?, self.host.remote().objects(log.id())?);
+            (newest_point(&**self.host, log.id()).await?, self.host.remote().objects(log.id())?);
         let saved = newest.as_ref().and_then(|newest| newest.saved.logs.get(&log.id())).filter(|saved| {
             saved.manifest.as_ref().is_some_and(|manifest| manifest.tiering_epoch == original.tiering_epoch)
         });
@@ -185,8 +184,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
             unlisted.retain(|object, _| object.generation == self.generation);
             let mut found = objects.identify(&unlisted, self.host.wall_clock_ms().0).await?;
             has_doubtful =
-                found.has_unreadable || !unlisted.keys().all(|object| is_own_object(self.host, object));
-            found.chunks.retain(|chunk| is_own_object(self.host, &chunk.extent.object));
+                found.has_unreadable || !unlisted.keys().all(|object| is_own_object(&**self.host, object));
+            found.chunks.retain(|chunk| is_own_object(&**self.host, &chunk.extent.object));
             self.continuation(found.chunks)
         } else {
             self.search().await?
@@ -205,7 +204,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         }
         let mut entries = cover(&found, self.manifest.end..end, self.generation, self.host.wall_clock_ms().0);
         for entry in &mut entries {
-            let fitted = copy::fitted(self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
+            let fitted =
+                copy::fitted(&**self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
             entry.extent = fitted.ok_or(Failure::Outdated)?;
         }
         self.append(&mut chunks, entries);
@@ -215,11 +215,11 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         }
         let is_rescued = self.may_lack_end
             && !log.continues(self.manifest.end, self.manifest.last_epoch)
-            && rescue::upload_last_copies(self.shard, self.writer, &self.manifest, &mut chunks).await?;
+            && rescue::upload_last_copies(self.host, self.writer, &self.manifest, &mut chunks).await?;
         if (is_rescued || self.manifest != original) && !chunks.is_empty() {
             let lost = chunks.iter().filter(|chunk| chunk.is_lost()).count();
             // Only through pages can a writer list the chunks of others.
-            self.manifest.extents = pages::write(self.host, log.id(), &self.manifest, &chunks).await?;
+            self.manifest.extents = pages::write(&**self.host, log.id(), &self.manifest, &chunks).await?;
             let (partition, tiered_end) = (name_of(log), self.manifest.end.0);
             broker_log::warn!(
                 partition,
@@ -318,14 +318,14 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         }
         let tail = Tail { backup: newest.backup, point: &newest.point, sizes: &newest.saved.sizes, saved };
         let uploaded =
-            tail.upload(self.host, log.id(), &self.manifest, last_chunk, Some(self.writer.epoch)).await?;
+            tail.upload(&**self.host, log.id(), &self.manifest, last_chunk, Some(self.writer.epoch)).await?;
         let follows = uploaded.epochs.is_none_or(|(first, last)| {
             Some(first) >= self.manifest.last_epoch && self.may_follow(saved.end, last)
         });
         if !follows {
             return Ok(Vec::new());
         }
-        abort_transactions(self.shard, log.id()).await;
+        abort_transactions(self.host, log.id()).await;
         Ok(uploaded.entries)
     }
 }

@@ -38,8 +38,8 @@ pub(super) struct Writer<D: Disk> {
     /// Consecutive failures of its task.
     pub failures: Cell<u32>,
     pub next_retention_ms: Cell<MonotonicMs>,
-    /// After a failure: when segments that the disk has lost are looked for in the bucket again.
-    pub next_salvage_ms: Cell<MonotonicMs>,
+    /// After a failure: when chunks are verified again for a damaged log or a reassignment.
+    pub next_verification_ms: Cell<MonotonicMs>,
     /// Since when records have been ready for an upload.
     pub waiting_since_ms: Cell<Option<MonotonicMs>>,
 }
@@ -57,7 +57,7 @@ impl<D: Disk> Writer<D> {
             log: log.clone(),
             epoch,
             condition: scrub::Condition::default(),
-            next_salvage_ms: Cell::new(host.now_ms()),
+            next_verification_ms: Cell::new(host.now_ms()),
             lock: Mutex::new(()),
             editing: Mutex::new(()),
             next_compaction_ms: Cell::new(host.now_ms()),

@@ -400,7 +400,8 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
     for PartitionReply { id, reply } in replies {
         if let Some(hosted) = host.replicas().get(id) {
             host.witness(&hosted, Seen::Replied { from, reply });
-            if matches!(reply.body, coord::replica::ReplyBody::Position { .. }) {
+            let is_position = matches!(reply.body, coord::replica::ReplyBody::Position { .. });
+            if is_position {
                 let manifest = hosted.log.manifest().filter(|manifest| manifest.last_epoch.is_some());
                 hosted
                     .replica
@@ -409,9 +410,24 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
             }
             input(host, &hosted, |replica, now_ms, effects| replica.replied(from, reply, now_ms, effects));
             hosted.answer_deleted();
+            if is_position && let Some(end) = unverified_end(&**host, id) {
+                hosted.log.require_tiered(end);
+            }
         }
     }
     send_replies(host);
+}
+
+/// See [`Replica::unverified_end`](coord::replica::Replica::unverified_end).
+pub(crate) fn unverified_end(host: &impl Host, id: &TopicIdPartition) -> Option<storage::Offset> {
+    host.replicas().get(id)?.replica.borrow().unverified_end()
+}
+
+/// The chunks of the leader's local records below `end` are intact.
+pub(crate) fn chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: storage::Offset) {
+    if let Some(hosted) = host.replicas().get(id) {
+        input(host, &hosted, |replica, now_ms, effects| replica.chunks_verified(end, now_ms, effects));
+    }
 }
 
 /// A link to `follower` has been opened: what was under way on an earlier one is lost.
