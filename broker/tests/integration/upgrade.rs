@@ -183,6 +183,20 @@ fn the_format_version_is_raised_only_when_the_upgrade_is_finalized() {
 }
 
 #[test]
+fn tiering_that_waits_for_the_upgrade_to_be_finalized_fails_the_health_check() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("--set=remote_url=file://{}", bucket.path().display());
+    let broker = start_on("version-1-killed.tar.gz", &[&url, "--set=remote_tier_all_topics=true"]);
+    let advises_finalizing = || {
+        try_brokerctl(&broker, "cluster --check", "").is_err_and(|(_, why)| why.contains("cluster finalize"))
+    };
+    wait_until(advises_finalizing);
+    brokerctl(&broker, "cluster finalize", "");
+    wait_until(|| !advises_finalizing());
+    wait_until(|| broker.metric("broker_restore_point_timestamp_seconds") > 0.0);
+}
+
+#[test]
 fn metadata_that_older_releases_lack_is_rejected_until_the_upgrade_is_finalized() {
     let flags = [
         "--set=listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",

@@ -30,6 +30,7 @@ CASES: dict[str, Callable[[Case], None]] = {
     "chunk-uploaded-again": damage.chunk_with_local_copy,
     "chunk-lost": partial(damage.lost_chunk, policy="delete"),
     "chunk-lost-compacted": partial(damage.lost_chunk, policy="compact"),
+    "chunk-unreadable": damage.unreadable_chunk,
     "no-remote-url": damage.no_remote_url,
     "controller-without-bucket": damage.controller_without_bucket,
     "restore-without-chunk": restores.missing_chunk,

@@ -263,7 +263,7 @@ fn an_unclean_leader_replaces_lost_chunks_before_its_log_is_dropped() {
     cluster.kill(2);
     fs::remove_file(&bucket.chunks_with("first")[0]).unwrap();
     cluster.restart(1);
-    wait_until(|| try_brokerctl(cluster.node(3), "partition elect t --unclean", "").is_ok());
+    elect_uncleanly(cluster.node(3), "t", 1);
     upload(cluster.node(3), "t", "third\n");
     assert_eq!(partition(cluster.node(3), "t")["local_start_offset"], 2);
     assert_eq!(run(cluster.node(3), "consume t"), "first\nsecond\nthird\n");

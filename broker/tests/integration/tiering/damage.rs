@@ -27,6 +27,58 @@ fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_goes() {
 }
 
 #[test]
+fn a_chunk_that_exceeds_the_scrubs_rate_is_read_before_its_local_copy_goes() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[PROMPT, "remote_scrub_bytes_per_second=1"]));
+    let record = format!("record{}\n", "x".repeat(10_000));
+    run(&broker, &format!("topic create t {KEPT}"));
+    upload(&broker, "t", &record);
+    corrupt("record", &bucket.chunks_with("record")[0]);
+    run(&broker, "topic alter t --set local.retention.ms=0");
+    tier(&broker, "t", "", "next\n");
+    assert_eq!(run(&broker, "consume t"), record + "next\n");
+}
+
+#[test]
+fn a_damaged_chunk_is_uploaded_again_before_a_reassignment_deletes_its_local_copy() {
+    let bucket = Bucket::new();
+    let cluster = RunningCluster::start(2, &bucket.settings(&[PROMPT]));
+    let broker = cluster.node(1);
+    run(broker, "cluster --wait 60");
+    run(broker, &format!("topic create t {KEPT} --replication-factor 1"));
+    run(broker, "partition move t --to 1");
+    upload(broker, "t", "record\n");
+    corrupt("record", &bucket.chunks_with("record")[0]);
+    run(broker, "partition move t --to 2");
+    wait_until(|| partition(broker, "t")["local_start_offset"] == 1);
+    assert_eq!(run(broker, "consume t"), "record\n");
+}
+
+#[test]
+fn a_missing_chunk_is_reported_to_the_other_replicas() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "record\n");
+    fs::remove_file(&bucket.chunks_with("record")[0]).unwrap();
+    wait_until(|| !bucket.objects("damaged").is_empty());
+}
+
+#[test]
+fn a_consumer_reaches_the_end_of_a_log_whose_last_offsets_were_given_up() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    run(&broker, &format!("topic create t {TIERED}"));
+    ["first\n", "lost\n"].iter().for_each(|record| tier(&broker, "t", "", record));
+    fs::remove_file(&bucket.chunks_with("lost")[0]).unwrap();
+    await_problem(&broker, "offsets 1 to 1 of t-0 cannot be read");
+    run(&broker, "log repair --execute");
+    for isolation in ["read_uncommitted", "read_committed"] {
+        assert_eq!(run(&broker, &format!("consume t --isolation {isolation}")), "first\n");
+    }
+}
+
+#[test]
 fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&["log_scrub_interval_ms=100"]));

@@ -96,7 +96,7 @@ fn corrupt(text: &str, path: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Copies the files that are new in a directory. Those that vanish meanwhile are left out.
+/// Copies the files that are new in a directory. Files that are deleted during the copy are skipped.
 fn copy_new(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).into_iter().flatten().flatten() {
@@ -138,6 +138,14 @@ fn partition(broker: &RunningBroker, topic: &str) -> Value {
     let described = try_brokerctl(broker, &format!("--json topic describe {topic}"), "");
     described
         .map_or(Value::Null, |text| serde_json::from_str::<Value>(&text).unwrap()["partitions"][0].take())
+}
+
+/// The command does nothing until the controller has noticed that the leader is gone.
+fn elect_uncleanly(broker: &RunningBroker, topic: &str, leader: i32) {
+    wait_until(|| {
+        drop(try_brokerctl(broker, &format!("partition elect {topic} --unclean"), ""));
+        partition(broker, topic)["leader"] == leader
+    });
 }
 
 /// Produces, and waits until the records are in the bucket too.
@@ -356,7 +364,7 @@ fn a_new_replica_copies_only_the_tail_and_an_unclean_leader_keeps_what_is_tiered
     cluster.kill(2);
     cluster.restart(1);
     await_point(cluster.node(3), false);
-    wait_until(|| try_brokerctl(cluster.node(3), "partition elect t --unclean", "").is_ok());
+    elect_uncleanly(cluster.node(3), "t", 1);
     produce(cluster.node(3), 15);
     assert_eq!(run(cluster.node(3), "consume t"), numbers(1..=15));
 }

@@ -31,6 +31,8 @@ class Proxy(ThreadingHTTPServer):
     def __init__(self, upstream: int) -> None:
         super().__init__(("127.0.0.1", ports.free()), Forward)
         self.upstream, self.delay_max, self.refused_share, self.refused = upstream, 0.0, 0.0, 0
+        # Objects with this text in their name cannot be read.
+        self.unreadable: str | None = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -48,6 +50,8 @@ class Forward(BaseHTTPRequestHandler):
         if random.random() < self.server.refused_share:
             self.server.refused += 1
             return self.respond(503, [], b"<Error><Code>SlowDown</Code></Error>")
+        if self.command == "GET" and self.server.unreadable and self.server.unreadable in self.path.partition("?")[0]:
+            return self.respond(403, [], b"<Error><Code>AccessDenied</Code></Error>")
         upstream = http.client.HTTPConnection("127.0.0.1", self.server.upstream)
         upstream.request(self.command, self.path, body, dict(self.headers))
         response = upstream.getresponse()

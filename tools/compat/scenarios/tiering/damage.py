@@ -64,6 +64,19 @@ def lost_chunk(case: Case, policy: str) -> None:
     run(broker, "cluster verify")
 
 
+def unreadable_chunk(case: Case) -> None:
+    broker = case.start(log_scrub_interval_ms=200)
+    run(broker, f"topic create t {TIERED}")
+    tier(broker, "t", records(0, 100))
+    await_point(broker)
+    case.s3.proxy.unreadable = f"{case.bucket.prefix}/chunks/"
+    case.report.say(await_problem(broker, "AccessDenied"))
+    run(broker, "cluster verify", status=1)
+    case.check("are missing" not in run(broker, "log repair"), "log repair does not offer to give up records that are only unreadable")
+    case.s3.proxy.unreadable = None
+    case.check_records(broker, "t", records(0, 100), "with the permission back")
+
+
 def no_remote_url(case: Case) -> None:
     broker = case.start()
     run(broker, f"topic create t {TIERED}")
