@@ -15,13 +15,18 @@ const DIVERGED: &str = "has committed metadata that the quorum has lost";
 
 /// Only [`INTACT`] is running, and only it has the topic `late`.
 fn roll_back() -> RunningCluster {
+    roll_back_over(|cluster| create(cluster, INTACT, "late"))
+}
+
+/// Only [`INTACT`] is running, and only it knows of the `change`.
+fn roll_back_over(change: fn(&RunningCluster)) -> RunningCluster {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(INTACT), "cluster --wait 60", "");
     let (data, backup) = (cluster.data_dir(RESTORED), cluster.data_dir(RESTORED).with_extension("backup"));
     [BEHIND, RESTORED].into_iter().for_each(|id| cluster.kill(id));
     assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
     cluster.restart(RESTORED);
-    create(&cluster, INTACT, "late");
+    change(&cluster);
     cluster.kill(RESTORED);
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(backup, data).unwrap();
@@ -36,6 +41,14 @@ fn create(cluster: &RunningCluster, node: usize, topic: &str) {
 fn start_the_others(cluster: &mut RunningCluster) {
     [RESTORED, BEHIND].into_iter().for_each(|id| cluster.launch(id));
     [RESTORED, BEHIND].into_iter().for_each(|id| cluster.wait_until_ready(id));
+}
+
+/// The leader takes a snapshot for a new member. Beyond the end of the intact log, it leaves no entry to compare.
+fn compact_metadata(cluster: &RunningCluster, topic: &str) {
+    for retention_ms in 1_000_000..1_000_060 {
+        brokerctl(cluster.node(BEHIND), &format!("config set topic {topic} retention.ms={retention_ms}"), "");
+    }
+    drop(cluster.join(4, &[]));
 }
 
 fn wait_for_late(cluster: &RunningCluster, node: usize) {
@@ -111,15 +124,25 @@ fn the_intact_voter_rejects_a_snapshot_that_lacks_its_topics() {
     cluster.kill(INTACT);
     start_the_others(&mut cluster);
     create(&cluster, BEHIND, "other");
-    // The leader takes a snapshot for a new member. Beyond the end of the intact log, it leaves no entry to compare.
-    for retention_ms in 1_000_000..1_000_060 {
-        brokerctl(cluster.node(BEHIND), &format!("config set topic other retention.ms={retention_ms}"), "");
-    }
-    drop(cluster.join(4, &[]));
+    compact_metadata(&cluster, "other");
     cluster.launch(INTACT);
     wait_until(|| cluster.log(INTACT).contains("the leader's snapshot lacks topic"));
     cluster.kill(INTACT);
     report_and_recover(cluster);
+}
+
+#[test]
+fn the_intact_voter_rejects_a_snapshot_that_has_all_its_topics_but_another_history() {
+    let mut cluster = roll_back_over(|cluster| {
+        brokerctl(cluster.node(INTACT), "config set group lost share.auto.offset.reset=earliest", "");
+    });
+    cluster.kill(INTACT);
+    start_the_others(&mut cluster);
+    create(&cluster, BEHIND, "other");
+    compact_metadata(&cluster, "other");
+    cluster.launch(INTACT);
+    wait_until(|| cluster.log(INTACT).contains("the leader's snapshot lacks committed metadata records"));
+    wait_for_problem(&cluster, BEHIND, &format!("node {INTACT} {DIVERGED}"));
 }
 
 #[test]

@@ -27,6 +27,7 @@
 //! kinds 15 to 18 are about security: see `security_records`.
 //! kind 19 Backup          := bytes of a `Backup` document; needs format version 2
 //! kind 20 DeletedTopics   := list of topic_id uuid; needs format version 3
+//! kind 21 Tenures         := list of (first_offset i64 | id i64); needs format version 3
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32 | list of replica i32 | list of in-sync replica i32
 //!
 //! Version 1 of the kinds 5, 7 and 8 is written when a partition has something that version 0 has no room for:
@@ -57,6 +58,7 @@ use storage::remote::codec::Document;
 
 use super::codec::{Reader, RecordError, Writer};
 use super::image::{BrokerRegistration, Endpoint, NodeDirectory};
+use super::lineage::Tenure;
 use super::log_dirs::{LogDirs, ReplicaDirectory};
 use super::partition::PartitionImage;
 use super::record::{Kind, MetadataRecord};
@@ -108,6 +110,7 @@ impl MetadataRecord {
             | MetadataRecord::BrokerFencing { .. }
             | MetadataRecord::RemoveTopic { .. }
             | MetadataRecord::DeletedTopics { .. }
+            | MetadataRecord::Tenures { .. }
             | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Backup(_)
@@ -164,6 +167,13 @@ impl MetadataRecord {
                 encode_partitions(w, partitions, version);
             }
             MetadataRecord::RemoveTopic { topic_id } => w.uuid(*topic_id),
+            MetadataRecord::Tenures { tenures } => {
+                w.len(tenures.len());
+                for tenure in tenures {
+                    w.i64(tenure.first_offset);
+                    w.i64(tenure.id);
+                }
+            }
             MetadataRecord::DeletedTopics { topic_ids } => {
                 w.len(topic_ids.len());
                 topic_ids.iter().for_each(|id| w.uuid(*id));
@@ -294,6 +304,11 @@ fn decode_body(kind: Kind, version: u8, r: &mut Reader<'_>) -> Result<MetadataRe
             MetadataRecord::Topic { topic_id, name, configs, partitions: decode_partitions(r, version)? }
         }
         Kind::RemoveTopic => MetadataRecord::RemoveTopic { topic_id: r.uuid("topic id")? },
+        Kind::Tenures => {
+            let count = r.len(16, "tenures")?;
+            let tenure = |_| Ok(Tenure { first_offset: r.i64("first offset")?, id: r.i64("tenure id")? });
+            MetadataRecord::Tenures { tenures: (0..count).map(tenure).collect::<Result<_, RecordError>>()? }
+        }
         Kind::DeletedTopics => {
             let count = r.len(16, "topic ids")?;
             let topic_ids = (0..count).map(|_| r.uuid("topic id")).collect::<Result<_, _>>()?;
@@ -632,6 +647,7 @@ mod tests {
             },
             MetadataRecord::RemoveTopic { topic_id },
             MetadataRecord::DeletedTopics { topic_ids: vec![topic_id, Uuid::from_u128(3)] },
+            MetadataRecord::Tenures { tenures: vec![Tenure { first_offset: 5, id: -7 }] },
             MetadataRecord::Partitions {
                 topic_id,
                 first_partition: PartitionId(7),

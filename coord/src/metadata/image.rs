@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::decide::FORMAT_VERSION;
 use super::deletions::Deletions;
+use super::lineage::{Lineage, Tenure};
 use super::log_dirs::{LogDirs, PRIMARY_DIRECTORY};
 use super::names;
 use super::partition::PartitionImage;
@@ -148,6 +149,7 @@ pub struct MetadataImage {
     security: Arc<SecurityImage>,
     /// Shared too. Disjoint from `topics`.
     deletions: Arc<Deletions>,
+    lineage: Arc<Lineage>,
     backup: Option<super::Backup>,
     next_producer_id: i64,
     next_offset: i64,
@@ -318,6 +320,16 @@ impl MetadataImage {
         self.deletions.iter()
     }
 
+    /// The latest tenures of controllers, oldest first. They are recorded from format version 3 on.
+    pub fn tenures(&self) -> impl Iterator<Item = Tenure> {
+        self.lineage.tenures()
+    }
+
+    /// Whether its tenures show that this image does not continue the history of `earlier`.
+    pub fn lacks_records_of(&self, earlier: &MetadataImage) -> bool {
+        self.lineage.lacks(self.next_offset, &earlier.lineage, earlier.next_offset)
+    }
+
     /// Keeps the deletions of the image that this snapshot replaces, if the snapshot's format cannot hold them.
     pub fn inherit_deletions(&mut self, earlier: &MetadataImage) {
         if self.format_version() < FormatVersion::V3 {
@@ -393,6 +405,10 @@ impl MetadataImage {
             MetadataRecord::RemoveTopic { topic_id } => {
                 ensure(self.forget_topic(*topic_id), || format!("topic id {topic_id} does not exist"))?;
                 self.add_deletions([*topic_id]);
+                Ok(())
+            }
+            MetadataRecord::Tenures { tenures } => {
+                tenures.iter().for_each(|tenure| Arc::make_mut(&mut self.lineage).push(*tenure));
                 Ok(())
             }
             MetadataRecord::DeletedTopics { topic_ids } => {

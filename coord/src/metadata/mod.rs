@@ -2,7 +2,7 @@
 //!
 //! - [`image`]: [`MetadataImage`], what is known; changed by `replay` alone;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules by which leader and in-sync replicas change;
-//! - [`deletions`]: the ids of deleted topics;
+//! - [`deletions`]: the ids of deleted topics; [`lineage`]: the controllers that have written the records;
 //! - [`record`]: [`MetadataRecord`], what can change, and the table of its kinds;
 //! - [`entry`]: what the log holds, byte by byte ([`codec`] holds the primitives);
 //! - [`decide`]: pure functions from (image, command) to (records, reply);
@@ -25,6 +25,7 @@ pub mod deletions;
 pub mod entry;
 pub mod heartbeats;
 pub mod image;
+pub mod lineage;
 pub mod log_dirs;
 pub mod names;
 pub mod partition;

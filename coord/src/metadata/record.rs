@@ -62,6 +62,11 @@ pub enum MetadataRecord {
         /// Oldest first.
         topic_ids: Vec<Uuid>,
     },
+    /// These controllers have written the next records. A controller's first entry has its own tenure. Requires format version 3.
+    Tenures {
+        /// Oldest first.
+        tenures: Vec<super::lineage::Tenure>,
+    },
     /// Partitions were added to a topic.
     Partitions {
         /// Which topic.
@@ -238,4 +243,5 @@ kinds! {
     18 DelegationToken 0;
     19 Backup 0;
     20 DeletedTopics 0;
+    21 Tenures 0;
 }

@@ -62,6 +62,10 @@ impl MetadataImage {
         if self.format_version() >= FormatVersion::V3 && !topic_ids.is_empty() {
             records.push(MetadataRecord::DeletedTopics { topic_ids });
         }
+        let tenures: Vec<_> = self.tenures().collect();
+        if !tenures.is_empty() {
+            records.push(MetadataRecord::Tenures { tenures });
+        }
         for topic in self.topics() {
             records.push(MetadataRecord::Topic {
                 topic_id: topic.id,

@@ -12,9 +12,11 @@ use std::rc::{Rc, Weak};
 
 use coord::CoordError;
 use coord::metadata::decide::{ClusterView, place_added_replicas};
-use coord::metadata::{BrokerSessions, DecideContext, Decision, MetadataImage, encode_entry};
+use coord::metadata::lineage::Tenure;
+use coord::metadata::{BrokerSessions, DecideContext, Decision, MetadataImage, MetadataRecord, encode_entry};
 use coord::quorum::LogPosition;
 use coord::types::BrokerId;
+use storage::data_dir::FormatVersion;
 
 use super::ControllerError;
 use super::host::{ControllerHost, QuorumEvent, fail};
@@ -40,6 +42,8 @@ struct Office {
     /// The last entry that was decided.
     last: LogPosition,
     sessions: BrokerSessions,
+    /// Whether an entry has this controller's tenure.
+    has_tenure: bool,
 }
 
 /// What was decided, and the entry with which it is committed.
@@ -65,7 +69,7 @@ impl<H: ControllerHost> Controller<H> {
         let last = self.quorum.applied();
         let shard = self.shard();
         let sessions = BrokerSessions::new(shard.now_ms());
-        self.office.replace(Some(Office { term, image, last, sessions }));
+        self.office.replace(Some(Office { term, image, last, sessions, has_tenure: false }));
         broker_log::info!(term, "this node is the active controller");
         shard.witness_quorum(QuorumEvent::Activated);
         self.is_active.set(true);
@@ -152,8 +156,15 @@ impl<H: ControllerHost> Controller<H> {
             };
         place_added_replicas(&office.image, &mut decision.records);
         if !decision.records.is_empty() {
+            let has_lineage = office.image.format_version() >= FormatVersion::V3;
+            if has_lineage && !office.has_tenure {
+                // Last, because a decision may refer to the offsets of its own records.
+                let tenure =
+                    Tenure { first_offset: office.image.next_offset(), id: shard.random_bits() as i64 };
+                decision.records.push(MetadataRecord::Tenures { tenures: vec![tenure] });
+            }
             let position = self.quorum.propose(encode_entry(&decision.records))?;
-            office.last = position;
+            (office.last, office.has_tenure) = (position, has_lineage);
             if let Err(error) = office.image.replay_all(&decision.records) {
                 // What is proposed cannot be taken back, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());

@@ -201,13 +201,10 @@ impl<H: ControllerHost> Quorum<H> {
         if message.is_vote_request() {
             self.peers.redial(from);
         }
-        if let Some((index, topic)) = self.topic_lost_by(&message) {
+        if let Some((index, loss)) = self.lost_by(&message) {
             self.input(QuorumNode::diverge);
             self.shard().witness_quorum(QuorumEvent::Rejected(&MessageError::Diverged(index)));
-            self.report_divergence(
-                from,
-                &format!("the leader's snapshot lacks topic {topic}, or changes of it"),
-            );
+            self.report_divergence(from, &format!("the leader's snapshot lacks {loss}"));
             return true;
         }
         let taken = self.input(|node| node.receive(from, message));
@@ -230,16 +227,18 @@ impl<H: ControllerHost> Quorum<H> {
         taken.is_ok()
     }
 
-    /// If the message is a snapshot that would replace a history which it does not continue: its index, and a topic that shows it. After a
+    /// If the message is a snapshot that would replace a history which it does not continue: its index, and what it lacks. After a
     /// recovery of the quorum, the operator has chosen the snapshot's history.
-    fn topic_lost_by(&self, message: &QuorumMessage) -> Option<(u64, String)> {
+    fn lost_by(&self, message: &QuorumMessage) -> Option<(u64, String)> {
         let snapshot = message.snapshot().filter(|_| !self.has_diverged())?;
         let (theirs, own) = (snapshot.position.index, self.applied().index);
         if theirs < own || recoveries_before(theirs) != recoveries_before(own) {
             return None;
         }
         let (earlier, later) = (self.shard().image(), decode_image(&snapshot.data).ok()?);
-        find_lost_topic(&earlier, &later).map(|topic| (theirs, topic.to_owned()))
+        let topic = find_lost_topic(&earlier, &later).map(|topic| format!("topic {topic}, or changes of it"));
+        let records = later.lacks_records_of(&earlier).then(|| "committed metadata records".to_owned());
+        Some((theirs, topic.or(records)?))
     }
 
     /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops: it must not lead partitions by

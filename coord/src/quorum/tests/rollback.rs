@@ -123,7 +123,7 @@ fn a_frozen_leader_does_not_stop_a_majority_that_has_the_same_term() {
         it.commit();
         let leader = it.cluster.elect();
         let cluster = &mut it.cluster;
-        if cluster.node(intact).leads() && cluster.node(intact).term() == cluster.node(leader).term() {
+        if cluster.node(intact).may_decide() && cluster.node(intact).term() == cluster.node(leader).term() {
             equal_terms += 1;
             cluster.frozen = None;
             cluster.propose(intact, u64::MAX).unwrap();

@@ -40,6 +40,7 @@ impl Knowledge {
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Backup(_)
             | MetadataRecord::DeletedTopics { .. }
+            | MetadataRecord::Tenures { .. }
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::NodeDirectory(_)
