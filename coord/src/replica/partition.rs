@@ -320,7 +320,7 @@ impl Replica {
     }
 
     /// The follower tells its leader where its log ends, so that the leader need not search.
-    fn introduce(&self, effects: &mut Vec<Effect>) {
+    pub fn introduce(&self, effects: &mut Vec<Effect>) {
         let (epoch, end) = (self.log.last_epoch(), self.log.end());
         self.reply(ReplyBody::Position { round: None, epoch, end }, effects);
     }

@@ -95,7 +95,7 @@ impl<D: Disk> LogInner<D> {
         {
             return decision;
         }
-        // Followers take the leader's local start.
+        // Followers wait for the leader's local start.
         *due_end = (leads || is_low).then_some(facts.first_end);
         RetentionDecision::Keep
     }
@@ -175,6 +175,11 @@ impl<D: Disk> PartitionLog<D> {
     /// Has the records below `end` uploaded without delay.
     pub fn require_tiered(&self, end: Offset) {
         self.inner.state.borrow_mut().tier().needed_end = self.needed_tiered_end().max(end);
+        self.wake_tiering();
+    }
+
+    /// Has tiered storage look for work now.
+    pub fn wake_tiering(&self) {
         self.inner.shared.tiering_changed.wake();
     }
 

@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use coord::planted::PlantedBug;
-use storage::remote::{Extent, MarkerKind};
+use storage::remote::{Extent, Manifest, MarkerKind};
 use storage::{Offset, PartitionLog, ProvenWallClockMs};
 
 use super::state::{Failure, name_of, proven_now_ms};
 use super::writer::Writer;
-use super::{RemoteHost, probe, scrub};
+use super::{RemoteHost, follower, probe, scrub};
 use crate::replication::replicas;
 
 /// The burst window of the rate limit.
@@ -23,7 +23,7 @@ const RETRY_TICKS: i64 = 10;
 pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
     while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
         let evicted = async {
-            let end = verify_range(host, log, offsets).await?;
+            let end = verify_local(host, log, offsets).await?;
             let now_ms = ProvenWallClockMs(proven_now_ms(&**host));
             host.store().evict(log, end, now_ms).await.map_err(storage::ReadError::from)?;
             replicas::log_start_moved(host, &log.id());
@@ -52,7 +52,7 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
     writer: &Writer<H::Disk>,
 ) -> Result<(), Failure> {
     let (log, Some(end)) = (&writer.log, end_of_tiered_damage(&**host, writer)) else { return Ok(()) };
-    match verify_range(host, log, log.local_start_offset()..end).await {
+    match verify_local(host, log, log.local_start_offset()..end).await {
         Ok(_) => drop(log.delete_records(end).await?),
         Err(error) => retry_later(&**host, writer, &error),
     }
@@ -68,36 +68,42 @@ pub(super) fn end_of_skipped<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) 
 /// Lets that reassignment complete.
 pub(super) async fn verify_skipped<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
     let (log, Some(end)) = (&writer.log, end_of_skipped(&**host, writer)) else { return };
-    match verify_range(host, log, log.local_start_offset()..end).await {
+    match verify_local(host, log, log.local_start_offset()..end).await {
         Ok(_) => replicas::chunks_verified(host, &log.id(), end),
         Err(error) => retry_later(&**host, writer, &error),
     }
 }
 
 fn retry_later<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>, error: &Failure) {
-    writer.next_verification_ms.set(host.now_ms() + RETRY_TICKS * host.remote().settings.tick_ms);
-    report(host, &writer.log, error);
+    writer.next_verification_ms.set(host.now_ms() + report(host, &writer.log, error));
 }
 
-fn report<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, error: &Failure) {
-    if let Failure::Bucket(cause) = error {
-        scrub::suspect(host, log.id(), cause);
-        host.remote().probe_wanted.wake();
-        host.remote().note_failure(
-            host.now_ms(),
-            &format!("keeping local records of {}", name_of(log)),
-            error,
-        );
-    }
+/// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in ms.
+pub(super) fn report<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, error: &Failure) -> i64 {
+    let remote = host.remote();
+    let (Failure::Bucket(cause) | Failure::LastCopy(cause)) = error else { return remote.settings.tick_ms };
+    scrub::suspect(host, log.id(), cause);
+    remote.probe_wanted.wake();
+    remote.note_failure(host.now_ms(), &format!("keeping local records of {}", name_of(log)), error);
+    RETRY_TICKS * remote.settings.tick_ms
 }
 
-/// Verifies the chunks with these offsets. Returns the end of the last one.
-async fn verify_range<H: RemoteHost>(
+async fn verify_local<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     offsets: Range<Offset>,
 ) -> Result<Offset, Failure> {
-    let (manifest, mut end) = (log.manifest().ok_or(Failure::Outdated)?, offsets.end);
+    verify_range(host, log, &*log.manifest().ok_or(Failure::Outdated)?, offsets).await
+}
+
+/// Verifies the chunks with these offsets. Returns the end of the last one.
+pub(super) async fn verify_range<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    manifest: &Manifest,
+    offsets: Range<Offset>,
+) -> Result<Offset, Failure> {
+    let mut end = offsets.end;
     assert!(offsets.end <= manifest.end, "only records that the manifest accounts for are evicted");
     if host.replicas().planted().has(PlantedBug::EvictedUnverified) {
         return Ok(end);
@@ -116,7 +122,14 @@ async fn verify_range<H: RemoteHost>(
                 Some(writer) => scrub::is_suspect(&**host, writer, chunk).await?,
                 None => markers.iter().any(|marker| marker.object == chunk.object),
             };
-            verify_chunk(&**host, log, chunk, start, is_suspect).await?;
+            match verify_chunk(&**host, log, chunk, start, is_suspect).await {
+                // A leader leaves that to its check.
+                Err(Failure::Bucket(cause)) if writer.is_none() => {
+                    Box::pin(follower::upload_again(host, log, extent, chunk, cause)).await?;
+                    verify_chunk(&**host, log, chunk, start, true).await?;
+                }
+                verified => verified?,
+            }
             end = end.max(chunk.end);
         }
     }

@@ -139,6 +139,10 @@ pub(super) enum Failure {
     Log(#[from] ReadError),
     #[error("the log has a corrupt batch: {0}")]
     Batch(#[from] BatchError),
+    #[error(
+        "{0}; this broker may have the last copy of some of its records; see \"Missing offsets\" in docs/recovery.md"
+    )]
+    LastCopy(RemoteError),
     #[error("the leadership or the manifest has changed")]
     Outdated,
     #[error("the broker has not reached the bucket yet; try again")]

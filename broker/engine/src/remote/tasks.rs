@@ -1,21 +1,16 @@
 //! Starts the work that is due for a shard's tiered logs. Without a bucket and without such logs it never wakes.
 
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use coord::remote::Command;
 use futures::future::LocalBoxFuture;
 use storage::remote::{Bucket, DownloadHost, Downloads, RemoteError};
 use storage::{MonotonicMs, PartitionLog, TopicIdPartition};
 
+use super::follower::Followers;
 use super::state::{Failure, name_of, take_quota};
 use super::writer::Writer;
-use super::{
-    RemoteHost, backup, catalog, collector, eviction, health, probe, recovery, retention, scrub, upload,
-};
+use super::{RemoteHost, backup, collector, eviction, health, probe, recovery, retention, scrub, upload};
 
-/// For so long a follower uses a manifest, and may serve records that were deleted since.
-const FOLLOWER_MANIFEST_TICKS: i64 = 10;
 /// A failover or a broker's start explains so many consecutive failures, other than those of the bucket.
 const TOLERATED_FAILURES: u32 = 10;
 
@@ -49,13 +44,10 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
 
 async fn run<H: RemoteHost>(host: Rc<H>) {
     let remote = host.remote();
-    let (mut followed, mut ticked_ms) = (BTreeMap::new(), host.now_ms());
+    let (mut followers, mut ticked_ms) = (Followers::default(), host.now_ms());
     while !host.is_closing() {
         let (logs, now_ms) = (host.store().tiered_logs(), host.now_ms());
-        followed.retain(|_, asked_ms| now_ms - *asked_ms < FOLLOWER_MANIFEST_TICKS * remote.settings.tick_ms);
-        for log in logs.iter().filter(|log| Writer::of(&*host, log).is_none()) {
-            follow(&host, log, &mut followed);
-        }
+        followers.tick(&host, logs.iter().filter(|log| Writer::of(&*host, log).is_none()));
         remote.writers.borrow_mut().retain(|id, writer| {
             writer.check_leadership().is_ok()
                 && host.store().partition(id).is_some_and(|log| log.is_same(&writer.log))
@@ -85,28 +77,6 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
         } else {
             changed.await
         }
-    }
-}
-
-/// A follower has a manifest only while something needs it. `followed` says when each was last requested.
-fn follow<H: RemoteHost>(
-    host: &Rc<H>,
-    log: &PartitionLog<H::Disk>,
-    followed: &mut BTreeMap<TopicIdPartition, MonotonicMs>,
-) {
-    if !followed.contains_key(&log.id()) && log.manifest().is_some() {
-        log.set_manifest(None);
-    }
-    if log.take_manifest_demand() {
-        followed.insert(log.id(), host.now_ms());
-        let (shard, log) = (Rc::clone(host), log.clone());
-        host.spawn(Box::pin(async move {
-            let described = catalog::send(&shard, log.id(), Command::Describe).await;
-            if log.led_in().is_none() {
-                log.set_manifest(described.ok().flatten().map(Rc::new));
-                eviction::evict(&shard, &log).await;
-            }
-        }));
     }
 }
 

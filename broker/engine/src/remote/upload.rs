@@ -7,7 +7,7 @@ use std::rc::Rc;
 use coord::planted::PlantedBug;
 use coord::remote::Catalog;
 use storage::remote::{ChunkBuilder, Extent, Manifest, ObjectId};
-use storage::{LeaderEpoch, Offset};
+use storage::{LeaderEpoch, Offset, PartitionLog};
 
 use super::output::Output;
 use super::state::{Failure, new_nonce, take_quota};
@@ -78,11 +78,29 @@ pub(super) async fn write_chunk<H: RemoteHost>(
     offsets: Range<Offset>,
     max_bytes: u64,
 ) -> Result<(Extent, LeaderEpoch), Failure> {
-    let (settings, log, Range { start, end }) = (&host.remote().settings, &writer.log, offsets);
+    let (extent, last_epoch, output) =
+        stage_chunk(host, &writer.log, object, offsets, max_bytes, || writer.check_leadership()).await?;
+    let finished = output.finish().await;
+    if !host.replicas().planted().has(PlantedBug::AddedBeforeUploaded) {
+        finished?;
+    }
+    Ok((extent, last_epoch))
+}
+
+/// Like [`write_chunk`], but the object appears only when the caller finishes the output.
+pub(super) async fn stage_chunk<'a, H: RemoteHost>(
+    host: &'a Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    object: ObjectId,
+    offsets: Range<Offset>,
+    max_bytes: u64,
+    check: impl Fn() -> Result<(), Failure>,
+) -> Result<(Extent, LeaderEpoch, Output<'a, H>), Failure> {
+    let (settings, Range { start, end }) = (&host.remote().settings, offsets);
     let mut chunk = ChunkBuilder::new(object, start, settings.block_bytes as u32, host.wall_clock_ms().0);
     let (mut output, mut next) = (Output::new(&**host, object.name(log.id())), start);
     while next < end && !chunk.is_full(max_bytes) {
-        writer.check_leadership()?;
+        check()?;
         let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
         if read.bytes == 0 {
             break;
@@ -106,11 +124,7 @@ pub(super) async fn write_chunk<H: RemoteHost>(
     let last_epoch = chunk.last_epoch();
     let (extent, footer) = log.finish_chunk(chunk).await?;
     output.write(&footer).await?;
-    let finished = output.finish().await;
-    if !host.replicas().planted().has(PlantedBug::AddedBeforeUploaded) {
-        finished?;
-    }
-    Ok((extent, last_epoch))
+    Ok((extent, last_epoch, output))
 }
 
 async fn add_chunk<H: RemoteHost>(

@@ -17,6 +17,7 @@ use storage::disk::Disk;
 use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 
 use super::host::{Heard, Route};
+use super::release::Release;
 
 /// What becomes of a batch that its producer wants to be with all in-sync replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +76,7 @@ pub struct Hosted<D: Disk> {
     pub(super) later_epoch: Cell<LeaderEpoch>,
     /// The leader epoch of the partition's latest unclean election.
     pub(super) last_unclean_epoch: Cell<LeaderEpoch>,
+    pub(super) release: Release,
     /// By offset.
     waiters: RefCell<VecDeque<Waiter>>,
     /// DeleteRecords requests, which wait until the followers have deleted everything below `end`.
@@ -103,6 +105,7 @@ impl<D: Disk> Hosted<D> {
             is_stale_leader: Cell::new(false),
             later_epoch: Cell::new(LeaderEpoch::UNKNOWN),
             last_unclean_epoch: Cell::new(LeaderEpoch::UNKNOWN),
+            release: Release::default(),
             waiters: RefCell::default(),
             deletions: RefCell::default(),
             planted: config.planted,

@@ -6,7 +6,7 @@
 //! - `outbox`: what is to be said to one follower, and the next frame for it; `frame_limit`: how large that may be;
 //! - `stale_leader`: leaders that nobody follows any more, and do not know it;
 //! - [`storing`]: a follower's side: what a leader's message does to the log; `aside`: its former log, while it copies a partition again;
-//! - [`log_start`]: how the log start offset reaches followers;
+//! - [`log_start`]: how the log start offset reaches followers; `release`: when those of a tiered log may follow it;
 //! - `message`: the frames, byte by byte;
 //! - [`links`]: both ends of the links;
 //! - [`witness`]: what a simulation sees of replicas;
@@ -31,6 +31,7 @@ pub(crate) mod message;
 pub mod metrics;
 mod outbox;
 mod pace;
+pub(crate) mod release;
 pub mod replicas;
 pub(crate) mod stale_leader;
 pub mod storing;

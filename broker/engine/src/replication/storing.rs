@@ -15,7 +15,7 @@ use super::hosted::{Arrived, Hosted, Work};
 use super::message::PartitionAppends;
 use super::replicas::{carry_out, input, send_replies, update_log_start, work_ended};
 use super::witness::Seen;
-use super::{aside, log_start};
+use super::{aside, log_start, release};
 
 const LOGGER: &str = "broker::replication::storing";
 
@@ -142,6 +142,9 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
     let outcome = loop {
         // Retention may have moved the log start, and a truncation below it would fail.
         update_log_start(hosted);
+        if release::defers_restart(hosted, &arrived, &spans) {
+            return carry_out(host, hosted, effects);
+        }
         let from = route.leader;
         let outcome = hosted.replica.borrow_mut().append_received(from, append, &spans, &mut effects);
         host.witness(hosted, Seen::Received { from, append, batches: &spans, outcome: &outcome });
@@ -174,7 +177,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arr
                 host.replicas().counters.bytes_in.add(batch.size() as u64);
             }
             let start = log_start_offset.unwrap_or(Offset::ZERO).max(match_end.min(*consumers_from));
-            if let Err(error) = hosted.log.advance_log_start(start) {
+            if let Err(error) = hosted.log.advance_log_start(release::permitted_start(hosted, start)) {
                 broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
             }
             log_start::report(host, hosted, append);
@@ -269,6 +272,9 @@ fn cut_done<H: Host>(
     truncate_to: Option<Offset>,
     effects: &mut Vec<Effect>,
 ) {
+    if restart_at.is_some() {
+        hosted.release.reset();
+    }
     let generation = hosted.replica.borrow().log().generation();
     hosted.generation.set(generation);
     hosted.replica.borrow_mut().synced(generation, hosted.log.offsets().log_end_offset, effects);

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod damage;
+mod followers;
 mod ownership;
 mod retention;
 mod topics;

@@ -1,0 +1,145 @@
+//! A follower's part in tiered storage: it verifies chunks before it deletes their records, and uploads damaged ones again.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coord::remote::Command;
+use storage::remote::{Extent, Manifest, RemoteError};
+use storage::{MonotonicMs, Offset, PartitionLog, TopicIdPartition};
+
+use super::state::{Failure, name_of};
+use super::{RemoteHost, catalog, eviction, probe, upload};
+use crate::replication::release;
+
+const LOGGER: &str = "broker::remote";
+
+/// For so long a follower uses a manifest, and may serve records that were deleted since.
+const MANIFEST_TICKS: i64 = 10;
+
+/// The followers of one shard.
+#[derive(Default)]
+pub(super) struct Followers {
+    /// When each has last requested its manifest.
+    requested_ms: BTreeMap<TopicIdPartition, MonotonicMs>,
+    /// When those that are verifying chunks, or have failed to, may start again.
+    resumes_ms: Rc<RefCell<BTreeMap<TopicIdPartition, MonotonicMs>>>,
+}
+
+impl Followers {
+    /// Starts the work that is due for the tiered logs that the shard does not lead.
+    pub fn tick<'a, H: RemoteHost>(
+        &mut self,
+        host: &Rc<H>,
+        logs: impl Iterator<Item = &'a PartitionLog<H::Disk>>,
+    ) {
+        let (now_ms, tick_ms) = (host.now_ms(), host.remote().settings.tick_ms);
+        self.requested_ms.retain(|_, requested_ms| now_ms - *requested_ms < MANIFEST_TICKS * tick_ms);
+        self.resumes_ms.borrow_mut().retain(|_, resumes_ms| now_ms < *resumes_ms);
+        for log in logs {
+            self.provide_manifest(host, log);
+            self.start_release(host, log);
+        }
+    }
+
+    /// A follower has a manifest only while something needs it.
+    fn provide_manifest<H: RemoteHost>(&mut self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
+        if !self.requested_ms.contains_key(&log.id()) && log.manifest().is_some() {
+            log.set_manifest(None);
+        }
+        if log.take_manifest_demand() {
+            self.requested_ms.insert(log.id(), host.now_ms());
+            let (shard, log) = (Rc::clone(host), log.clone());
+            host.spawn(Box::pin(async move {
+                let described = catalog::send(&shard, log.id(), Command::Describe).await;
+                if log.led_in().is_none() {
+                    log.set_manifest(described.ok().flatten().map(Rc::new));
+                    eviction::evict(&shard, &log).await;
+                }
+            }));
+        }
+    }
+
+    fn start_release<H: RemoteHost>(&self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
+        let (id, resumes_ms) = (log.id(), &self.resumes_ms);
+        let Some(end) =
+            release::requested_end(&**host, &id).filter(|_| !resumes_ms.borrow().contains_key(&id))
+        else {
+            return;
+        };
+        resumes_ms.borrow_mut().insert(id, MonotonicMs::NEVER);
+        let (shard, log, resumes_ms) = (Rc::clone(host), log.clone(), Rc::clone(resumes_ms));
+        host.spawn(Box::pin(async move {
+            let pause_ms = match verify_below(&shard, &log, end).await {
+                Ok(()) => {
+                    release::verified(&shard, &id, end);
+                    0
+                }
+                Err(error) => eviction::report(&*shard, &log, &error),
+            };
+            resumes_ms.borrow_mut().insert(id, shard.now_ms() + pause_ms);
+        }));
+    }
+}
+
+async fn current_manifest<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+) -> Result<Manifest, Failure> {
+    let manifest = catalog::send(host, log.id(), Command::Describe).await.map_err(Failure::Catalog)?;
+    manifest.filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch).ok_or(Failure::Outdated)
+}
+
+/// Succeeds if the local records below `end` were deleted, compacted, or have intact chunks. Only the last needs the bucket.
+async fn verify_below<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    end: Offset,
+) -> Result<(), Failure> {
+    if log.config().tiering.is_none() {
+        return Ok(());
+    }
+    let manifest = current_manifest(host, log).await?;
+    match log.local_start_offset().max(manifest.log_start).max(manifest.clean_end) {
+        start if start >= end => Ok(()),
+        _ if manifest.end < end => Err(Failure::Outdated),
+        start => eviction::verify_range(host, log, &manifest, start..end).await.map(drop),
+    }
+}
+
+/// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
+/// Only a leader can change the manifest, so the new object must have the same name and description.
+pub(super) async fn upload_again<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    listed: &Extent,
+    chunk: &Extent,
+    cause: RemoteError,
+) -> Result<(), Failure> {
+    if !cause.is_damage() {
+        // Only a listing shows that an object is absent or truncated.
+        let stored = host.remote().objects(log.id())?.list(&[chunk.object.generation]).await?;
+        if stored.get(&chunk.object).is_some_and(|size| *size >= chunk.object_bytes()) {
+            return Err(cause.into());
+        }
+    }
+    probe::check_right_bucket(&**host).await?;
+    let manifest = current_manifest(host, log).await?;
+    if !manifest.extents.contains(listed) || chunk.end <= manifest.log_start {
+        return Err(Failure::Outdated);
+    }
+    if chunk.is_lost() || chunk.start < log.local_start_offset() || chunk.end > log.offsets().log_end_offset {
+        return Err(Failure::LastCopy(cause));
+    }
+    let truncations = log.truncations();
+    let is_unchanged = || (log.truncations() == truncations).then_some(()).ok_or(Failure::Outdated);
+    let (written, _, output) =
+        upload::stage_chunk(host, log, chunk.object, chunk.start..chunk.end, u64::MAX, is_unchanged).await?;
+    if (Extent { created_ms: chunk.created_ms, ..written }) != *chunk {
+        return Err(Failure::LastCopy(cause));
+    }
+    is_unchanged()?;
+    output.finish().await?;
+    broker_log::warn!(partition = name_of(log), %cause, "uploaded a damaged chunk again from a follower");
+    Ok(())
+}

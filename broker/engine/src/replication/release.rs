@@ -1,0 +1,89 @@
+//! A follower of a tiered log may have the last intact copy of records that its leader no longer has locally. So it takes over the
+//! leader's local start only after [tiered storage](crate::remote) has verified their chunks.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use coord::replica::{AppendOutcome, BatchSpan};
+use storage::disk::Disk;
+use storage::{Offset, TopicIdPartition};
+
+use super::host::Host;
+use super::hosted::{Arrived, Hosted};
+use super::replicas::{input, send_replies};
+
+/// The records that a follower may delete.
+#[derive(Default)]
+pub(super) struct Release {
+    /// The leader no longer has the records below it.
+    requested_end: Cell<Offset>,
+    verified_end: Cell<Offset>,
+    /// A message was dropped, and the leader waits for a response.
+    owes_position: Cell<bool>,
+}
+
+/// Requests a verification of the records below `end`. Returns the end of those that may be deleted now.
+fn request<D: Disk>(hosted: &Hosted<D>, end: Offset) -> Offset {
+    let (log, release) = (&hosted.log, &hosted.release);
+    let released_end = release.verified_end.get().max(log.local_start_offset());
+    if end > released_end && release.requested_end.replace(end) != end {
+        log.wake_tiering();
+    }
+    end.min(released_end)
+}
+
+/// Where the log may start if the leader's starts at `start`. The leader repeats that until the follower has confirmed it.
+pub(super) fn permitted_start<D: Disk>(hosted: &Hosted<D>, start: Offset) -> Offset {
+    if start <= hosted.log.local_start_offset() && !is_pending(hosted)
+        || hosted.log.config().tiering.is_none()
+    {
+        return start;
+    }
+    let start = start.max(hosted.replica.borrow().log().start());
+    request(hosted, start)
+}
+
+/// Whether the log has records that the replica has already given up.
+fn is_pending<D: Disk>(hosted: &Hosted<D>) -> bool {
+    hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
+}
+
+/// Whether a message has to be dropped, because it would restart the log before its records are verified.
+pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spans: &[BatchSpan]) -> bool {
+    // Only a message with a seed restarts a tiered log beyond offset 0.
+    if arrived.seed.is_none() || hosted.log.config().tiering.is_none() {
+        return false;
+    }
+    let mut trial = hosted.replica.borrow().clone();
+    let outcome = trial.append_received(arrived.route.leader, &arrived.append, spans, &mut Vec::new());
+    let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
+    let end = start.min(hosted.log.offsets().log_end_offset);
+    let is_deferred = request(hosted, end) < end;
+    hosted.release.owes_position.set(is_deferred);
+    is_deferred
+}
+
+/// The end of the local records whose chunks a follower waits to have verified.
+pub(crate) fn requested_end(host: &impl Host, id: &TopicIdPartition) -> Option<Offset> {
+    let hosted = host.replicas().get(id)?;
+    let Release { requested_end, verified_end, .. } = &hosted.release;
+    Some(requested_end.get()).filter(|end| *end > verified_end.get())
+}
+
+/// The follower's records below `end` are in intact chunks, or were deleted.
+pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset) {
+    let Some(hosted) = host.replicas().get(id) else { return };
+    hosted.release.verified_end.set(end);
+    if hosted.release.owes_position.take() {
+        input(host, &hosted, |replica, _, effects| replica.introduce(effects));
+        send_replies(host);
+    }
+}
+
+impl Release {
+    /// The log has other records now.
+    pub(super) fn reset(&self) {
+        self.requested_end.take();
+        self.verified_end.take();
+    }
+}

@@ -1,0 +1,73 @@
+//! A follower may have the last intact copy of records that its leader has only in the bucket.
+
+use super::*;
+
+const PROMPT: &[&str] = &["remote_upload_delay_max_ms=0"];
+
+/// Topic `t` is on `replicas`, and the first of them leads.
+fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
+    let cluster = RunningCluster::start(3, &bucket.settings(settings));
+    let broker = cluster.node(3);
+    run(broker, "cluster --wait 60");
+    run(broker, &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"));
+    run(broker, &format!("partition move t --to {replicas}"));
+    run(broker, "partition elect t");
+    cluster
+}
+
+fn await_replicas(broker: &RunningBroker) {
+    wait_until(|| partition(broker, "t")["in_sync_replicas"].as_array().is_some_and(|isr| isr.len() == 2));
+}
+
+#[test]
+fn it_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected() {
+    let bucket = Bucket::new();
+    let cluster = start(&bucket, PROMPT, "1");
+    let broker = cluster.node(3);
+    upload(broker, "t", "record\n");
+    run(broker, "partition move t --to 2,1");
+    corrupt("record", &bucket.chunks_with("record")[0]);
+    run(broker, "partition elect t");
+    wait_until(|| !bucket.chunks_with("record").is_empty());
+    assert_eq!(partition(broker, "t")["local_start_offset"], 1);
+    assert_eq!(run(broker, "consume t"), "record\n");
+}
+
+#[test]
+fn it_uploads_a_lost_chunk_again_when_it_returns() {
+    // The log goes on, or has to restart at the leader's local start.
+    for missed in ["", "missed\n"] {
+        let bucket = Bucket::new();
+        let mut cluster = start(&bucket, PROMPT, "1,2");
+        upload(cluster.node(3), "t", "record\n");
+        cluster.terminate(2);
+        run(cluster.node(3), "topic alter t --set local.retention.ms=0");
+        tier(cluster.node(3), "t", "", missed);
+        fs::remove_file(&bucket.chunks_with("record")[0]).unwrap();
+        await_problem(cluster.node(3), "offsets 0 to 0 of t-0 cannot be read");
+        cluster.restart(2);
+        await_replicas(cluster.node(3));
+        assert_eq!(run(cluster.node(3), "consume t"), format!("record\n{missed}"));
+        run(cluster.node(3), "cluster --wait 60");
+    }
+}
+
+#[test]
+fn it_keeps_its_part_of_a_lost_chunk_until_the_offsets_are_given_up() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, &[], "1,2");
+    brokerctl(cluster.node(3), "produce t", "record\n");
+    cluster.terminate(2);
+    brokerctl(cluster.node(3), "produce t", "missed\n");
+    run(cluster.node(3), "topic alter t --set local.retention.ms=0");
+    tier(cluster.node(3), "t", "", "");
+    fs::remove_file(&bucket.chunks_with("record")[0]).unwrap();
+    cluster.restart(2);
+    wait_until(|| cluster.log(2).contains("this broker may have the last copy"));
+    let segment = cluster.data_dir(2).join("topics/t-0/00000000000000000000.log");
+    assert!(position_of("record", &segment).is_some());
+    await_problem(cluster.node(3), "offsets 0 to 1 of t-0 cannot be read");
+    run(cluster.node(3), "log repair --execute");
+    run(cluster.node(3), "cluster --wait 60");
+    wait_until(|| !segment.exists());
+}
