@@ -223,8 +223,7 @@ impl QuorumNode {
                 && divergence::excludes_committed(&self.raft.raft.raft_log, their_commit) => {}
             // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices the other history.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
-                if message.term == self.term()
-                    && ![INVALID_ID, message.from].contains(&self.raft.raft.leader_id) => {}
+                if message.term == self.term() && self.has_other_leader_than(message.from) => {}
             // A deposed leader may have other entries, and may remember an earlier disk of this node.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term >= self.term() =>
@@ -247,6 +246,12 @@ impl QuorumNode {
             _ => self.step(message),
         }
         Ok(())
+    }
+
+    /// The crate never forgets the leader of a learner, so that counts only while it is heard from.
+    fn has_other_leader_than(&self, node: u64) -> bool {
+        let raft = &self.raft.raft;
+        ![INVALID_ID, node].contains(&raft.leader_id) && raft.election_elapsed < self.config.election_ticks
     }
 
     fn step(&mut self, message: Message) {

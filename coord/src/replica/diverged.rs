@@ -82,7 +82,7 @@ mod tests {
             min_insync_replicas: 1,
             last_unclean_epoch: ELECTION,
             is_adding_compacted: false,
-            is_tiered_leader_leaving: false,
+            successors: Vec::new(),
             follows_gap: false,
         }
     }

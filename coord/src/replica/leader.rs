@@ -17,9 +17,10 @@ pub(super) struct Leader {
     pub(super) required_log_start: Offset,
     /// The records below it are in the bucket, so a new replica need not copy them (KIP-1023).
     pub(super) tiered_end: Offset,
-    /// While this leader is being removed: the end of the chunks that it has verified. A follower that has skipped later records stays out
-    /// of the ISR, because the reassignment would then complete and delete them here.
-    pub(super) verified_end: Option<Offset>,
+    /// See [`PartitionState::successors`](super::PartitionState::successors). Empty once the chunks are verified.
+    pub(super) successors: Vec<BrokerId>,
+    /// One of them has caught up.
+    pub(super) awaits_verification: bool,
 }
 
 impl Leader {

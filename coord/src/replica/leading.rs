@@ -111,17 +111,15 @@ impl Replica {
         }
     }
 
-    /// The end of the local records that a follower has skipped, if this leader has to verify their chunks before it is removed.
-    pub fn unverified_end(&self) -> Option<Offset> {
-        let State::Leader(leader) = &self.state else { return None };
-        let safe_end = leader.verified_end?.max(self.log.start());
-        leader.followers.iter().map(|progress| progress.copies_from).max().filter(|end| *end > safe_end)
+    /// Whether one of the [successors](super::PartitionState::successors) waits to join the ISR.
+    pub fn awaits_verification(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if leader.awaits_verification)
     }
 
-    /// The chunks up to [`unverified_end`](Self::unverified_end) are intact.
-    pub fn chunks_verified(&mut self, end: Offset, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
-        if let State::Leader(Leader { verified_end: Some(verified_end), .. }) = &mut self.state {
-            *verified_end = end;
+    /// The chunks of this leader's local records are intact.
+    pub fn chunks_verified(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
+        if let State::Leader(leader) = &mut self.state {
+            (leader.successors, leader.awaits_verification) = (Vec::new(), false);
             self.review_in_sync(now_ms, effects);
         }
     }
@@ -241,11 +239,13 @@ impl Replica {
             } else if progress.broker.is_active
                 && progress.durable_match.is_some_and(|end| end >= joins_at)
                 && progress.log_start >= leader.required_log_start
-                && leader.verified_end.is_none_or(|end| progress.copies_from <= end.max(self.log.start()))
                 && behind_ms <= self.config.slow_replica_time_max_ms
                 && (is_too_few || progress.may_rejoin(now_ms))
             {
-                additions.push(id);
+                match leader.successors.contains(&id) {
+                    true => leader.awaits_verification = true,
+                    false => additions.push(id),
+                }
             }
         }
         members.extend(&additions);

@@ -215,8 +215,7 @@ impl Replica {
             if let State::Leader(leader) = &mut self.state
                 && is_same
             {
-                leader.verified_end =
-                    state.is_tiered_leader_leaving.then(|| leader.verified_end.unwrap_or_default());
+                (leader.successors, leader.awaits_verification) = (state.successors.clone(), false);
                 update_followers(leader, state, &self.config, self.log.end(), now_ms, effects);
                 self.review_in_sync(now_ms, effects);
             }
@@ -276,7 +275,8 @@ impl Replica {
                 epoch_start: self.log.end(),
                 required_log_start: Offset::ZERO,
                 tiered_end: Offset::ZERO,
-                verified_end: state.is_tiered_leader_leaving.then_some(Offset::ZERO),
+                successors: state.successors.clone(),
+                awaits_verification: false,
                 followers: followers.map(progress).collect(),
                 in_sync: InSync { committed: state.in_sync_replicas.clone(), pending: None },
             })

@@ -62,7 +62,7 @@ mod tests {
             eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: true,
-            is_tiered_leader_leaving: false,
+            successors: Vec::new(),
             follows_gap: true,
         }
     }

@@ -91,7 +91,7 @@ mod tests {
             eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: false,
-            is_tiered_leader_leaving: false,
+            successors: Vec::new(),
             follows_gap: false,
         };
         replica.state_changed(&state, MonotonicMs::default(), &mut Vec::new());

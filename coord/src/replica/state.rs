@@ -36,8 +36,9 @@ pub struct PartitionState {
     pub last_unclean_epoch: LeaderEpoch,
     /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor an eligible leader.
     pub is_adding_compacted: bool,
-    /// A reassignment of a tiered partition is removing its leader, whose disk has the second copy of what new replicas skip.
-    pub is_tiered_leader_leaving: bool,
+    /// The replicas that a reassignment adds to a tiered partition, if it removes the leader. They skip the uploaded records, so they
+    /// join the ISR only after the leader has verified the chunks of those that it is about to delete.
+    pub successors: Vec<BrokerId>,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
     pub follows_gap: bool,
 }
@@ -67,7 +68,7 @@ impl PartitionState {
             min_insync_replicas: min_insync_replicas.min(partition.replicas.len()),
             last_unclean_epoch: partition.last_unclean_epoch,
             is_adding_compacted: false,
-            is_tiered_leader_leaving: false,
+            successors: Vec::new(),
             follows_gap: false,
         }
     }

@@ -38,7 +38,7 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
         eligible_leader_replicas: Vec::new(),
         last_unclean_epoch: LeaderEpoch::UNKNOWN,
         is_adding_compacted: false,
-        is_tiered_leader_leaving: false,
+        successors: Vec::new(),
         follows_gap: false,
     };
     let mut effects = Vec::new();

@@ -179,12 +179,9 @@ fn tell_partition<H: MetadataHost>(
         && !state.is_eligible(me)
         && host.log_config(&topic.configs).cleanup_compact;
     let is_tiered_leader_leaving = topic.is_tiered() && found.removing_replicas.contains(&found.leader);
-    let state = PartitionState {
-        is_adding_compacted,
-        is_tiered_leader_leaving,
-        follows_gap: source == Source::Image,
-        ..state
-    };
+    let successors = if is_tiered_leader_leaving { found.adding_replicas.to_vec() } else { Vec::new() };
+    let state =
+        PartitionState { is_adding_compacted, successors, follows_gap: source == Source::Image, ..state };
     replicas::state_changed(host, &id, state);
 }
 

@@ -324,15 +324,17 @@ fn is_assigned<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> bool {
     state_of(&host.image(), id).is_some_and(|state| is_held(host, state))
 }
 
-/// Removes a log if it is there. Its data is deleted if its topic was deleted or the replica was reassigned, and set aside otherwise.
+/// Removes a log if it is there. Its data is deleted if its topic was deleted, or the replica was reassigned and has no records that
+/// the others may lack. Otherwise it is set aside.
 async fn remove<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<(), StorageError> {
-    if host.store().partition(&id).is_none() {
+    let Some(may_have_last_copy) = host.store().partition(&id).map(|log| log.may_have_last_copy()) else {
         return Ok(());
-    }
+    };
     assert!(!is_assigned(host, id), "the metadata assigns {id} to this directory");
     host.witness_deleted(&id);
     match status(host, id) {
-        TopicStatus::Gone | TopicStatus::Live => host.store().delete_partition(&id).await,
-        TopicStatus::Unknown => host.store().set_aside_partition(&id).await,
+        TopicStatus::Gone => host.store().delete_partition(&id).await,
+        TopicStatus::Live if !may_have_last_copy => host.store().delete_partition(&id).await,
+        TopicStatus::Live | TopicStatus::Unknown => host.store().set_aside_partition(&id).await,
     }
 }

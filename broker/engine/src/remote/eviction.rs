@@ -59,17 +59,25 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
     Ok(())
 }
 
-/// The end of the records that new replicas have skipped, if a reassignment waits to delete them from the leader's disk.
-pub(super) fn end_of_skipped<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
-    let end = replicas::unverified_end(host, &writer.log.id())?;
-    (host.now_ms() >= writer.next_verification_ms.get() && end <= writer.log.manifest()?.end).then_some(end)
+/// Whether a reassignment waits to delete the leader's log, whose uploaded records the new replicas have skipped.
+pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
+    replicas::awaits_verification(host, &writer.log.id())
+        && host.now_ms() >= writer.next_verification_ms.get()
 }
 
 /// Lets that reassignment complete.
-pub(super) async fn verify_skipped<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
-    let (log, Some(end)) = (&writer.log, end_of_skipped(&**host, writer)) else { return };
-    match verify_local(host, log, log.local_start_offset()..end).await {
-        Ok(_) => replicas::chunks_verified(host, &log.id(), end),
+pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
+    let log = &writer.log;
+    let Some(manifest) = log.manifest().filter(|_| is_handover_due(&**host, writer)) else { return };
+    let offsets = log.local_start_offset().max(manifest.log_start)..manifest.end;
+    let verified = async {
+        if !offsets.is_empty() {
+            verify_range(host, log, &manifest, offsets).await?;
+        }
+        writer.check_leadership()
+    };
+    match verified.await {
+        Ok(()) => replicas::chunks_verified(host, &log.id()),
         Err(error) => retry_later(&**host, writer, &error),
     }
 }

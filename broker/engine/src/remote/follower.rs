@@ -70,13 +70,8 @@ impl Followers {
         resumes_ms.borrow_mut().insert(id, MonotonicMs::NEVER);
         let (shard, log, resumes_ms) = (Rc::clone(host), log.clone(), Rc::clone(resumes_ms));
         host.spawn(Box::pin(async move {
-            let pause_ms = match verify_below(&shard, &log, end).await {
-                Ok(()) => {
-                    release::verified(&shard, &id, end);
-                    0
-                }
-                Err(error) => eviction::report(&*shard, &log, &error),
-            };
+            let released = release_below(&shard, &log, end).await;
+            let pause_ms = released.map_or_else(|error| eviction::report(&*shard, &log, &error), |()| 0);
             resumes_ms.borrow_mut().insert(id, shard.now_ms() + pause_ms);
         }));
     }
@@ -90,21 +85,27 @@ async fn current_manifest<H: RemoteHost>(
     manifest.filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch).ok_or(Failure::Outdated)
 }
 
-/// Succeeds if the local records below `end` were deleted, compacted, or have intact chunks. Only the last needs the bucket.
-async fn verify_below<H: RemoteHost>(
+/// Lets the local records below `end` go if they were deleted, compacted, or have intact chunks. Only the last needs the bucket.
+async fn release_below<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     end: Offset,
 ) -> Result<(), Failure> {
-    if log.config().tiering.is_none() {
-        return Ok(());
+    if log.config().tiering.is_some() {
+        let manifest = current_manifest(host, log).await?;
+        let start = log.local_start_offset().max(manifest.log_start).max(manifest.clean_end);
+        if start < end {
+            release::verified(host, &log.id(), start);
+            if manifest.end < end {
+                return Err(Failure::Outdated);
+            }
+            let verified = eviction::verify_range(host, log, &manifest, start..end).await;
+            log.set_unverified_end(if verified.is_ok() { Offset::ZERO } else { end });
+            verified?;
+        }
     }
-    let manifest = current_manifest(host, log).await?;
-    match log.local_start_offset().max(manifest.log_start).max(manifest.clean_end) {
-        start if start >= end => Ok(()),
-        _ if manifest.end < end => Err(Failure::Outdated),
-        start => eviction::verify_range(host, log, &manifest, start..end).await.map(drop),
-    }
+    release::verified(host, &log.id(), end);
+    Ok(())
 }
 
 /// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.

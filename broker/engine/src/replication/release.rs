@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use coord::replica::{AppendOutcome, BatchSpan};
 use storage::disk::Disk;
-use storage::{Offset, TopicIdPartition};
+use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::host::Host;
 use super::hosted::{Arrived, Hosted};
@@ -48,6 +48,18 @@ fn is_pending<D: Disk>(hosted: &Hosted<D>) -> bool {
     hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
 }
 
+/// A leader's message from the start of its log lacks the previous epoch, so a follower that ends there would restart. If the seed shows
+/// that their logs match, it continues instead, and stays in sync without the bucket.
+pub(super) fn add_previous_epoch<D: Disk>(hosted: &Hosted<D>, arrived: &mut Arrived) {
+    let Some(last) = arrived.seed.as_ref().and_then(|seed| seed.epochs.last()) else { return };
+    let (replica, append) = (hosted.replica.borrow(), &mut arrived.append);
+    if append.previous_epoch == LeaderEpoch::UNKNOWN
+        && (append.previous_end, last.epoch) == (replica.log().end(), replica.log().last_epoch())
+    {
+        append.previous_epoch = last.epoch;
+    }
+}
+
 /// Whether a message has to be dropped, because it would restart the log before its records are verified.
 pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spans: &[BatchSpan]) -> bool {
     // Only a message with a seed restarts a tiered log beyond offset 0.
@@ -73,8 +85,12 @@ pub(crate) fn requested_end(host: &impl Host, id: &TopicIdPartition) -> Option<O
 /// The follower's records below `end` are in intact chunks, or were deleted.
 pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset) {
     let Some(hosted) = host.replicas().get(id) else { return };
-    hosted.release.verified_end.set(end);
-    if hosted.release.owes_position.take() {
+    let release = &hosted.release;
+    if end <= release.verified_end.get() {
+        return;
+    }
+    release.verified_end.set(end);
+    if release.owes_position.take() {
         input(host, &hosted, |replica, _, effects| replica.introduce(effects));
         send_replies(host);
     }

@@ -400,33 +400,33 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
     for PartitionReply { id, reply } in replies {
         if let Some(hosted) = host.replicas().get(id) {
             host.witness(&hosted, Seen::Replied { from, reply });
-            let is_position = matches!(reply.body, coord::replica::ReplyBody::Position { .. });
-            if is_position {
+            if matches!(reply.body, coord::replica::ReplyBody::Position { .. }) {
                 let manifest = hosted.log.manifest().filter(|manifest| manifest.last_epoch.is_some());
                 hosted
                     .replica
                     .borrow_mut()
                     .set_tiered_end(manifest.map_or(storage::Offset::ZERO, |manifest| manifest.end));
             }
+            let was_waiting = hosted.replica.borrow().awaits_verification();
             input(host, &hosted, |replica, now_ms, effects| replica.replied(from, reply, now_ms, effects));
             hosted.answer_deleted();
-            if is_position && let Some(end) = unverified_end(&**host, id) {
-                hosted.log.require_tiered(end);
+            if !was_waiting && hosted.replica.borrow().awaits_verification() {
+                hosted.log.wake_tiering();
             }
         }
     }
     send_replies(host);
 }
 
-/// See [`Replica::unverified_end`](coord::replica::Replica::unverified_end).
-pub(crate) fn unverified_end(host: &impl Host, id: &TopicIdPartition) -> Option<storage::Offset> {
-    host.replicas().get(id)?.replica.borrow().unverified_end()
+/// See [`Replica::awaits_verification`](coord::replica::Replica::awaits_verification).
+pub(crate) fn awaits_verification(host: &impl Host, id: &TopicIdPartition) -> bool {
+    host.replicas().get(id).is_some_and(|hosted| hosted.replica.borrow().awaits_verification())
 }
 
-/// The chunks of the leader's local records below `end` are intact.
-pub(crate) fn chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: storage::Offset) {
+/// The chunks of the leader's local records are intact.
+pub(crate) fn chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     if let Some(hosted) = host.replicas().get(id) {
-        input(host, &hosted, |replica, now_ms, effects| replica.chunks_verified(end, now_ms, effects));
+        input(host, &hosted, |replica, now_ms, effects| replica.chunks_verified(now_ms, effects));
     }
 }
 

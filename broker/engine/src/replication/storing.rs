@@ -103,7 +103,8 @@ fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)
     (at == bytes.len()).then_some((spans, batches))
 }
 
-async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, arrived: Arrived) {
+async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived: Arrived) {
+    release::add_previous_epoch(hosted, &mut arrived);
     let Arrived { route, append, consumers_from, batches, .. } = &arrived;
     let Some((spans, batches)) = whole_batches(batches) else {
         // The frame is as it was sent, so the leader has nothing better to send. Without an answer the partition falls out of sync; others on the link go on.

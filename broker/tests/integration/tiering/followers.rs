@@ -15,6 +15,16 @@ fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
     cluster
 }
 
+/// Runs `during` while no chunk can be listed, read or written.
+fn in_outage(bucket: &Bucket, during: impl FnOnce()) {
+    let (chunks, hidden) = (bucket.dir.path().join("chunks"), bucket.dir.path().join("hidden"));
+    fs::rename(&chunks, &hidden).unwrap();
+    fs::write(&chunks, "").unwrap();
+    during();
+    fs::remove_file(&chunks).unwrap();
+    fs::rename(hidden, chunks).unwrap();
+}
+
 fn await_replicas(broker: &RunningBroker) {
     wait_until(|| partition(broker, "t")["in_sync_replicas"].as_array().is_some_and(|isr| isr.len() == 2));
 }
@@ -70,4 +80,43 @@ fn it_keeps_its_part_of_a_lost_chunk_until_the_offsets_are_given_up() {
     run(cluster.node(3), "log repair --execute");
     run(cluster.node(3), "cluster --wait 60");
     wait_until(|| !segment.exists());
+}
+
+#[test]
+fn it_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_records() {
+    let bucket = Bucket::new();
+    let cluster = start(&bucket, PROMPT, "1");
+    let broker = cluster.node(3);
+    upload(broker, "t", "record\n");
+    run(broker, "partition move t --to 2,1");
+    run(broker, "topic alter t --set min.insync.replicas=2");
+    in_outage(&bucket, || {
+        run(broker, "partition elect t");
+        wait_until(|| cluster.log(1).contains("keeping local records of t-0"));
+        brokerctl(broker, "produce t", "next\n");
+        run(broker, "topic alter t --set min.insync.replicas=1");
+        run(broker, "partition move t --to 2");
+        let kept = cluster.data_dir(1).join("strays/1/t-0/00000000000000000000.log");
+        wait_until(|| position_of("record", &kept).is_some());
+    });
+}
+
+#[test]
+fn a_leader_that_restarts_during_a_reassignment_still_verifies_its_chunks() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, PROMPT, "1");
+    upload(cluster.node(3), "t", "record\n");
+    corrupt("record", &bucket.chunks_with("record")[0]);
+    in_outage(&bucket, || {
+        run(cluster.node(3), "partition move t --to 2 --no-wait");
+        let failures =
+            |cluster: &RunningCluster| cluster.log(1).matches("keeping local records of t-0").count();
+        wait_until(|| failures(&cluster) > 0);
+        cluster.terminate(1);
+        let before = failures(&cluster);
+        cluster.restart(1);
+        wait_until(|| failures(&cluster) > before);
+    });
+    wait_until(|| partition(cluster.node(3), "t")["leader"] == 2);
+    assert_eq!(run(cluster.node(3), "consume t"), "record\n");
 }
