@@ -12,7 +12,7 @@ pub struct Backup {
     pub id: u64,
     /// This cluster among its owners.
     pub owner: u64,
-    /// Grows by a random step with each lease, so that copies of the cluster's disks come to differ. The sequence of a point is this
+    /// Grows with each lease, and has random bits, so that copies of the cluster's disks come to differ. The sequence of a point is this
     /// plus its metadata offset. It is 0 from a takeover until the first lease.
     pub lease_epoch: u64,
     /// While this is set, no partition but those of the catalog serves.

@@ -103,7 +103,7 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
     check_owner(&**host, &backup).await?;
     let unknown = || {
         let known = host.image().backup().filter(|known| known.owner == backup.owner)?.lease_epoch;
-        leases.last().copied().filter(|highest| *highest > known)
+        leases.last().copied().filter(|highest| super::backup::lease::is_of_other_history(*highest, known))
     };
     // This shard may merely be behind the metadata log.
     if unknown().is_some() {

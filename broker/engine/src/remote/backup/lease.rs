@@ -13,12 +13,22 @@ use crate::controller::commands::submit;
 use crate::remote::state::Failure;
 use crate::remote::{RemoteHost, collector, probe};
 
-/// Two copies that renew at the same moment take different steps, so the one with the lower epoch notices the other.
-const STEP_MAX: u64 = 1 << 24;
+/// The low bits of an epoch are random, so that two copies of a cluster come to differ. The others count the renewals.
+const RANDOM_BITS: u32 = 24;
 /// After two missed renewals and this many ticks, the cluster that these disks may be a copy of is not running.
 const MARGIN_TICKS: i64 = 10;
 /// A failover or a single bad request explains this many consecutive failures.
 const TOLERATED_FAILURES: u32 = 4;
+
+fn next_epoch(epoch: u64, random: u64) -> u64 {
+    (epoch | ((1 << RANDOM_BITS) - 1)).saturating_add(1) | random >> (u64::BITS - RANDOM_BITS)
+}
+
+/// Whether the highest `published` epoch is of a history that a cluster with the `known` one lacks. It may be lower: a snapshot can have
+/// an uncommitted renewal that its original has replaced.
+pub(in crate::remote) fn is_of_other_history(published: u64, known: u64) -> bool {
+    published != known && published >> RANDOM_BITS >= known >> RANDOM_BITS
+}
 
 pub(super) fn term(host: &impl RemoteHost) -> Option<u64> {
     host.metadata().controller.get()?.term()
@@ -107,8 +117,8 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     }
     // An epoch that could not be published is not raised, or a copy would overtake its original unseen.
     let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
-    let step = if is_published { 1 + host.random_bits() % STEP_MAX } else { 0 };
-    let (old, epoch) = (backup.clone(), backup.lease_epoch.saturating_add(step));
+    let old = backup.clone();
+    let epoch = if is_published { next_epoch(old.lease_epoch, host.random_bits()) } else { old.lease_epoch };
     if leases.last().is_some_and(|highest| *highest > backup.lease_epoch) {
         return Err(Failure::Outdated);
     }
@@ -125,4 +135,19 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     let obsolete = leases.iter().rev().skip(1).map(|old| archive.lease_name(backup.owner, *old));
     collector::delete_uncounted(&**host, obsolete.collect()).await?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_is_current_only_with_the_published_epoch_or_its_successor() {
+        let first = next_epoch(0, u64::MAX);
+        let (low, high) = (next_epoch(first, 0), next_epoch(first, u64::MAX));
+        assert!(first < low && low < high);
+        assert!(!is_of_other_history(first, first) && !is_of_other_history(first, low));
+        assert!(is_of_other_history(low, first));
+        assert!(is_of_other_history(low, high) && is_of_other_history(high, low));
+    }
 }
