@@ -358,7 +358,8 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<(), StorageError> {
         let due = log.due_eviction();
         log.inner.state.borrow_mut().tier().verified_end = verified_end;
-        let retained = match self.shared.switches.migrating.get() {
+        let is_sealed = log.inner.state.borrow().is_sealed;
+        let retained = match is_sealed || self.shared.switches.migrating.get() {
             true => Ok(()),
             false => self.retain(&log.inner, now_ms.0, &mut Default::default()).await,
         };

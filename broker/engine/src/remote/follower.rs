@@ -109,7 +109,6 @@ async fn release_below<H: RemoteHost>(
 }
 
 /// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
-/// Only a leader can change the manifest, so the new object must have the same name and description.
 pub(super) async fn upload_again<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -129,18 +128,11 @@ pub(super) async fn upload_again<H: RemoteHost>(
     if !manifest.extents.contains(listed) || chunk.end <= manifest.log_start {
         return Err(Failure::Outdated);
     }
-    if chunk.is_lost() || chunk.start < log.local_start_offset() || chunk.end > log.offsets().log_end_offset {
-        return Err(Failure::LastCopy(cause));
-    }
     let truncations = log.truncations();
     let is_unchanged = || (log.truncations() == truncations).then_some(()).ok_or(Failure::Outdated);
-    let (written, _, output) =
-        upload::stage_chunk(host, log, chunk.object, chunk.start..chunk.end, u64::MAX, is_unchanged).await?;
-    if (Extent { created_ms: chunk.created_ms, ..written }) != *chunk {
+    if !upload::write_again(host, log, chunk, is_unchanged).await? {
         return Err(Failure::LastCopy(cause));
     }
-    is_unchanged()?;
-    output.finish().await?;
     broker_log::warn!(partition = name_of(log), %cause, "uploaded a damaged chunk again from a follower");
     Ok(())
 }

@@ -132,6 +132,9 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
 
     /// Replaces a damaged entry with what is intact of it, and with what the local log has.
     async fn salvage(&mut self, old: &Extent) -> Result<(), Failure> {
+        if upload::write_again(self.host, &self.writer.log, old, || self.writer.check_leadership()).await? {
+            return Ok(());
+        }
         let mut next = self.writer.log.local_start_offset().clamp(old.start, old.end);
         let is_whole = |damage: &storage::remote::RemoteDamage| {
             damage.extent == *old && damage.offsets == (old.start.max(self.manifest.log_start)..old.end)
@@ -142,12 +145,9 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
                 copy::intact_part(&**self.host, (self.writer.log.id(), self.manifest), old, next).await?.0,
             );
         }
-        // Under its old name, the chunk is back for clones and restore points too.
-        let mut name = Some(old.object).filter(|_| next == old.start && !old.is_page && !old.is_lost());
         while next < old.end {
-            let max_bytes =
-                if name.is_some() { u64::MAX } else { self.host.remote().settings.chunk_bytes as u64 };
-            let object = name.take().unwrap_or_else(|| self.manifest.object(new_nonce(&**self.host)));
+            let max_bytes = self.host.remote().settings.chunk_bytes as u64;
+            let object = self.manifest.object(new_nonce(&**self.host));
             let (chunk, _) =
                 upload::write_chunk(self.host, self.writer, object, next..old.end, max_bytes).await?;
             new.push(Extent { created_ms: old.created_ms, ..chunk });

@@ -87,8 +87,30 @@ pub(super) async fn write_chunk<H: RemoteHost>(
     Ok((extent, last_epoch))
 }
 
+/// Writes a damaged chunk again under its name, which also brings it back for clones and restore points. Returns false if the log does
+/// not yield a chunk with the same description.
+pub(super) async fn write_again<H: RemoteHost>(
+    host: &Rc<H>,
+    log: &PartitionLog<H::Disk>,
+    chunk: &Extent,
+    check: impl Fn() -> Result<(), Failure>,
+) -> Result<bool, Failure> {
+    let is_local = log.local_start_offset() <= chunk.start && chunk.end <= log.offsets().log_end_offset;
+    if !is_local || chunk.is_page || chunk.is_lost() {
+        return Ok(false);
+    }
+    let (written, _, output) =
+        stage_chunk(host, log, chunk.object, chunk.start..chunk.end, u64::MAX, &check).await?;
+    if (Extent { created_ms: chunk.created_ms, ..written }) != *chunk {
+        return Ok(false);
+    }
+    check()?;
+    output.finish().await?;
+    Ok(true)
+}
+
 /// Like [`write_chunk`], but the object appears only when the caller finishes the output.
-pub(super) async fn stage_chunk<'a, H: RemoteHost>(
+async fn stage_chunk<'a, H: RemoteHost>(
     host: &'a Rc<H>,
     log: &PartitionLog<H::Disk>,
     object: ObjectId,
