@@ -144,7 +144,7 @@ impl World {
             && self.nodes.iter().all(|node| !node.is_wiped && !node.is_unreported && !node.shard.is_damaged())
     }
 
-    fn quorum_status(&self, node: usize) -> Option<QuorumStatus> {
+    pub(super) fn quorum_status(&self, node: usize) -> Option<QuorumStatus> {
         self.nodes[node].process.as_ref()?;
         Some(self.nodes[node].shard.shard().metadata().quorum()?.status())
     }

@@ -26,7 +26,8 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
         memory_bytes: 8_000 << random.below(5),
         chunk_bytes: 1_500 << random.below(3),
         part_bytes: 700 << random.below(3),
-        block_bytes: 200 << random.below(3),
+        // The same on all nodes, or they could not write a chunk again as it was.
+        block_bytes: 400,
         upload_interval_ms: 300,
         upload_delay_max_ms: 200 << random.below(5),
         recent_chunks: 2,

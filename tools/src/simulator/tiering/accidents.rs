@@ -24,8 +24,8 @@ use crate::simulator::world::World;
 
 /// How long the copy of a cluster runs. µs.
 const COPY_RUNS_US: u64 = 8_000_000;
-/// The health check notices a lost object within this time. µs.
-const DETECTION_US: u64 = 10_000_000;
+/// The health check notices a damaged object within this time: a pass of the slowest scrub. µs.
+const DETECTION_US: u64 = 40_000_000;
 
 /// A copy of all disks of a cluster.
 pub struct Snapshot {
@@ -55,7 +55,8 @@ impl World {
         let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.truth.backup().cloned()) else {
             return;
         };
-        let (now_us, may_copy) = (self.now_us, self.predecessor.is_none() && self.is_intact());
+        let (now_us, may_copy) =
+            (self.now_us, self.predecessor.is_none() && self.is_intact() && self.has_applied_all_metadata());
         match &mut self.snapshot {
             None if may_copy => {
                 let mut world = World::starting_at(
@@ -84,6 +85,12 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    /// Otherwise a snapshot might already have the next renewal.
+    fn has_applied_all_metadata(&self) -> bool {
+        let status = self.active_controller().and_then(|node| self.quorum_status(node));
+        status.is_some_and(|status| status.last <= self.oracle.truth_index())
     }
 
     /// After every event. The copy's user deletes a topic, and its oracle is ignored.
