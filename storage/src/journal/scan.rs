@@ -122,7 +122,7 @@ struct Place {
     named: Vec<(TopicIdPartition, Offset)>,
     /// The partitions that it deletes.
     deleted: Vec<TopicIdPartition>,
-    /// The partitions whose offset 0 it holds or names.
+    /// The partitions whose offset 0 it holds, names, or marks as the start of a gap.
     begun: Vec<TopicIdPartition>,
 }
 
@@ -490,9 +490,11 @@ fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place 
     let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
     let deletions = headers.clone().filter(|entry| entry.kind == EntryKind::PartitionDeleted);
     let deleted = deletions.map(|entry| entry.partition).collect();
-    let first_batches =
-        headers.clone().filter(|entry| entry.kind.is_batch() && entry.base_offset == Offset::ZERO);
-    let begun = first_batches.map(|entry| entry.partition).collect();
+    let beginnings = headers.clone().filter(|entry| {
+        (entry.kind.is_batch() || entry.kind == EntryKind::LogStartOffset)
+            && entry.base_offset == Offset::ZERO
+    });
+    let begun = beginnings.map(|entry| entry.partition).collect();
     let named = headers
         .filter(|entry| entry.kind == EntryKind::BatchInSegment)
         .map(|entry| (entry.partition, entry.last_offset.next()))

@@ -4,7 +4,7 @@ use crate::{
     clock::WallClockMs,
     disk::Disk,
     error::StorageError,
-    journal::{CommitSeq, EntryHeader, EntryKind},
+    journal::{CommitSeq, Durability, EntryHeader, EntryKind},
     partition::{
         append::BatchContent,
         error::{AppendError, ReadError},
@@ -58,6 +58,12 @@ impl<D: Disk> PartitionLog<D> {
             false => EntryKind::BatchAfterGap,
         };
         let entry = EntryHeader { kind, partition: self.id(), base_offset, last_offset, leader_epoch };
+        if kind == EntryKind::BatchAfterGap && state.log_end == Offset::ZERO {
+            // Until the first checkpoint, only an entry with offset 0 shows recovery that the journal has the whole log.
+            let (base_offset, last_offset) = (Offset::ZERO, Offset::ZERO);
+            let start = EntryHeader { kind: EntryKind::LogStartOffset, base_offset, last_offset, ..entry };
+            let _ = shared.journal.add_entry(&start, Durability::Sync, &[], |_| {})?;
+        }
         let content = BatchContent {
             bytes: batch.bytes(),
             record_count: batch.record_count().into(),

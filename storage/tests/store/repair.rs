@@ -63,11 +63,11 @@ fn stopped() -> (SimDisk, Peer) {
     (disk, Peer { content, lacking: 0..0 })
 }
 
-fn segments(disk: &SimDisk) -> Vec<PathBuf> {
+pub fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     disk.files().into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "log")).collect()
 }
 
-fn remove(disk: &SimDisk, path: &std::path::Path) {
+pub fn remove(disk: &SimDisk, path: &std::path::Path) {
     futures::executor::block_on(disk.remove(path)).unwrap();
 }
 

@@ -568,3 +568,30 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
         }
     }
 }
+
+#[test]
+fn a_copy_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
+    let mut restored = 0;
+    for operations in 1.. {
+        let disk = SimDisk::new(1);
+        let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
+        let log = run.pool.run_until(run.store.create_partition(replicated(0))).unwrap();
+        let batches = [2, 5, 6, 9].map(|base| plain(base, 0, 1));
+        batches.iter().for_each(|batch| store_durably(&mut run, &log, batch));
+        disk.crash_at(disk.operations() + operations);
+        if run.pool.run_until(run.store.flush()).is_ok() {
+            break;
+        }
+        let disk = disk.crash(Survival::Everything, 1);
+        let Some(first) = crate::repair::segments(&disk).pop() else { continue };
+        // As if the log had rolled at offset 6.
+        crate::repair::remove(&disk, &first);
+        write(&disk, &first.with_file_name("00000000000000000006.log"), &batches[2..].concat());
+        let (mut run, log, _) = open(&disk);
+        if !log.is_damaged() {
+            assert!(content(&mut run, &log).unwrap() == batches.concat(), "{operations}");
+            restored += 1;
+        }
+    }
+    assert!(restored > 0, "the journal restored some of the lost segments");
+}
