@@ -98,6 +98,7 @@ def outdated_replica(case: Case) -> None:
     outdated.stop()
     for start in (100, 200):
         tier(broker, "t", records(start, start + 100))
+    wait_until("the follower has deleted its copy too", lambda: (data_dir(broker) / "topics/t-0" / f"{300:020}.log").exists())
     chunks = case.bucket.names("chunks/")
     current.kill()
     outdated.start()
