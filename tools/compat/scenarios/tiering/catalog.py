@@ -92,7 +92,8 @@ def outdated_replica(case: Case) -> None:
     run(broker, "partition move t --to 2")
     run(broker, "partition move t --to 2,3")
     tier(broker, "t", records(0, 100))
-    # Two replicas, so that the quorum keeps a majority while the catalog is offline.
+    # Two replicas, so that the quorum keeps a majority while the catalog is offline. Without the cordon it would grow back.
+    run(broker, "config set broker 3 cordoned.log.dirs=*")
     run(broker, f"config set topic {CATALOG} min.insync.replicas=1")
     run(broker, f"partition move {CATALOG} --to 2,1")
     outdated.stop()
@@ -107,6 +108,7 @@ def outdated_replica(case: Case) -> None:
     wait_until("the outdated replica leads", lambda: partition(broker, CATALOG).get("leader") == 1)
     case.check_records(broker, "t", records(0, 300), "after the election")
     current.start()
+    run(broker, "config set broker 3 cordoned.log.dirs=")
     check_nothing_lost(case, broker, chunks)
 
 
