@@ -146,10 +146,11 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        if self.is_in_final_gap(from, upper) {
-            return Ok(ReadOutcome::placeholders(from, upper));
+        let (requested, from) = (from, self.past_gap(from));
+        // No record would move the consumer's position across the gap.
+        if requested < upper && upper <= from {
+            return Ok(ReadOutcome::placeholders(requested, upper));
         }
-        let from = self.past_gap(from);
         let wanted = Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false };
         let read = self.read_wanted(wanted).await?;
         let may_be_compacted = {
@@ -249,10 +250,10 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// Why `from` cannot be read, as [`read`](Self::read) would tell.
     pub fn available_bytes(&self, from: Offset, upper: Offset, cap: usize) -> Result<usize, ReadError> {
-        if self.is_in_final_gap(from, upper) {
-            return Ok(ReadOutcome::placeholders(from, upper).bytes.min(cap));
+        let (requested, from) = (from, self.past_gap(from));
+        if requested < upper && upper <= from {
+            return Ok(ReadOutcome::placeholders(requested, upper).bytes.min(cap));
         }
-        let from = self.past_gap(from);
         if self.is_remote(from) {
             return self.available_remote_bytes(from, upper, cap);
         }

@@ -34,11 +34,6 @@ impl<D: Disk> PartitionLog<D> {
         if is_in_gap { state.log_start } else { offset }
     }
 
-    /// Whether that gap reaches from `offset` to `upper`, so that no record would move a consumer's position there.
-    pub(super) fn is_in_final_gap(&self, offset: Offset, upper: Offset) -> bool {
-        offset < upper && self.past_gap(offset) >= upper
-    }
-
     /// `Pending` until there is a manifest that reaches `end`.
     fn reader(&self, end: Offset) -> Poll<Result<Reader, ReadError>> {
         self.check_readable()?;

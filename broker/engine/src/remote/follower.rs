@@ -14,7 +14,7 @@ use crate::replication::release;
 
 const LOGGER: &str = "broker::remote";
 
-/// For so long a follower uses a manifest, and may serve records that were deleted since.
+/// How long a follower caches a manifest. Until it expires, the follower may serve deleted records.
 const MANIFEST_TICKS: i64 = 10;
 
 /// The followers of one shard.

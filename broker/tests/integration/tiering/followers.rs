@@ -45,7 +45,7 @@ fn it_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected
 
 #[test]
 fn it_uploads_a_lost_chunk_again_when_it_returns() {
-    // The log goes on, or has to restart at the leader's local start.
+    // The follower's log continues, or has to restart at the leader's local start.
     for missed in ["", "missed\n"] {
         let bucket = Bucket::new();
         let mut cluster = start(&bucket, PROMPT, "1,2");
