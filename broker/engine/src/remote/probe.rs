@@ -109,9 +109,13 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
     if unknown().is_some() {
         let shard = Rc::clone(host);
         let synced =
-            detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() }));
-        if let Some(epoch) = synced.await.and_then(|()| unknown()) {
-            return Err(RemoteError::Outdated(archive.lease_name(backup.owner, epoch)));
+            detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() })).await;
+        if let Some(name) = unknown().map(|epoch| archive.lease_name(backup.owner, epoch)) {
+            let cause = "this broker does not know it, and the controller does not respond".to_owned();
+            return Err(match synced {
+                Some(()) => RemoteError::Outdated(name),
+                None => RemoteError::Request { action: "confirm", name, cause },
+            });
         }
     }
     Ok(leases)

@@ -119,7 +119,7 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
     let old = backup.clone();
     let epoch = if is_published { next_epoch(old.lease_epoch, host.random_bits()) } else { old.lease_epoch };
-    if leases.last().is_some_and(|highest| *highest > backup.lease_epoch) {
+    if leases.last().is_some_and(|highest| is_of_other_history(*highest, backup.lease_epoch)) {
         return Err(Failure::Outdated);
     }
     let is_committed = submit(host, move |image, _| {
