@@ -142,9 +142,12 @@ impl Bucket for ObjectBucket {
         })
     }
 
-    fn get(&self, name: &str) -> Pending<Bytes> {
+    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
-        run("read", name, async move { Ok(store.get(&path).await?.bytes().await?) })
+        run("read", name, async move {
+            let object = store.get(&path).await?;
+            Ok(if object.meta.size > max_bytes as u64 { None } else { Some(object.bytes().await?) })
+        })
     }
 
     fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {

@@ -9,6 +9,9 @@ use super::codec::{Document, FormatError};
 use super::{Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog, rereading};
 use crate::TopicIdPartition;
 
+/// Nearly all of a point is the metadata snapshot, with about 100 bytes for each partition.
+const POINT_BYTES_MAX: usize = 128 << 20;
+
 const REQUESTS_AT_ONCE: usize = 8;
 
 /// See the module.
@@ -60,10 +63,27 @@ impl Archive<'_> {
     /// Reads one.
     pub async fn point(&self, id: PointId) -> Result<Point, RemoteError> {
         let name = self.point_name(&id);
+        let point: Point = self.document(&name, POINT_BYTES_MAX).await?;
+        (point.id == id).then_some(point).ok_or(RemoteError::Corrupt(name, FormatError::Content))
+    }
+
+    /// Writes one, unless it would be too large to read.
+    pub async fn put_point(&self, point: &Point) -> Result<(), RemoteError> {
+        let (name, bytes) = (self.point_name(&point.id), point.to_bytes());
+        if bytes.len() > POINT_BYTES_MAX {
+            let cause = format!("it has {} bytes, and the limit is {POINT_BYTES_MAX}", bytes.len());
+            return Err(RemoteError::Request { action: "write", name, cause });
+        }
+        self.bucket.put(&name, bytes).await
+    }
+
+    /// Reads a whole object. One that is larger than `max_bytes` is corrupt, and is not downloaded.
+    pub(super) async fn document<T: Document>(&self, name: &str, max_bytes: usize) -> Result<T, RemoteError> {
         rereading(async || {
-            Point::from_bytes(&self.bucket.get(&name).await?)
-                .and_then(|point| (point.id == id).then_some(point).ok_or(FormatError::Content))
-                .map_err(|error| RemoteError::Corrupt(name.clone(), error))
+            let bytes = self.bucket.get(name, max_bytes).await?.ok_or(FormatError::Content);
+            bytes
+                .and_then(|bytes| T::from_bytes(&bytes))
+                .map_err(|error| RemoteError::Corrupt(name.to_owned(), error))
         })
         .await
     }

@@ -121,8 +121,8 @@ pub trait Bucket {
 
     /// Deletes those of the objects that exist, complete or not.
     fn delete(&self, names: &[String]) -> Pending<()>;
-    /// Reads a whole object.
-    fn get(&self, name: &str) -> Pending<Bytes>;
+    /// Reads a whole object. `None` if it is larger than `max_bytes`.
+    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>>;
     /// Encrypts what holds secrets: metadata and internal topics. `None` without a key.
     fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes>;
     /// `None` without the right key.

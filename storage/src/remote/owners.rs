@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::codec::Document;
-use super::{Archive, Bucket, RemoteError, rereading};
+use super::{Archive, Bucket, RemoteError};
 use crate::wire_struct;
 
 const OWNERS: &str = "owners";
+const CLUSTER_INFO_BYTES_MAX: usize = 1 << 20;
 /// The content of objects whose names say everything. Some stores mishandle empty ones.
 pub(super) const NO_CONTENT: Bytes = Bytes::from_static(b"1\n");
 
@@ -105,12 +106,7 @@ impl Archive<'_> {
         else {
             return Ok(None);
         };
-        let name = format!("{directory}/{file}");
-        let read = rereading(async || {
-            ClusterInfo::from_bytes(&self.bucket.get(&name).await?)
-                .map_err(|error| RemoteError::Corrupt(name.clone(), error))
-        });
-        match read.await {
+        match self.document(&format!("{directory}/{file}"), CLUSTER_INFO_BYTES_MAX).await {
             Err(error) if error.is_damage() => Ok(None),
             read => read.map(Some),
         }

@@ -246,3 +246,19 @@ fn a_restore_without_a_whole_pack_needs_consent() {
         ["first\nthird\n", "safe\n"]
     );
 }
+
+#[test]
+fn huge_objects_count_as_corrupt_and_are_not_read() {
+    let bucket = Bucket::new();
+    let old = RunningBroker::start(&bucket.flags(&[]));
+    run(&old, &format!("topic create t {TIERED}"));
+    await_point(&old, true);
+    drop(old);
+    // Sparse files, larger than any memory.
+    for object in ["clusters", "points"].into_iter().flat_map(|kind| bucket.objects(kind)) {
+        fs::File::options().write(true).open(object).unwrap().set_len(1 << 40).unwrap();
+    }
+    let new = RunningBroker::start(&bucket.flags(&[]));
+    let error = bucket.restore(&new, "--force").unwrap_err();
+    assert!(error.contains("is corrupt: unexpected content"), "{error}");
+}

@@ -239,8 +239,10 @@ impl Bucket for BucketClient {
         })
     }
 
-    fn get(&self, name: &str) -> Pending<Bytes> {
-        self.request("read", name, Self::body)
+    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>> {
+        self.request("read", name, move |client, name| {
+            Ok(Some(client.body(name)?).filter(|body| body.len() <= max_bytes))
+        })
     }
 
     fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {

@@ -182,13 +182,18 @@ async fn read(
     for extent in saved.manifest.iter().flat_map(|manifest| &manifest.extents) {
         let name = extent.object.name(id);
         let chunks = if extent.is_page {
-            Page::from_bytes(&archive.bucket.get(&name).await?)?.chunks
+            Page::from_bytes(&archive.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
         } else {
             vec![*extent]
         };
         checked.objects.insert(name);
         for chunk in chunks.iter().filter(|chunk| chunk.end > extent.start) {
-            let bytes = archive.bucket.get(&chunk.object.name(id)).await?.slice(..chunk.bytes as usize);
+            let bytes = archive
+                .bucket
+                .get(&chunk.object.name(id), usize::MAX)
+                .await?
+                .unwrap_or_default()
+                .slice(..chunk.bytes as usize);
             let stored = StoredBatch::parse_all(&[bytes]).ok_or("a chunk is corrupt")?;
             batches.extend(stored);
             checked.objects.insert(chunk.object.name(id));

@@ -15,7 +15,6 @@ use coord::remote::{Leadership, PackOrder, Report, Step};
 use coord::types::BrokerId;
 use futures::future::join_all;
 use storage::TopicIdPartition;
-use storage::remote::codec::Document;
 use storage::remote::{Archive, PackId, Point, PointId, Points};
 
 use super::cuts::is_saved_whole;
@@ -111,7 +110,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
         is_encrypted: encrypted.is_some(),
         metadata: encrypted.unwrap_or(snapshot),
     };
-    archive.bucket.put(&archive.point_name(&id), point.to_bytes()).await?;
+    archive.put_point(&point).await?;
     if !id.is_complete {
         broker_log::warn!(
             missed_partitions = point.missed.len(),
