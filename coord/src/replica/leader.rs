@@ -13,8 +13,10 @@ pub(super) struct Leader {
     pub(super) epoch_start: Offset,
     pub(super) followers: Vec<Progress>,
     pub(super) in_sync: InSync,
-    /// The log start offset that followers must have to join the ISR.
+    /// The log start offset that is sent to followers until they report it.
     pub(super) required_log_start: Offset,
+    /// The one that they need to join the ISR. It is lower in a tiered log, whose followers may keep uploaded records.
+    pub(super) deleted_end: Offset,
     /// The records below it are in the bucket, so a new replica need not copy them (KIP-1023).
     pub(super) tiered_end: Offset,
     /// See [`PartitionState::successors`](super::PartitionState::successors). Empty once the chunks are verified.

@@ -238,7 +238,7 @@ impl Replica {
                 }
             } else if progress.broker.is_active
                 && progress.durable_match.is_some_and(|end| end >= joins_at)
-                && progress.log_start >= leader.required_log_start
+                && progress.log_start >= leader.deleted_end
                 && behind_ms <= self.config.slow_replica_time_max_ms
                 && (is_too_few || progress.may_rejoin(now_ms))
             {

@@ -22,10 +22,12 @@ impl Replica {
         }
     }
 
-    /// From now on followers must report that they have this log start offset.
-    pub fn require_log_start(&mut self, start: Offset, effects: &mut Vec<Effect>) {
+    /// From now on followers must report that they have this log start offset. To join the ISR, they need only `deleted_end`,
+    /// below which consumers can read nothing.
+    pub fn require_log_start(&mut self, start: Offset, deleted_end: Offset, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &mut self.state else { return };
         leader.required_log_start = leader.required_log_start.max(start);
+        leader.deleted_end = leader.deleted_end.max(deleted_end.min(start));
         self.repeat_log_start(effects);
     }
 
@@ -93,7 +95,7 @@ mod tests {
     /// Broker 2 is in sync, broker 3 is not, and the records below 7 were deleted.
     fn leader_after_deletion() -> Replica {
         let mut replica = leader(&[(2, 10), (3, 0)], &[1, 2]);
-        replica.require_log_start(Offset(7), &mut Vec::new());
+        replica.require_log_start(Offset(7), Offset(7), &mut Vec::new());
         replica
     }
 

@@ -274,6 +274,7 @@ impl Replica {
             State::Leader(Leader {
                 epoch_start: self.log.end(),
                 required_log_start: Offset::ZERO,
+                deleted_end: Offset::ZERO,
                 tiered_end: Offset::ZERO,
                 successors: state.successors.clone(),
                 awaits_verification: false,

@@ -180,7 +180,7 @@ impl<D: Disk> PartitionLog<D> {
         self.wake_tiering();
     }
 
-    /// Notes that the chunks of the local records below `end` could not be verified.
+    /// Notes that the chunks of the local records below `end` have yet to be verified.
     pub fn set_unverified_end(&self, end: Offset) {
         self.inner.state.borrow_mut().tier().unverified_end = end;
     }

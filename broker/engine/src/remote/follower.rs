@@ -85,7 +85,7 @@ async fn current_manifest<H: RemoteHost>(
     manifest.filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch).ok_or(Failure::Outdated)
 }
 
-/// Lets the local records below `end` go if they were deleted, compacted, or have intact chunks. Only the last needs the bucket.
+/// Lets the local records below `end` go if they were deleted or have intact chunks. Only the latter needs the bucket.
 async fn release_below<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -93,15 +93,13 @@ async fn release_below<H: RemoteHost>(
 ) -> Result<(), Failure> {
     if log.config().tiering.is_some() {
         let manifest = current_manifest(host, log).await?;
-        let start = log.local_start_offset().max(manifest.log_start).max(manifest.clean_end);
+        let start = log.local_start_offset().max(manifest.log_start);
         if start < end {
             release::verified(host, &log.id(), start);
             if manifest.end < end {
                 return Err(Failure::Outdated);
             }
-            let verified = eviction::verify_range(host, log, &manifest, start..end).await;
-            log.set_unverified_end(if verified.is_ok() { Offset::ZERO } else { end });
-            verified?;
+            eviction::verify_range(host, log, &manifest, start..end).await?;
         }
     }
     release::verified(host, &log.id(), end);
@@ -109,6 +107,7 @@ async fn release_below<H: RemoteHost>(
 }
 
 /// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
+/// A former leader may have other records of the same sizes at its offsets, so only those count that match the manifest's writer.
 pub(super) async fn upload_again<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -128,9 +127,11 @@ pub(super) async fn upload_again<H: RemoteHost>(
     if !manifest.extents.contains(listed) || chunk.end <= manifest.log_start {
         return Err(Failure::Outdated);
     }
+    let common_end =
+        release::common_end(&**host, &log.id(), manifest.leader_epoch).ok_or(Failure::Outdated)?;
     let truncations = log.truncations();
     let is_unchanged = || (log.truncations() == truncations).then_some(()).ok_or(Failure::Outdated);
-    if !upload::write_again(host, log, chunk, is_unchanged).await? {
+    if chunk.end > common_end || !upload::write_again(host, log, chunk, is_unchanged).await? {
         return Err(Failure::LastCopy(cause));
     }
     broker_log::warn!(partition = name_of(log), %cause, "uploaded a damaged chunk again from a follower");

@@ -44,7 +44,9 @@ pub fn records_deleted<H: Host>(
 pub(super) fn require<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if is_confirmed(&**host) && matches!(hosted.replica.borrow().role(), Role::Leader { .. }) {
         let start = hosted.log.local_start_offset();
-        input(host, hosted, |replica, _, effects| replica.require_log_start(start, effects));
+        // The manifest that a tiered log lacks here keeps deleted records from consumers on any leader.
+        let deleted_end = hosted.log.exact_log_start_offset().unwrap_or(Offset::ZERO);
+        input(host, hosted, |replica, _, effects| replica.require_log_start(start, deleted_end, effects));
     }
 }
 

@@ -4,8 +4,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use coord::replica::{AppendOutcome, BatchSpan};
+use coord::replica::{AppendOutcome, BatchSpan, LogPositions};
 use storage::disk::Disk;
+use storage::partition::leader_epoch::EpochEntry;
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::host::Host;
@@ -18,6 +19,8 @@ pub(super) struct Release {
     /// The leader no longer has the records below it.
     requested_end: Cell<Offset>,
     verified_end: Cell<Offset>,
+    /// The log has the same records below this offset as the leader of this epoch.
+    common_end: Cell<Option<(LeaderEpoch, Offset)>>,
     /// A message was dropped, and the leader waits for a response.
     owes_position: Cell<bool>,
 }
@@ -27,9 +30,30 @@ fn request<D: Disk>(hosted: &Hosted<D>, end: Offset) -> Offset {
     let (log, release) = (&hosted.log, &hosted.release);
     let released_end = release.verified_end.get().max(log.local_start_offset());
     if end > released_end && release.requested_end.replace(end) != end {
+        log.set_unverified_end(end);
         log.wake_tiering();
     }
     end.min(released_end)
+}
+
+/// The follower has stored a message of `epoch` that ends at `match_end`.
+pub(super) fn note_match<D: Disk>(hosted: &Hosted<D>, epoch: LeaderEpoch, match_end: Offset) {
+    hosted.release.common_end.set(Some((epoch, match_end)));
+}
+
+/// The end of the follower's records that a leader of `epoch` or later also has. `None` until it has heard from one.
+pub(crate) fn common_end(host: &impl Host, id: &TopicIdPartition, epoch: LeaderEpoch) -> Option<Offset> {
+    let (known_in, end) = host.replicas().get(id)?.release.common_end.get()?;
+    (known_in >= epoch).then_some(end)
+}
+
+/// Where `log` diverges from a leader's that has these epochs below `start`. `None` if they share none.
+fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Option<Offset> {
+    let ends = std::iter::once(start).chain(epochs.iter().rev().map(|entry| entry.start_offset));
+    epochs.iter().rev().zip(ends).find_map(|(entry, end)| {
+        let (own_epoch, own_end) = log.end_of(entry.epoch);
+        (own_epoch == entry.epoch).then_some(own_end.min(end))
+    })
 }
 
 /// Where the log may start if the leader's starts at `start`. The leader repeats that until the follower has confirmed it.
@@ -63,13 +87,17 @@ pub(super) fn add_previous_epoch<D: Disk>(hosted: &Hosted<D>, arrived: &mut Arri
 /// Whether a message has to be dropped, because it would restart the log before its records are verified.
 pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spans: &[BatchSpan]) -> bool {
     // Only a message with a seed restarts a tiered log beyond offset 0.
-    if arrived.seed.is_none() || hosted.log.config().tiering.is_none() {
+    let Some(seed) = arrived.seed.as_ref().filter(|_| hosted.log.config().tiering.is_some()) else {
         return false;
-    }
+    };
     let mut trial = hosted.replica.borrow().clone();
     let outcome = trial.append_received(arrived.route.leader, &arrived.append, spans, &mut Vec::new());
     let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
-    let end = start.min(hosted.log.offsets().log_end_offset);
+    // Records that the leader has replaced are not worth keeping, and must never be uploaded.
+    let (diverges_at, offsets) =
+        (divergence(hosted.replica.borrow().log(), &seed.epochs, start), hosted.log.offsets());
+    note_match(hosted, arrived.append.leader_epoch, diverges_at.unwrap_or(offsets.high_watermark));
+    let end = diverges_at.unwrap_or(start).min(offsets.log_end_offset);
     let is_deferred = request(hosted, end) < end;
     hosted.release.owes_position.set(is_deferred);
     is_deferred
@@ -90,6 +118,9 @@ pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset
         return;
     }
     release.verified_end.set(end);
+    if end >= release.requested_end.get() {
+        hosted.log.set_unverified_end(Offset::ZERO);
+    }
     if release.owes_position.take() {
         input(host, &hosted, |replica, _, effects| replica.introduce(effects));
         send_replies(host);
@@ -101,5 +132,6 @@ impl Release {
     pub(super) fn reset(&self) {
         self.requested_end.take();
         self.verified_end.take();
+        self.common_end.take();
     }
 }

@@ -177,6 +177,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
                 host.witness(hosted, Seen::Stored(batch.bytes()));
                 host.replicas().counters.bytes_in.add(batch.size() as u64);
             }
+            release::note_match(hosted, append.leader_epoch, match_end);
             let start = log_start_offset.unwrap_or(Offset::ZERO).max(match_end.min(*consumers_from));
             if let Err(error) = hosted.log.advance_log_start(release::permitted_start(hosted, start)) {
                 broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");

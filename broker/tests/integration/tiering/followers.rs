@@ -120,3 +120,85 @@ fn a_leader_that_restarts_during_a_reassignment_still_verifies_its_chunks() {
     wait_until(|| partition(cluster.node(3), "t")["leader"] == 2);
     assert_eq!(run(cluster.node(3), "consume t"), "record\n");
 }
+
+#[test]
+fn it_never_uploads_records_that_a_later_leader_has_replaced() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, PROMPT, "1,2");
+    run(cluster.node(3), "topic alter t --set min.insync.replicas=2");
+    let produce = |cluster: &RunningCluster, value: &str| {
+        let record = format!("{{\"value\":\"{value}\",\"timestamp\":1}}\n");
+        brokerctl(cluster.node(3), "produce t --json-input --acks 1", &record);
+    };
+    upload(cluster.node(3), "t", "first\n");
+    // Below the minimum ISR nothing is committed, and broker 2 stays eligible.
+    cluster.terminate(2);
+    produce(&cluster, "wrong");
+    cluster.terminate(1);
+    cluster.restart(2);
+    wait_until(|| partition(cluster.node(3), "t")["leader"] == 2);
+    run(cluster.node(3), "topic alter t --set min.insync.replicas=1 --set local.retention.ms=0");
+    produce(&cluster, "right");
+    tier(cluster.node(3), "t", "", "");
+    fs::remove_file(&bucket.chunks_with("right")[0]).unwrap();
+    cluster.restart(1);
+    await_replicas(cluster.node(3));
+    assert_eq!(bucket.chunks_with("wrong"), [] as [PathBuf; 0]);
+    await_problem(cluster.node(3), "offsets 1 to 1 of t-0 cannot be read");
+}
+
+#[test]
+fn it_keeps_records_whose_compacted_chunk_is_lost() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, PROMPT, "1,2");
+    run(cluster.node(3), "topic alter t --set cleanup.policy=compact --set min.compaction.lag.ms=3600000");
+    brokerctl(cluster.node(3), "produce t -K :", "a:erased\na:record\n");
+    wait_until(|| !bucket.chunks_with("record").is_empty());
+    cluster.terminate(2);
+    run(cluster.node(3), "topic alter t --set min.compaction.lag.ms=0 --set local.retention.ms=0");
+    wait_until(|| bucket.chunks_with("erased").is_empty());
+    tier(cluster.node(3), "t", "", "");
+    fs::remove_file(&bucket.chunks_with("record")[0]).unwrap();
+    cluster.restart(2);
+    wait_until(|| cluster.log(2).contains("this broker may have the last copy"));
+    assert!(
+        position_of("record", &cluster.data_dir(2).join("topics/t-0/00000000000000000000.log")).is_some()
+    );
+}
+
+#[test]
+fn it_rejoins_the_isr_during_an_outage() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, PROMPT, "1");
+    upload(cluster.node(3), "t", "record\n");
+    run(cluster.node(3), "partition move t --to 2,1");
+    run(cluster.node(3), "topic alter t --set min.insync.replicas=2");
+    in_outage(&bucket, || {
+        run(cluster.node(3), "partition elect t");
+        cluster.terminate(1);
+        cluster.restart(1);
+        await_replicas(cluster.node(3));
+        brokerctl(cluster.node(3), "produce t", "next\n");
+    });
+    assert_eq!(run(cluster.node(3), "consume t"), "record\nnext\n");
+}
+
+#[test]
+fn a_reassignment_keeps_records_whose_verification_has_not_ended() {
+    let bucket = Bucket::new();
+    let cluster = start(&bucket, PROMPT, "1");
+    let broker = cluster.node(3);
+    upload(broker, "t", "record\n");
+    run(broker, "partition move t --to 2,1");
+    // Opening a FIFO waits for a writer, like a request to a bucket that hangs.
+    let chunk = bucket.chunks_with("record").remove(0);
+    fs::remove_file(&chunk).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&chunk).status().unwrap().success());
+    run(broker, "partition elect t");
+    run(broker, "topic alter t --set min.insync.replicas=2");
+    brokerctl(broker, "produce t", "next\n");
+    run(broker, "topic alter t --set min.insync.replicas=1");
+    run(broker, "partition move t --to 2");
+    let kept = cluster.data_dir(1).join("strays/1/t-0/00000000000000000000.log");
+    wait_until(|| position_of("record", &kept).is_some());
+}
