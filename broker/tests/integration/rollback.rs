@@ -151,8 +151,8 @@ fn a_serving_broker_stops_when_it_meets_the_other_history() {
     cluster.node(INTACT).suspend();
     start_the_others(&mut cluster);
     // Until it is fenced, the frozen broker may become the new topic's leader.
-    let fenced = |id| cluster.node(id).metric("kafka_controller_fenced_broker_count");
-    wait_until(|| fenced(RESTORED) + fenced(BEHIND) > 0.0);
+    let has_fenced_it = |id| cluster.log(id).contains(&format!("fencing broker broker={INTACT} "));
+    wait_until(|| has_fenced_it(RESTORED) || has_fenced_it(BEHIND));
     create(&cluster, BEHIND, "other");
     cluster.node(INTACT).resume();
     wait_until(|| cluster.log(INTACT).contains(&format!("stopped: this node {DIVERGED}")));
