@@ -27,7 +27,7 @@ impl Replica {
     pub fn require_log_start(&mut self, start: Offset, deleted_end: Offset, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &mut self.state else { return };
         leader.required_log_start = leader.required_log_start.max(start);
-        leader.deleted_end = leader.deleted_end.max(deleted_end.min(start));
+        leader.deleted_end = deleted_end.min(start);
         self.repeat_log_start(effects);
     }
 

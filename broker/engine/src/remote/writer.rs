@@ -148,7 +148,9 @@ impl<D: Disk> Writer<D> {
         if !self.log.continues(manifest.end, manifest.last_epoch) {
             return Err(Failure::Forked(manifest.end));
         }
-        Ok(self.install(manifest))
+        let manifest = self.install(manifest);
+        crate::replication::replicas::log_start_moved(host, &self.log.id());
+        Ok(manifest)
     }
 
     /// After an unclean election the bucket wins: a log that lacks the tiered end restarts there.

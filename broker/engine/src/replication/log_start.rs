@@ -40,12 +40,12 @@ pub fn records_deleted<H: Host>(
     }
 }
 
-/// The log start offset may have moved, or the replica may have become leader.
+/// The log start offset may have moved or become known, or the replica may have become leader.
 pub(super) fn require<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if is_confirmed(&**host) && matches!(hosted.replica.borrow().role(), Role::Leader { .. }) {
         let start = hosted.log.local_start_offset();
-        // The manifest that a tiered log lacks here keeps deleted records from consumers on any leader.
-        let deleted_end = hosted.log.exact_log_start_offset().unwrap_or(Offset::ZERO);
+        // Until a tiered log has its manifest, everything below the local start may be deleted.
+        let deleted_end = hosted.log.exact_log_start_offset().unwrap_or(start);
         input(host, hosted, |replica, _, effects| replica.require_log_start(start, deleted_end, effects));
     }
 }
