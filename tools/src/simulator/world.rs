@@ -90,6 +90,8 @@ pub struct World {
     pub(super) profile: Profile,
     /// No more faults, and nothing new from clients.
     pub(super) is_ending: bool,
+    /// Another cluster has been restored from this one, and has only the chunks of the records.
+    pub(super) has_successor: bool,
     /// This node is not started, whatever was scheduled.
     pub(super) held_down: Option<usize>,
     pub(super) events_done: u64,
@@ -153,6 +155,7 @@ impl World {
             trace: Trace::new(settings.traces),
             profile,
             is_ending: false,
+            has_successor: false,
             held_down: None,
             events_done: 0,
             random,

@@ -134,11 +134,17 @@ impl World {
         chunks.collect()
     }
 
-    /// Destroys a chunk whose records all replicas have. A new replica would not copy them, and a clone has only the chunk.
+    /// Destroys a chunk whose records all replicas have. A new replica would not copy them, and a clone or a restored
+    /// cluster has only the chunk.
     fn damage_local_chunk(&mut self) {
         let has_fixed_replicas = self.profile.admin_pace_us.is_none() && !self.profile.rebalances;
         let has_clones = self.oracle.truth.topics().any(|topic| topic.name.starts_with(super::CLONES));
-        if !has_fixed_replicas || has_clones || !self.is_intact() || self.awaits_restore() {
+        if !has_fixed_replicas
+            || has_clones
+            || self.has_successor
+            || !self.is_intact()
+            || self.awaits_restore()
+        {
             return;
         }
         let mut chunks = self.recent_chunks();

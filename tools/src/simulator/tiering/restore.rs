@@ -44,6 +44,7 @@ impl World {
         let variant = Variant { has_queue: false, clones: false, restores_to_ms: Some(time_ms), ..variant };
         let new = World::starting_at(self.now_us, self.random.bits(), settings, Some((bucket, variant)));
         let mut old = std::mem::replace(self, new);
+        old.has_successor = true;
         std::mem::swap(&mut self.trace, &mut old.trace);
         (self.events_done, self.oracle.counts) = (old.events_done, std::mem::take(&mut old.oracle.counts));
         self.predecessor = Some(Box::new(Predecessor {
