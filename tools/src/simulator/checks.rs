@@ -121,7 +121,7 @@ impl World {
                 return Some((candidate, format!("the deletion of the records below {start}")));
             }
             // A repair leaves out deleted records, so a replica that is copied from a repaired one never gets them.
-            let start = node.shard.log(id).map_or(start, |log| log.local_start_offset());
+            let start = node.shard.last_local_start(id).map_or(start, |own| own.max(start));
             if let Some(lacking) = history.lacking(durable, from.max(start)) {
                 return Some((candidate, format!("{:?}", lacking.span)));
             }

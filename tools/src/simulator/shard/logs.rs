@@ -214,6 +214,13 @@ impl Logs {
         self.known.get_mut(&id)
     }
 
+    /// The local start offset of a log, or the one that it had when its broker crashed.
+    pub fn last_local_start(&self, id: TopicIdPartition) -> Option<Offset> {
+        self.log(id)
+            .map(|log| log.local_start_offset())
+            .or(self.known.get(&id).map(|known| known.memory.start()))
+    }
+
     /// What a crash would leave at least, as the store has said.
     pub fn durable(&self, id: TopicIdPartition) -> Option<&Content> {
         self.known.get(&id).map(|known| &known.durable)
