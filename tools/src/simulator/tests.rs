@@ -85,11 +85,19 @@ fn tiered_runs_replay_and_end_in_a_restore() {
             report.seed
         );
     }
-    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket", "snapshots started"]
-    {
+    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
         assert!(reports.iter().any(|report| report.counts.get(what) > Some(&0)), "{what}");
     }
     assert_eq!(essence(&reports[0]), essence(&tiered(0)));
+}
+
+/// About one run in 30 does, so a change of the schedules may move the first one far.
+#[test]
+fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
+    let workload = Some(super::Workload::Tiering);
+    let tiered = |seed| run(seed, Settings { workload, steps: Settings::default().steps, ..settings(seed) });
+    let report = (0..500).map(tiered).find(|report| report.counts.get("snapshots started") > Some(&0));
+    assert_eq!(report.map(|report| report.violation), Some(None));
 }
 
 #[cfg(feature = "planted-bugs")]
