@@ -186,7 +186,7 @@ fn it_rejoins_the_isr_during_an_outage() {
 #[test]
 fn a_reassignment_keeps_records_whose_verification_has_not_ended() {
     let bucket = Bucket::new();
-    let cluster = start(&bucket, PROMPT, "1");
+    let cluster = start(&bucket, &[PROMPT[0], "log_retention_check_interval_ms=3600000"], "1");
     let broker = cluster.node(3);
     upload(broker, "t", "record\n");
     run(broker, "partition move t --to 2,1");
@@ -200,5 +200,6 @@ fn a_reassignment_keeps_records_whose_verification_has_not_ended() {
     run(broker, "topic alter t --set min.insync.replicas=1");
     run(broker, "partition move t --to 2");
     let kept = cluster.data_dir(1).join("strays/1/t-0/00000000000000000000.log");
-    wait_until(|| position_of("record", &kept).is_some());
+    // A listing omits the FIFO, so a late first check makes broker 1 upload the chunk again while it still leads.
+    wait_until(|| position_of("record", &kept).is_some() || !bucket.chunks_with("record").is_empty());
 }

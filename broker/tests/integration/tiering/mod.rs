@@ -60,7 +60,7 @@ impl Bucket {
             let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
             paths.flat_map(|path| if path.is_dir() { below(&path) } else { vec![path] }).collect()
         }
-        below(&self.dir.path().join(kind))
+        below(&self.dir.path().join(kind)).into_iter().filter(|path| path.is_file()).collect()
     }
 
     /// The chunks that hold this text.
