@@ -51,4 +51,13 @@ pub struct MemberStatus {
     pub is_active: bool,
     /// Whether it has committed entries that the leader lacks, and has therefore stopped following.
     pub has_diverged: bool,
+    /// Whether it has reported the last membership change as committed. Until then it would hold an election among the former voters.
+    pub knows_members: bool,
+}
+
+impl MemberStatus {
+    /// Whether the quorum can count on it if the leader fails now.
+    pub fn is_responding(&self) -> bool {
+        self.is_active && self.knows_members
+    }
 }

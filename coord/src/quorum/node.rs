@@ -82,6 +82,8 @@ pub struct QuorumNode {
     config: QuorumConfig,
     raft: RawNode<Log>,
     members: Members,
+    /// No later entry has changed the members.
+    members_index: u64,
     waiting: VecDeque<Waiting>,
     /// The last [`Persist`] handed out, and the last that is durable.
     persist_given: u64,
@@ -131,6 +133,7 @@ impl QuorumNode {
             config,
             raft,
             members,
+            members_index: applied.index,
             waiting: VecDeque::new(),
             persist_given: 0,
             persist_done: 0,
@@ -482,7 +485,7 @@ impl QuorumNode {
             let snapshot = from_raft_snapshot(snapshot);
             self.raft.mut_store().restore(snapshot.clone());
             self.applied = snapshot.position;
-            self.members = snapshot.members.clone();
+            (self.members, self.members_index) = (snapshot.members.clone(), snapshot.position.index);
             output.committed.clear();
             output.snapshot =
                 Some(QuorumSnapshot { position: snapshot.position, data: snapshot.data.clone() });
@@ -537,6 +540,7 @@ impl QuorumNode {
                 let change = decode_change(&entry.context).expect("only well-formed changes are proposed");
                 let conf_state = self.raft.apply_conf_change(&raft_change(change));
                 self.members = members(&conf_state.expect("changes are checked before they are proposed"));
+                self.members_index = entry.index;
                 self.must_note_commit = true;
             }
             output.committed.push(CommittedEntry { position: self.applied, data });
@@ -616,6 +620,7 @@ impl QuorumNode {
             matched: progress.matched,
             is_active: progress.recent_active,
             has_diverged: self.diverged_members.contains(&broker_id(*id)),
+            knows_members: *id == self.raft.raft.id || progress.committed_index >= self.members_index,
         };
         let mut members: Vec<MemberStatus> = self.raft.raft.prs().iter().map(status).collect();
         members.sort_by_key(|member| member.id);

@@ -25,7 +25,7 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
     let members = status.members.iter().map(|member| Member {
         id: member.id.0,
         is_voter: member.is_voter,
-        is_responding: member.is_active,
+        is_responding: member.is_responding(),
         has_diverged: member.has_diverged,
     });
     observation.members = members.collect();

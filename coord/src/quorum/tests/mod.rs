@@ -7,7 +7,7 @@ mod schedule;
 use bytes::Bytes;
 
 use super::journal::bootstrap;
-use super::{ConfirmedRead, MemberChange, MessageError, QuorumError, QuorumMessage};
+use super::{ConfirmedRead, MemberChange, MemberStatus, MessageError, QuorumError, QuorumMessage};
 use crate::types::BrokerId;
 use cluster::Cluster;
 
@@ -177,6 +177,23 @@ fn a_controller_joins_by_snapshot_learns_votes_and_leaves() {
     cluster.settle(3);
     assert!(cluster.node(B).may_decide());
     assert_eq!(cluster.node(B).members().voters, [B]);
+}
+
+#[test]
+fn a_quorum_whose_members_all_respond_survives_its_leader_right_after_a_promotion() {
+    let mut cluster = Cluster::new(3, 9);
+    let leader = cluster.elect();
+    let promoted = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
+    cluster.change(leader, MemberChange::Demote(promoted)).unwrap();
+    cluster.settle(20);
+    cluster.change(leader, MemberChange::Promote(promoted)).unwrap();
+    let is_healthy = |member: &MemberStatus| member.is_voter && member.is_responding();
+    while !cluster.node(leader).member_status().iter().all(is_healthy) {
+        cluster.deliver(0, false);
+        cluster.ids().into_iter().for_each(|id| cluster.sync(id));
+    }
+    cluster.frozen = Some(leader);
+    assert_ne!(cluster.elect(), leader);
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn describe(shard: &Shard) -> Option<DescribeQuorumResponse<'static>> {
     let voters = status.members.iter().filter(|member| member.is_voter).map(|member| ReplicaState {
         replica_id: member.id.0,
         replica_directory_id: image.node(member.id).map(|node| node.directory).unwrap_or_default(),
-        last_fetch_timestamp: if member.is_active { 0 } else { -1 },
+        last_fetch_timestamp: if member.is_responding() { 0 } else { -1 },
         ..Default::default()
     });
     let partitions = vec![PartitionData { current_voters: voters.collect(), ..Default::default() }];

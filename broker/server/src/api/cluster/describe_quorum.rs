@@ -97,7 +97,7 @@ fn quorum(image: &MetadataImage, status: &QuorumStatus, now_ms: WallClockMs) -> 
     let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
     let replica = |member: &MemberStatus| {
         // The leader knows who has answered lately, not when.
-        let heard_ms = if member.is_active || member.id == status.leader { now_ms.0 } else { -1 };
+        let heard_ms = if member.is_responding() || member.id == status.leader { now_ms.0 } else { -1 };
         ReplicaState {
             replica_id: member.id.0,
             replica_directory_id: image.node(member.id).map_or(Uuid::nil(), |node| node.directory),
@@ -175,6 +175,7 @@ mod tests {
             is_voter: true,
             matched: 9,
             is_active: true,
+            knows_members: true,
             has_diverged: false,
         };
         let status =
