@@ -103,7 +103,8 @@ def main() -> int:
     wait_until("the backlog is uploaded", log.is_evicted)
     wait_until("the consumer has read everything", log.reads_to_end)
     brokerctl(broker.bootstrap, "cluster", "--wait", "120")
-    report.check(broker.metric("broker_remote_deleted_objects_total") > 0, f"afterwards it has read all {log.read} records, and expired objects are deleted")
+    wait_until("expired objects are deleted", lambda: broker.metric("broker_remote_deleted_objects_total") > 0)
+    report.check(log.read == log.acknowledged, f"afterwards it has read all {log.read} records, and expired objects are deleted")
     log.consumer.close()
     return report.close(broker)
 
