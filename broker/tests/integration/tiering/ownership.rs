@@ -35,6 +35,23 @@ fn a_snapshot_that_is_started_by_mistake_deletes_nothing() {
 }
 
 #[test]
+fn an_unknown_lease_fails_the_probe_while_the_controller_does_not_respond() {
+    let bucket = Bucket::new();
+    let mut cluster = RunningCluster::start(3, &bucket.settings(&[]));
+    run(cluster.node(3), "cluster --wait 60");
+    run(cluster.node(3), &format!("topic create t {TIERED}"));
+    wait_until(|| !bucket.objects("leases").is_empty());
+    cluster.kill(1);
+    cluster.kill(2);
+    let lease = bucket.objects("leases").remove(0);
+    let (owner, _) = lease.to_str().unwrap().rsplit_once('-').unwrap();
+    fs::copy(&lease, format!("{owner}-7fffffffffffffff")).unwrap();
+    wait_until(|| {
+        cluster.log(3).contains("this broker does not know it, and the controller does not respond")
+    });
+}
+
+#[test]
 fn restored_disks_reclaim_the_backup_and_can_fetch_what_came_later() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&[WEEK]);
