@@ -39,8 +39,8 @@ impl fmt::Display for FormatVersion {
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
 /// What holds credentials or clients' data. Older releases left it readable by all users.
-const PRIVATE_ENTRIES: [&str; 6] =
-    ["metadata.log", "metadata.log.new", "moves", "shards", "strays", "topics"];
+const PRIVATE_ENTRIES: [&str; 7] =
+    ["metadata.log", "metadata.log.new", "moves", "reassigned", "shards", "strays", "topics"];
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;
 

@@ -14,7 +14,7 @@ use crate::{
         scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
     },
-    store::{checkpoint::PartitionCheckpoint, config::TopicStatus},
+    store::checkpoint::PartitionCheckpoint,
     types::{Offset, TopicIdPartition},
 };
 use protocol::uuid_text;
@@ -195,7 +195,7 @@ impl<D: Disk> LogInner<D> {
         let status = |topic_id| (self.shared.config.topic_status)(TopicIdPartition { topic_id, ..self.id });
         match found.content.and_then(|bytes| parse_metadata(&bytes)) {
             Some(id) if id == self.id.topic_id => {}
-            Some(other) if !is_known && status(other) != TopicStatus::Live => {
+            Some(other) if !is_known && !status(other).is_live() => {
                 self.shared.free_name(&directory, self.id).await?;
                 return Ok(Vec::new());
             }

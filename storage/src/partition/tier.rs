@@ -29,8 +29,6 @@ pub(crate) struct Tier {
     pub due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
-    /// A follower has failed to verify the chunks of its records below this offset.
-    pub unverified_end: Offset,
     /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that is checked.
     pub is_unverified: bool,
     pub cursors: Cursors,
@@ -178,18 +176,6 @@ impl<D: Disk> PartitionLog<D> {
     pub fn require_tiered(&self, end: Offset) {
         self.inner.state.borrow_mut().tier().needed_end = self.needed_tiered_end().max(end);
         self.wake_tiering();
-    }
-
-    /// Notes that the chunks of the local records below `end` have yet to be verified.
-    pub fn set_unverified_end(&self, end: Offset) {
-        self.inner.state.borrow_mut().tier().unverified_end = end;
-    }
-
-    /// Whether it still has such records, which neither its leader nor the bucket may have.
-    pub fn may_have_last_copy(&self) -> bool {
-        let state = self.inner.state.borrow();
-        state.config.tiering.is_some()
-            && state.tier.as_ref().is_some_and(|tier| tier.unverified_end > state.log_start)
     }
 
     /// Has tiered storage look for work now.

@@ -16,10 +16,18 @@ use uuid::Uuid;
 pub enum TopicStatus {
     /// The partition exists. If it is not wanted here, it has been reassigned, and the data here may go.
     Live,
+    /// The partition is tiered, and assigned to other brokers only. Its data waits in `reassigned/`.
+    Tiered,
     /// The deletion of its topic is recorded: its data may go.
     Gone,
     /// The metadata does not account for it. Its data is moved to `strays/`, and never deleted.
     Unknown,
+}
+
+impl TopicStatus {
+    pub(crate) fn is_live(self) -> bool {
+        matches!(self, Self::Live | Self::Tiered)
+    }
 }
 
 /// Who moves the high watermark.

@@ -25,6 +25,7 @@
 //! | `layout` | generations of shards |
 //! | `move_out`, `move_in` | copying a log to another data directory, and taking it over there |
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted or unknown ones |
+//! | `reassigned` | removed replicas of tiered partitions, until their chunks are verified |
 
 mod bypass;
 pub mod cache;
@@ -47,6 +48,7 @@ mod moved;
 mod pacing;
 mod producers;
 pub(crate) mod read_ahead;
+mod reassigned;
 mod recovery;
 pub(crate) mod reservations;
 mod retention;
@@ -68,6 +70,7 @@ pub use layout::reusable_journal_file_bytes;
 pub use move_in::{StagedLog, remove_staged, staged_logs};
 pub use move_out::{LogMove, MoveError};
 pub use producers::PRODUCER_STATE_BYTES;
+pub use reassigned::ReassignedReplica;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;
 pub use strays::{

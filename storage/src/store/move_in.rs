@@ -104,7 +104,9 @@ impl<D: Disk> ShardStore<D> {
         let (disk, config) = (&self.shared.disk, &self.shared.config);
         match (config.topic_status)(staged.id) {
             TopicStatus::Unknown => set_aside(disk, &config.data_dir, &staged.path(&config.data_dir)).await,
-            TopicStatus::Live | TopicStatus::Gone => remove_staged(disk, &config.data_dir, staged.id).await,
+            TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Gone => {
+                remove_staged(disk, &config.data_dir, staged.id).await
+            }
         }
     }
 

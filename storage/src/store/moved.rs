@@ -36,15 +36,22 @@ impl<D: Disk> ShardStore<D> {
             let partition = entry.name.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
             let Some(partition) = partition.map(PartitionId) else { continue };
             let id = TopicIdPartition::new(topic_id, partition);
-            let is_live = (self.shared.config.topic_status)(id) == TopicStatus::Live;
-            if is_live && self.partition(&id).is_none() && (moved.contains_key(&id) || is_of_this_shard(&id))
-            {
-                moved.insert(id, Some(directory));
+            if self.partition(&id).is_some() || !moved.contains_key(&id) && !is_of_this_shard(&id) {
+                continue;
+            }
+            match (self.shared.config.topic_status)(id) {
+                TopicStatus::Live => drop(moved.insert(id, Some(directory))),
+                TopicStatus::Tiered => {
+                    // First, because a recorded deletion would discard the directory if the partition came back.
+                    self.shared.keep_reassigned(id, &directory).await?;
+                    moved.insert(id, None);
+                }
+                TopicStatus::Gone | TopicStatus::Unknown => {}
             }
         }
         let mut last = None;
         for id in moved.keys() {
-            assert_eq!((self.shared.config.topic_status)(*id), TopicStatus::Live, "{id} was not reassigned");
+            assert!((self.shared.config.topic_status)(*id).is_live(), "{id} was not reassigned");
             last = Some(self.tell_deleted(id, Offset::ZERO, LeaderEpoch::default()).await?);
         }
         if let Some(commit) = last {

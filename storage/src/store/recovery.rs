@@ -346,11 +346,16 @@ impl<'a, D: Disk> Replay<'a, D> {
         let waits = self.may_wait();
         for (id, batches) in &self.strays {
             let (disk, config) = (&self.shared.disk, &self.shared.config);
-            let target = match &config.strays {
-                Some(target) => target.clone(),
-                None => super::strays::latest_strays(disk, &config.data_dir).await?,
+            let directory = match &config.strays {
+                Some(target) => target.join(super::strays::name_by_id(*id)),
+                None if (config.topic_status)(*id) == TopicStatus::Tiered => {
+                    self.shared.reassigned_path(*id).await?
+                }
+                None => super::strays::latest_strays(disk, &config.data_dir)
+                    .await?
+                    .join(super::strays::name_by_id(*id)),
             };
-            super::strays::write_stray_batches(disk, &target, *id, batches).await?;
+            super::strays::write_stray_batches(disk, &directory, batches).await?;
         }
         if self.shared.format_version.get() >= FormatVersion::V2 {
             if let Some(why) = &self.unattributed_damage {
@@ -564,11 +569,14 @@ impl<'a, D: Disk> Replay<'a, D> {
             TopicStatus::Gone => false,
             // After a change of the number of shards every shard reads all journals.
             TopicStatus::Live if self.report.is_migrating => return,
-            TopicStatus::Unknown if self.report.is_migrating && config.shard > 0 => return,
+            TopicStatus::Tiered | TopicStatus::Unknown if self.report.is_migrating && config.shard > 0 => {
+                return;
+            }
+            TopicStatus::Tiered if self.report.is_migrating => true,
             // The metadata has given it to others while this broker was down.
-            TopicStatus::Live => {
+            status @ (TopicStatus::Live | TopicStatus::Tiered) => {
                 self.shared.moved.borrow_mut().insert(header.partition);
-                config.strays.is_some()
+                config.strays.is_some() || status == TopicStatus::Tiered
             }
             TopicStatus::Unknown => true,
         };

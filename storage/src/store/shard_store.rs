@@ -242,7 +242,8 @@ impl<D: Disk> ShardStore<D> {
         self.remove_log(&log).await
     }
 
-    /// Takes a partition out of the store, and moves its directory with all its records to `strays/`. Nothing may append to it any more.
+    /// Takes a partition out of the store, and moves its directory with all its records to `strays/`, or to `reassigned/` if it is
+    /// [tiered](TopicStatus::Tiered). Nothing may append to it any more.
     ///
     /// # Errors
     /// [`StorageError::Disk`], [`StorageError::Journal`]: the next start sets aside what is left.
@@ -254,6 +255,9 @@ impl<D: Disk> ShardStore<D> {
             log.state.borrow_mut().deleted();
             let (disk, directory) = (&self.shared.disk, log.directory());
             match disk.list(&directory).await {
+                Ok(_) if (self.shared.config.topic_status)(*id) == TopicStatus::Tiered => {
+                    self.shared.keep_reassigned(*id, &directory).await?;
+                }
                 Ok(_) => super::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?,
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),

@@ -166,6 +166,8 @@ pub(crate) struct Shared<D: Disk> {
     /// Set if the broker has a bucket.
     pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
     pub tiering_changed: Rc<crate::WakeSignal>,
+    /// See [`ShardStore::replica_reassigned`](crate::ShardStore::replica_reassigned).
+    pub replica_reassigned: Rc<crate::WakeSignal>,
 }
 
 impl<D: Disk> Shared<D> {
@@ -222,6 +224,7 @@ impl<D: Disk> Shared<D> {
             stray_partitions: Cell::new(0),
             downloads: RefCell::default(),
             tiering_changed: crate::WakeSignal::new(),
+            replica_reassigned: crate::WakeSignal::new(),
         })
     }
 

@@ -36,6 +36,7 @@ pub async fn remove_gone_partitions<D: Disk>(
     is_wanted: impl Fn(&str) -> bool,
     status: impl Fn(&str, Uuid) -> TopicStatus,
 ) -> Result<StrayReport, StorageError> {
+    super::reassigned::resume_deletions(disk, data_dir).await?;
     let mut report = StrayReport::default();
     let topics = data_dir.join("topics");
     let entries = match disk.list(&topics).await {
@@ -57,7 +58,7 @@ pub async fn remove_gone_partitions<D: Disk>(
                 report.removed.push(entry.name);
             }
             Some((_, TopicStatus::Unknown)) => set_aside(disk, data_dir, &directory).await?,
-            Some((_, TopicStatus::Live)) => {}
+            Some((_, TopicStatus::Live | TopicStatus::Tiered)) => {}
             None => report.unidentified.push(entry.name),
         }
     }
@@ -84,7 +85,7 @@ impl<D: Disk> Shared<D> {
             Some(other) => match status(other) {
                 TopicStatus::Gone => remove_directory(disk, directory, other).await?,
                 TopicStatus::Unknown => set_aside(disk, data_dir, directory).await?,
-                TopicStatus::Live => {
+                TopicStatus::Live | TopicStatus::Tiered => {
                     return Err(StorageError::ForeignDirectory {
                         path: directory.to_owned(),
                         topic_id: other,
@@ -152,6 +153,16 @@ pub(super) async fn set_aside<D: Disk>(
     directory: &Path,
 ) -> Result<(), StorageError> {
     let name = directory.file_name().expect("a partition directory has a name");
+    set_aside_as(disk, data_dir, directory, &name.to_string_lossy()).await
+}
+
+/// [`set_aside`] under another name.
+pub(super) async fn set_aside_as<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    directory: &Path,
+    name: &str,
+) -> Result<(), StorageError> {
     let mut parent = latest_strays(disk, data_dir).await?;
     if directories(disk, &parent).await?.iter().any(|taken| name == taken.as_str()) {
         parent = data_dir.join(STRAYS).join(next_strays(disk, data_dir).await?.to_string());
@@ -180,7 +191,7 @@ pub async fn has_partitions<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, 
 }
 
 /// Other than those that are being deleted.
-async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<String>, StorageError> {
+pub(super) async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<String>, StorageError> {
     let entries = match disk.list(parent).await {
         Err(error) if error.is_not_found() => Vec::new(),
         other => other?,
@@ -221,21 +232,21 @@ pub async fn set_aside_strays<D: Disk>(
     Ok(moved)
 }
 
-/// Writes batches from the journal to `<topic id>-<partition>/<base offset>.log` in `target`. The journal knows no topic names.
+/// A directory name for a partition whose topic name is unknown, as in the journal.
+pub(super) fn name_by_id(id: TopicIdPartition) -> String {
+    format!("{}-{}", protocol::uuid_text(id.topic_id), id.partition)
+}
+
+/// Writes batches from the journal to `<base offset>.log` in `directory`.
 pub(super) async fn write_stray_batches<D: Disk>(
     disk: &D,
-    target: &Path,
-    id: TopicIdPartition,
+    directory: &Path,
     batches: &[(Offset, Bytes)],
 ) -> Result<(), StorageError> {
     let Some((first, _)) = batches.first() else { return Ok(()) };
-    let directory = target.join(format!("{}-{}", protocol::uuid_text(id.topic_id), id.partition));
-    disk.create_dir_all(&directory).await?;
+    disk.create_dir_all(directory).await?;
     let content: Vec<u8> = batches.iter().flat_map(|(_, batch)| batch.iter().copied()).collect();
     write_file(disk, &directory.join(file_name(*first, "log")), &content).await?;
-    for parent in directory.ancestors().skip(1).take(3) {
-        disk.sync_dir(parent).await?;
-    }
     tracing::warn!(path = %directory.display(), "set aside records from the journal that belong to no partition of this broker");
     Ok(())
 }

@@ -103,3 +103,26 @@ fn a_leftover_with_a_corrupt_metadata_file_stops_neither_the_start_nor_its_parti
         Run::open(&disk.crash(Survival::Nothing, 3), small_store_config(0, 1), wanted(&[0, 1])).unwrap();
     assert_eq!(run.log(&wanted(&[0])[0]).offsets().log_end_offset, Offset(3));
 }
+
+#[test]
+fn a_tiered_partition_keeps_its_segments_and_journaled_batches_until_they_are_released() {
+    for is_flushed in [false, true] {
+        let mut config = small_store_config(0, 1);
+        config.topic_status = Rc::new(|_| storage::store::TopicStatus::Tiered);
+        let disk = with_both(is_flushed);
+        let mut run = Run::open(&disk, config.clone(), wanted(&[1])).unwrap();
+        run.pool.run_until(run.store.remove_moved(is_held(&[1]), |_| true)).unwrap();
+
+        let disk = disk.crash(Survival::Nothing, 3);
+        let mut run = Run::open(&disk, config, wanted(&[1])).unwrap();
+        let kept = || disk.files().into_iter().filter(|path| path.starts_with("/data/reassigned"));
+        let last = stored(&batch(Default::default(), 3, 2, 100, NOW), Offset(6));
+        let has_last = |content: Vec<u8>| content.windows(last.len()).any(|bytes| bytes == last);
+        assert!(kept().any(|path| disk.content(&path).is_some_and(has_last)));
+        for replica in run.pool.run_until(run.store.reassigned_replicas()).unwrap() {
+            assert_eq!(replica.id, wanted(&[0])[0].id());
+            run.pool.run_until(run.store.delete_reassigned(&replica)).unwrap();
+        }
+        assert_eq!(kept().count(), 0);
+    }
+}

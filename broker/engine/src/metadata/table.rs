@@ -131,14 +131,17 @@ pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(TopicIdPartiti
 /// Whether the metadata accounts for a partition's data. Absence from the image proves nothing: the quorum may have lost entries.
 fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
     let image = host.image();
-    // The replica is in a directory that is offline, so a copy in another one may be all that is left of it.
-    let is_offline = |state: &PartitionImage| {
-        state.replicas.contains(&host.broker_id()) && host.directory_of(state).is_none()
-    };
+    let is_tiered = || image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
     match state_of(&image, id) {
-        Some(state) if !is_offline(state) => TopicStatus::Live,
+        Some(state) if state.replicas.contains(&host.broker_id()) => match host.directory_of(state) {
+            Some(_) => TopicStatus::Live,
+            // Its directory is offline, so a copy in another one may be all that is left of it.
+            None => TopicStatus::Unknown,
+        },
+        Some(_) if is_tiered() => TopicStatus::Tiered,
+        Some(_) => TopicStatus::Live,
         None if image.is_deleted(id.topic_id) => TopicStatus::Gone,
-        _ => TopicStatus::Unknown,
+        None => TopicStatus::Unknown,
     }
 }
 
@@ -324,17 +327,15 @@ fn is_assigned<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> bool {
     state_of(&host.image(), id).is_some_and(|state| is_held(host, state))
 }
 
-/// Removes a log if it is there. Its data is deleted if its topic was deleted, or the replica was reassigned and has no records that
-/// the others may lack. Otherwise it is set aside.
+/// Removes a log if it is there. Its data is deleted if its topic was deleted, or if other replicas have all its records.
 async fn remove<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<(), StorageError> {
-    let Some(may_have_last_copy) = host.store().partition(&id).map(|log| log.may_have_last_copy()) else {
+    if host.store().partition(&id).is_none() {
         return Ok(());
-    };
+    }
     assert!(!is_assigned(host, id), "the metadata assigns {id} to this directory");
     host.witness_deleted(&id);
     match status(host, id) {
-        TopicStatus::Gone => host.store().delete_partition(&id).await,
-        TopicStatus::Live if !may_have_last_copy => host.store().delete_partition(&id).await,
-        TopicStatus::Live | TopicStatus::Unknown => host.store().set_aside_partition(&id).await,
+        TopicStatus::Gone | TopicStatus::Live => host.store().delete_partition(&id).await,
+        TopicStatus::Tiered | TopicStatus::Unknown => host.store().set_aside_partition(&id).await,
     }
 }

@@ -127,7 +127,7 @@ async fn rewrite<H: RemoteHost>(
         output.write(&footer).await?;
         output.finish().await?;
         host.remote().uploaded_bytes.add(extent.bytes);
-        eviction::verify_chunk(host, &writer.log, &extent, extent.start, false).await?;
+        eviction::verify_chunk(host, writer.log.id(), &extent, extent.start, false).await?;
     }
     Ok((state, Some(extent).filter(|extent| extent.bytes > 0)))
 }

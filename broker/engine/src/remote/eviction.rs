@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use coord::planted::PlantedBug;
 use storage::remote::{Extent, Manifest, MarkerKind};
-use storage::{Offset, PartitionLog, ProvenWallClockMs};
+use storage::{Offset, PartitionLog, ProvenWallClockMs, TopicIdPartition};
 
 use super::state::{Failure, name_of, proven_now_ms};
 use super::writer::Writer;
@@ -17,7 +17,7 @@ use crate::replication::replicas;
 
 /// The burst window of the rate limit.
 const BURST_MS: i64 = 300_000;
-const RETRY_TICKS: i64 = 10;
+pub(super) const RETRY_TICKS: i64 = 10;
 
 /// Lets local retention delete the segments that are due. A failure keeps them, and does not hold up uploads.
 pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
@@ -31,7 +31,7 @@ pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Dis
         };
         if let Err(error) = evicted.await {
             log.postpone_eviction();
-            report(&**host, log, &error);
+            report(&**host, log.id(), &name_of(log), &error);
         }
     }
 }
@@ -83,16 +83,18 @@ pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &Wr
 }
 
 fn retry_later<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>, error: &Failure) {
-    writer.next_verification_ms.set(host.now_ms() + report(host, &writer.log, error));
+    writer
+        .next_verification_ms
+        .set(host.now_ms() + report(host, writer.log.id(), &name_of(&writer.log), error));
 }
 
 /// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in ms.
-pub(super) fn report<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, error: &Failure) -> i64 {
+pub(super) fn report(host: &impl RemoteHost, id: TopicIdPartition, name: &str, error: &Failure) -> i64 {
     let remote = host.remote();
     let (Failure::Bucket(cause) | Failure::LastCopy(cause)) = error else { return remote.settings.tick_ms };
-    scrub::suspect(host, log.id(), cause);
+    scrub::suspect(host, id, cause);
     remote.probe_wanted.wake();
-    remote.note_failure(host.now_ms(), &format!("keeping local records of {}", name_of(log)), error);
+    remote.note_failure(host.now_ms(), &format!("keeping local records of {name}"), error);
     RETRY_TICKS * remote.settings.tick_ms
 }
 
@@ -130,11 +132,11 @@ pub(super) async fn verify_range<H: RemoteHost>(
                 Some(writer) => scrub::is_suspect(&**host, writer, chunk).await?,
                 None => markers.iter().any(|marker| marker.object == chunk.object),
             };
-            match verify_chunk(&**host, log, chunk, start, is_suspect).await {
+            match verify_chunk(&**host, log.id(), chunk, start, is_suspect).await {
                 // A leader leaves that to its check.
                 Err(Failure::Bucket(cause)) if writer.is_none() => {
                     Box::pin(follower::upload_again(host, log, extent, chunk, cause)).await?;
-                    verify_chunk(&**host, log, chunk, start, true).await?;
+                    verify_chunk(&**host, log.id(), chunk, start, true).await?;
                 }
                 verified => verified?,
             }
@@ -145,16 +147,15 @@ pub(super) async fn verify_range<H: RemoteHost>(
 }
 
 /// Verifies a chunk from `start` on, before the other copy of its records is deleted.
-pub(super) async fn verify_chunk<H: RemoteHost>(
-    host: &H,
-    log: &PartitionLog<H::Disk>,
+pub(super) async fn verify_chunk(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
     chunk: &Extent,
     start: Offset,
     is_suspect: bool,
 ) -> Result<(), Failure> {
     let end = if is_suspect || may_read(host, chunk.bytes) { chunk.end } else { start };
-    let damage =
-        host.remote().objects(log.id())?.verify(chunk, start..end, async |_| Ok::<_, Failure>(())).await?;
+    let damage = host.remote().objects(id)?.verify(chunk, start..end, async |_| Ok::<_, Failure>(())).await?;
     damage.into_iter().next().map_or(Ok(()), |damage| Err(damage.cause.into()))
 }
 

@@ -71,7 +71,8 @@ impl Followers {
         let (shard, log, resumes_ms) = (Rc::clone(host), log.clone(), Rc::clone(resumes_ms));
         host.spawn(Box::pin(async move {
             let released = release_below(&shard, &log, end).await;
-            let pause_ms = released.map_or_else(|error| eviction::report(&*shard, &log, &error), |()| 0);
+            let pause_ms =
+                released.map_or_else(|error| eviction::report(&*shard, id, &name_of(&log), &error), |()| 0);
             resumes_ms.borrow_mut().insert(id, shard.now_ms() + pause_ms);
         }));
     }
@@ -106,6 +107,28 @@ async fn release_below<H: RemoteHost>(
     Ok(())
 }
 
+/// Fails unless the `cause` of a failed verification is the chunk, and not a request or the choice of the bucket.
+pub(super) async fn confirm_damage(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+    chunk: &Extent,
+    cause: &RemoteError,
+) -> Result<(), Failure> {
+    if !cause.is_damage() {
+        // Only a listing shows that an object is absent or truncated.
+        let stored = host.remote().objects(id)?.list(&[chunk.object.generation]).await?;
+        if stored.get(&chunk.object).is_some_and(|size| *size >= chunk.object_bytes()) {
+            return Err(cause.clone().into());
+        }
+    }
+    Ok(probe::check_right_bucket(host).await?)
+}
+
+/// Whether a newer manifest still needs a chunk of the entry `listed`.
+pub(super) fn is_listed(manifest: &Manifest, listed: &Extent, chunk: &Extent) -> bool {
+    manifest.extents.contains(listed) && chunk.end > manifest.log_start
+}
+
 /// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
 /// A former leader may have other records of the same sizes at its offsets, so only those count that match the manifest's writer.
 pub(super) async fn upload_again<H: RemoteHost>(
@@ -115,16 +138,9 @@ pub(super) async fn upload_again<H: RemoteHost>(
     chunk: &Extent,
     cause: RemoteError,
 ) -> Result<(), Failure> {
-    if !cause.is_damage() {
-        // Only a listing shows that an object is absent or truncated.
-        let stored = host.remote().objects(log.id())?.list(&[chunk.object.generation]).await?;
-        if stored.get(&chunk.object).is_some_and(|size| *size >= chunk.object_bytes()) {
-            return Err(cause.into());
-        }
-    }
-    probe::check_right_bucket(&**host).await?;
+    confirm_damage(&**host, log.id(), chunk, &cause).await?;
     let manifest = current_manifest(host, log).await?;
-    if !manifest.extents.contains(listed) || chunk.end <= manifest.log_start {
+    if !is_listed(&manifest, listed, chunk) {
         return Err(Failure::Outdated);
     }
     let common_end =

@@ -4,7 +4,8 @@
 //! - `tasks`: starts whatever is due, once per tick;
 //! - [`catalog`]: commands to a partition's catalog, on any node;
 //! - `writer`: a leader's changes to its manifest; `upload`: chunks; `retention`, `pages`, `compaction`: old chunks;
-//! - `eviction`: deletes local segments whose chunks are verified; `follower`: the same on followers; `output`: multipart uploads;
+//! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on followers and removed replicas;
+//! - `output`: multipart uploads;
 //! - `recovery`: rebuilds a manifest that is lost or outdated;
 //! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `copy`: part of a chunk as a new one;
 //! - [`backup`]: restore points, restores and clones;
@@ -29,6 +30,7 @@ mod pacer;
 mod pages;
 mod probe;
 pub mod quarantine;
+mod reassigned;
 mod recovery;
 pub mod repair;
 mod rescue;

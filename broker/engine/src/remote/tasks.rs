@@ -9,7 +9,9 @@ use storage::{MonotonicMs, PartitionLog, TopicIdPartition};
 use super::follower::Followers;
 use super::state::{Failure, name_of, take_quota};
 use super::writer::Writer;
-use super::{RemoteHost, backup, collector, eviction, health, probe, recovery, retention, scrub, upload};
+use super::{
+    RemoteHost, backup, collector, eviction, health, probe, reassigned, recovery, retention, scrub, upload,
+};
 
 /// A failover or a broker's start explains so many consecutive failures, other than those of the bucket.
 const TOLERATED_FAILURES: u32 = 10;
@@ -39,6 +41,7 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
             host.spawn(Box::pin(health::watch_points(Rc::clone(host))));
         }
     }
+    host.spawn(Box::pin(reassigned::run(Rc::clone(host))));
     host.spawn(Box::pin(run(Rc::clone(host))));
 }
 

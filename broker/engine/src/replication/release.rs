@@ -30,7 +30,6 @@ fn request<D: Disk>(hosted: &Hosted<D>, end: Offset) -> Offset {
     let (log, release) = (&hosted.log, &hosted.release);
     let released_end = release.verified_end.get().max(log.local_start_offset());
     if end > released_end && release.requested_end.replace(end) != end {
-        log.set_unverified_end(end);
         log.wake_tiering();
     }
     end.min(released_end)
@@ -118,9 +117,6 @@ pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset
         return;
     }
     release.verified_end.set(end);
-    if end >= release.requested_end.get() {
-        hosted.log.set_unverified_end(Offset::ZERO);
-    }
     if release.owes_position.take() {
         input(host, &hosted, |replica, _, effects| replica.introduce(effects));
         send_replies(host);

@@ -29,6 +29,16 @@ fn await_replicas(broker: &RunningBroker) {
     wait_until(|| partition(broker, "t")["in_sync_replicas"].as_array().is_some_and(|isr| isr.len() == 2));
 }
 
+/// Whether broker 1 has the record in this part of its data directory.
+fn keeps_record(cluster: &RunningCluster, directory: &str) -> bool {
+    files_in(&cluster.data_dir(1).join(directory)).iter().any(|file| position_of("record", file).is_some())
+}
+
+fn await_release(cluster: &RunningCluster) {
+    let is_empty = |name| fs::read_dir(cluster.data_dir(1).join(name)).unwrap().next().is_none();
+    wait_until(|| !cluster.data_dir(1).join("topics/t-0").exists() && is_empty("reassigned"));
+}
+
 #[test]
 fn it_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected() {
     let bucket = Bucket::new();
@@ -96,9 +106,10 @@ fn it_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_rec
         brokerctl(broker, "produce t", "next\n");
         run(broker, "topic alter t --set min.insync.replicas=1");
         run(broker, "partition move t --to 2");
-        let kept = cluster.data_dir(1).join("strays/1/t-0/00000000000000000000.log");
-        wait_until(|| position_of("record", &kept).is_some());
+        wait_until(|| keeps_record(&cluster, "reassigned"));
     });
+    await_release(&cluster);
+    assert!(!cluster.data_dir(1).join("strays").exists());
 }
 
 #[test]
@@ -183,23 +194,57 @@ fn it_rejoins_the_isr_during_an_outage() {
     assert_eq!(run(cluster.node(3), "consume t"), "record\nnext\n");
 }
 
-#[test]
-fn a_reassignment_keeps_records_whose_verification_has_not_ended() {
+/// Removes broker 1 from a partition whose other replica has skipped the record.
+fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     let bucket = Bucket::new();
-    let cluster = start(&bucket, &[PROMPT[0], "log_retention_check_interval_ms=3600000"], "1");
-    let broker = cluster.node(3);
-    upload(broker, "t", "record\n");
-    run(broker, "partition move t --to 2,1");
-    // Opening a FIFO waits for a writer, like a request to a bucket that hangs.
-    let chunk = bucket.chunks_with("record").remove(0);
-    fs::remove_file(&chunk).unwrap();
-    assert!(std::process::Command::new("mkfifo").arg(&chunk).status().unwrap().success());
-    run(broker, "partition elect t");
-    run(broker, "topic alter t --set min.insync.replicas=2");
-    brokerctl(broker, "produce t", "next\n");
-    run(broker, "topic alter t --set min.insync.replicas=1");
-    run(broker, "partition move t --to 2");
-    let kept = cluster.data_dir(1).join("strays/1/t-0/00000000000000000000.log");
-    // A listing omits the FIFO, so a late first check makes broker 1 upload the chunk again while it still leads.
-    wait_until(|| position_of("record", &kept).is_some() || !bucket.chunks_with("record").is_empty());
+    let mut cluster = start(&bucket, PROMPT, "1");
+    upload(cluster.node(3), "t", "record\n");
+    run(cluster.node(3), "partition move t --to 1,2");
+    if is_damaged {
+        corrupt("record", &bucket.chunks_with("record")[0]);
+    }
+    if is_down {
+        cluster.kill(1);
+        wait_until(|| partition(cluster.node(3), "t")["leader"] == 2);
+    }
+    run(cluster.node(3), "partition move t --to 2");
+    if is_down {
+        cluster.restart(1);
+    }
+    await_release(&cluster);
+    assert_eq!(keeps_record(&cluster, "strays"), is_damaged);
+    if is_damaged {
+        await_problem(cluster.node(3), "in strays/");
+    } else {
+        run(cluster.node(3), "cluster --wait 60");
+    }
+}
+
+#[test]
+fn a_removed_leader_is_deleted_only_if_its_chunks_are_intact() {
+    remove_last_local_copy(false, false);
+    remove_last_local_copy(true, false);
+}
+
+#[test]
+fn a_replica_that_was_removed_while_down_is_deleted_only_if_its_chunks_are_intact() {
+    remove_last_local_copy(false, true);
+    remove_last_local_copy(true, true);
+}
+
+#[test]
+fn a_removed_replica_waits_across_a_restart_and_goes_with_its_topic() {
+    let bucket = Bucket::new();
+    let mut cluster = start(&bucket, PROMPT, "1,2");
+    upload(cluster.node(3), "t", "record\n");
+    in_outage(&bucket, || {
+        run(cluster.node(3), "partition move t --to 2");
+        await_problem(cluster.node(3), "tiered storage is failing on broker 1");
+        cluster.terminate(1);
+        cluster.restart(1);
+        await_problem(cluster.node(3), "tiered storage is failing on broker 1");
+        assert!(keeps_record(&cluster, "reassigned"));
+        run(cluster.node(3), "topic delete t");
+        await_release(&cluster);
+    });
 }

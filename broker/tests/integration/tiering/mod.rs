@@ -56,11 +56,7 @@ impl Bucket {
     }
 
     fn objects(&self, kind: &str) -> Vec<PathBuf> {
-        fn below(directory: &Path) -> Vec<PathBuf> {
-            let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-            paths.flat_map(|path| if path.is_dir() { below(&path) } else { vec![path] }).collect()
-        }
-        below(&self.dir.path().join(kind)).into_iter().filter(|path| path.is_file()).collect()
+        files_in(&self.dir.path().join(kind))
     }
 
     /// The chunks that hold this text.
@@ -84,6 +80,12 @@ impl Bucket {
         )
         .map_err(|(_, error)| error)
     }
+}
+
+fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] });
+    paths.filter(|path| path.is_file()).collect()
 }
 
 fn position_of(text: &str, path: &Path) -> Option<usize> {
