@@ -93,10 +93,10 @@ pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spa
     let outcome = trial.append_received(arrived.route.leader, &arrived.append, spans, &mut Vec::new());
     let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
     // Records that the leader has replaced are not worth keeping, and must never be uploaded.
-    let (diverges_at, offsets) =
-        (divergence(hosted.replica.borrow().log(), &seed.epochs, start), hosted.log.offsets());
-    note_match(hosted, arrived.append.leader_epoch, diverges_at.unwrap_or(offsets.high_watermark));
-    let end = diverges_at.unwrap_or(start).min(offsets.log_end_offset);
+    // Without a common epoch all are kept, and none is uploaded: an unclean election may have replaced committed ones too.
+    let diverges_at = divergence(hosted.replica.borrow().log(), &seed.epochs, start);
+    note_match(hosted, arrived.append.leader_epoch, diverges_at.unwrap_or(Offset::ZERO));
+    let end = diverges_at.unwrap_or(start).min(hosted.log.offsets().log_end_offset);
     let is_deferred = request(hosted, end) < end;
     hosted.release.owes_position.set(is_deferred);
     is_deferred
