@@ -33,6 +33,9 @@ pub const TIERING_FAILURE_CONFIG: &str = "broker.tiering.failure";
 /// Like [`PRODUCE_REFUSAL_CONFIG`], for the number of partition directories that a broker has set aside.
 pub const STRAY_PARTITIONS_CONFIG: &str = "broker.stray.partitions";
 
+/// Like [`PRODUCE_REFUSAL_CONFIG`], for the number of tiered replicas on a broker's disks, including those in `reassigned/`.
+pub const TIERED_REPLICAS_CONFIG: &str = "broker.tiered.replicas";
+
 /// One partition of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {

@@ -103,6 +103,14 @@ pub fn stray_partitions(count: usize) -> BrokerSetting {
     BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
 }
 
+/// How many tiered replicas this broker still stores, in the manner of [`produce_refusal`].
+pub fn tiered_replicas(count: usize) -> BrokerSetting {
+    let name = protocol::client::TIERED_REPLICAS_CONFIG;
+    let documentation =
+        "The number of tiered replicas on the broker's disks, including those in reassigned/.";
+    BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
+}
+
 /// Why this broker refuses produce, for who asks for [`PRODUCE_REFUSAL_CONFIG`]: no setting, but the way in which every client can ask.
 pub fn produce_refusal(cause: String) -> BrokerSetting {
     let documentation = "The reason that the broker is currently rejecting produce requests.";

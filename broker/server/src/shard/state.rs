@@ -184,8 +184,18 @@ impl Shard {
     }
 
     /// The directories in `strays/` that this shard counts.
-    pub fn stray_partitions(&self) -> usize {
-        self.store.get().map_or(0, |store| store.stray_partitions())
+    pub async fn stray_partitions(self: Rc<Self>) -> usize {
+        let Some(store) = self.store.get() else { return 0 };
+        // After a failure the last count applies.
+        store.count_strays().await.ok();
+        store.stray_partitions()
+    }
+
+    /// This shard's tiered logs, and its replicas in `reassigned/`. A directory that cannot be listed counts as one.
+    pub async fn tiered_replicas(self: Rc<Self>) -> usize {
+        let Some(store) = self.store.get() else { return 0 };
+        let open = store.tiered_logs().iter().filter(|log| log.config().tiering.is_some()).count();
+        open + store.reassigned_replicas().await.map_or(1, |replicas| replicas.len())
     }
 
     /// Why this broker takes no records from producers at present, in words; none if it does. Known on shard 0.

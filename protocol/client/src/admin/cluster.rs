@@ -156,7 +156,13 @@ impl<T: Transport> Client<T> {
         Ok(count.and_then(|count| count.parse().ok()))
     }
 
-    async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
+    /// How many tiered replicas a broker still stores; `None` if there are none. Fails if it does not respond.
+    pub async fn tiered_replicas(&self, broker: i32) -> Result<Option<usize>, ClientError> {
+        let count = self.broker_config(broker, protocol::client::TIERED_REPLICAS_CONFIG).await?;
+        Ok(count.and_then(|count| count.parse().ok()))
+    }
+
+    async fn broker_config(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
         let resource = DescribeConfigsResource {
             resource_type: ResourceKind::Broker.wire(),
             resource_name: broker.to_string().into(),
@@ -164,18 +170,20 @@ impl<T: Transport> Client<T> {
             ..Default::default()
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        let reason = async {
-            let mut connection = self.broker(broker).await?;
-            let response = connection.call(&request).await?;
-            let denied = protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED.code();
-            if response.results.iter().any(|result| result.error_code == denied) {
-                check(|| format!("describing the config of broker {broker}"), denied, None)?;
-            }
-            let mut configs = response.results.iter().flat_map(|result| &result.configs);
-            let found = configs.find(|config| config.name == name);
-            Ok::<_, ClientError>(found.and_then(|config| config.value.as_deref()).map(str::to_owned))
-        };
-        match reason.await {
+        let mut connection = self.broker(broker).await?;
+        let response = connection.call(&request).await?;
+        let denied = protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED.code();
+        if response.results.iter().any(|result| result.error_code == denied) {
+            check(|| format!("describing the config of broker {broker}"), denied, None)?;
+        }
+        let mut configs = response.results.iter().flat_map(|result| &result.configs);
+        let found = configs.find(|config| config.name == name);
+        Ok(found.and_then(|config| config.value.as_deref()).map(str::to_owned))
+    }
+
+    /// A [config](Self::broker_config) that reports a problem. A broker that does not respond has none.
+    async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
+        match self.broker_config(broker, name).await {
             Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {
                 Ok(None)
             }

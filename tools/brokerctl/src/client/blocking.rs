@@ -243,6 +243,7 @@ blocking! {
     fn upgrade_features(levels: &[(&str, i16)], validate_only: bool) -> ClientResult<()>;
     fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
     fn stray_partitions(broker: i32) -> ClientResult<Option<usize>>;
+    fn tiered_replicas(broker: i32) -> ClientResult<Option<usize>>;
     fn tiering_failure(broker: i32) -> ClientResult<Option<String>>;
     fn restore_points() -> ClientResult<Vec<RestorePoint>>;
     fn restore_cluster(request: &protocol::messages::RestoreClusterRequest<'_>) -> ClientResult<RestorePlan>;

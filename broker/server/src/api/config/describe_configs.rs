@@ -23,7 +23,9 @@ use coord::group::GroupConfig;
 use coord::metadata::{MetadataImage, names};
 use coord::security::Operation;
 use protocol::ErrorCode;
-use protocol::client::{PRODUCE_REFUSAL_CONFIG, STRAY_PARTITIONS_CONFIG, TIERING_FAILURE_CONFIG};
+use protocol::client::{
+    PRODUCE_REFUSAL_CONFIG, STRAY_PARTITIONS_CONFIG, TIERED_REPLICAS_CONFIG, TIERING_FAILURE_CONFIG,
+};
 use protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -48,7 +50,14 @@ pub async fn handle(call: Call) -> Answer {
     };
     let strays: usize = match asks_for(&request, STRAY_PARTITIONS_CONFIG) {
         true => {
-            let count = |shard: &Rc<Shard>| ready(shard.stray_partitions());
+            let count = |shard: &Rc<Shard>| Rc::clone(shard).stray_partitions();
+            call.shard.mesh.call_all(count).await.into_iter().sum()
+        }
+        false => 0,
+    };
+    let tiered: usize = match asks_for(&request, TIERED_REPLICAS_CONFIG) {
+        true => {
+            let count = |shard: &Rc<Shard>| Rc::clone(shard).tiered_replicas();
             call.shard.mesh.call_all(count).await.into_iter().sum()
         }
         false => 0,
@@ -66,6 +75,7 @@ pub async fn handle(call: Call) -> Answer {
     settings.extend(refusal.map(kafka_names::produce_refusal));
     settings.extend(tiering_failure.map(kafka_names::tiering_failure));
     settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
+    settings.extend((tiered > 0).then(|| kafka_names::tiered_replicas(tiered)));
     let known = Known {
         authorize: &|kind, name| check_configs(&call, Operation::DescribeConfigs, kind, name),
         image: &image,

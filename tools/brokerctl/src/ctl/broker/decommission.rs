@@ -1,8 +1,10 @@
 //! `brokerctl broker decommission`.
 
 use std::io::Write;
+use std::time::Duration;
 
 use clap::Args;
+use protocol::ErrorCode;
 use serde_json::json;
 
 use super::plan::plan;
@@ -13,11 +15,13 @@ use crate::ctl::table::{count_text, list_text, write_table};
 
 /// New partitions may come to the broker while the old ones go; so often they are moved, too.
 const ROUNDS_MAX: usize = 5;
+const POLL: Duration = Duration::from_millis(500);
 
 const NOTES: &str = "\
 Without --execute, only the plan is shown. Each replica moves to the least loaded broker, preferably in a rack that has no other \
 replica of the partition. Producers and consumers keep running. A broker that is down can also be decommissioned: its partitions \
-are copied from their other replicas.
+are copied from their other replicas. For a running broker, the command also waits until it has verified the chunks of its \
+tiered replicas.
 
 When the broker has no replicas left, stop it and run 'brokerctl broker unregister'. If it is a voter of the metadata quorum, the \
 command says so: it remains one until you run 'brokerctl quorum remove'.";
@@ -48,6 +52,21 @@ pub fn run(
     }
     let mut moves = moves;
     for _ in 0..ROUNDS_MAX {
+        if moves.is_empty() && !leaving.is_fenced {
+            moves = match await_verification(client, args.id, json, out) {
+                // Reassigning needs no DescribeConfigs.
+                Err(CtlError::Client(error))
+                    if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
+                {
+                    eprintln!(
+                        "brokerctl: broker {} may still have the last copy of tiered records: {error}",
+                        args.id
+                    );
+                    Moves::new()
+                }
+                moves => moves?,
+            };
+        }
         if moves.is_empty() {
             return tell_end(client, &leaving, json, out);
         }
@@ -61,6 +80,38 @@ pub fn run(
         "new partitions keep being assigned to broker {}; stop creating topics and run the command again",
         args.id
     )))
+}
+
+/// Waits until the broker has verified and deleted its tiered replicas. Returns the moves for any that it is assigned meanwhile.
+fn await_verification(
+    client: &mut Client,
+    id: i32,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<Moves, CtlError> {
+    let mut is_announced = json;
+    while let Some(count) = client.tiered_replicas(id)? {
+        let (_, moves, _) = planned(client, id)?;
+        if !moves.is_empty() {
+            return Ok(moves);
+        }
+        if let Some(cause) = client.tiering_failure(id)? {
+            return Err(CtlError::Refused(format!(
+                "broker {id} cannot verify the chunks of its former replicas: {cause}; keep it running, and run the command again when \
+                 'brokerctl cluster --check' passes"
+            )));
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            let replicas = count_text(count, "tiered replica");
+            writeln!(out, "Waiting for broker {id} to verify the chunks of {replicas}.")
+                .map_err(CtlError::stdout)?;
+        }
+        std::thread::sleep(POLL);
+    }
+    match client.stray_partitions(id)? {
+        Some(count) => Err(CtlError::Refused(coord::health::Problem::strays(id, count).text)),
+        None => Ok(Moves::new()),
+    }
 }
 
 /// What there is, what has to go, and who leaves.
