@@ -23,7 +23,8 @@ const REASSIGNED: &str = "reassigned";
 pub struct ReassignedReplica {
     /// The partition.
     pub id: TopicIdPartition,
-    path: PathBuf,
+    /// The directory.
+    pub path: PathBuf,
     /// The base offset and size of each file that may hold records.
     files: Vec<(Offset, u64)>,
 }

@@ -170,7 +170,7 @@ pub(super) async fn set_aside_as<D: Disk>(
     let target = parent.join(name);
     disk.create_dir_all(&parent).await?;
     disk.rename(directory, &target).await?;
-    tracing::warn!(path = %target.display(), "set aside a partition directory that the metadata does not account for");
+    tracing::warn!(path = %target.display(), "set aside a partition directory that is not assigned to this broker");
     sync_moves(disk, data_dir, &parent).await?;
     Ok(disk.sync_dir(directory.parent().expect("it is in the data directory")).await?)
 }
@@ -247,6 +247,6 @@ pub(super) async fn write_stray_batches<D: Disk>(
     disk.create_dir_all(directory).await?;
     let content: Vec<u8> = batches.iter().flat_map(|(_, batch)| batch.iter().copied()).collect();
     write_file(disk, &directory.join(file_name(*first, "log")), &content).await?;
-    tracing::warn!(path = %directory.display(), "set aside records from the journal that belong to no partition of this broker");
+    tracing::info!(path = %directory.display(), "kept journal records of a partition that is not assigned to this broker");
     Ok(())
 }

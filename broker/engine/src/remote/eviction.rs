@@ -152,9 +152,9 @@ pub(super) async fn verify_chunk(
     id: TopicIdPartition,
     chunk: &Extent,
     start: Offset,
-    is_suspect: bool,
+    must_read: bool,
 ) -> Result<(), Failure> {
-    let end = if is_suspect || may_read(host, chunk.bytes) { chunk.end } else { start };
+    let end = if must_read || may_read(host, chunk.bytes) { chunk.end } else { start };
     let damage = host.remote().objects(id)?.verify(chunk, start..end, async |_| Ok::<_, Failure>(())).await?;
     damage.into_iter().next().map_or(Ok(()), |damage| Err(damage.cause.into()))
 }

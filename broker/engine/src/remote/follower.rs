@@ -107,7 +107,7 @@ async fn release_below<H: RemoteHost>(
     Ok(())
 }
 
-/// Fails unless the `cause` of a failed verification is the chunk, and not a request or the choice of the bucket.
+/// Confirms that a chunk whose verification has failed is damaged. Fails after a transient error, or if the bucket is the wrong one.
 pub(super) async fn confirm_damage(
     host: &impl RemoteHost,
     id: TopicIdPartition,

@@ -1,13 +1,17 @@
 //! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified, and keeps the others as strays.
+//!
+//! All records are read. That is as much as the new replicas would have copied without tiering.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use coord::remote::Command;
-use storage::remote::{Extent, Manifest, MarkerKind};
+use storage::remote::{Extent, Manifest, Marker, MarkerKind};
 use storage::store::ReassignedReplica;
-use storage::{StorageError, TopicIdPartition};
+use storage::{Offset, StorageError, TopicIdPartition};
 
-use super::state::Failure;
+use super::state::{Failure, take_quota};
 use super::{RemoteHost, catalog, eviction, follower, probe};
 
 const LOGGER: &str = "broker::remote";
@@ -19,8 +23,9 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     {
         broker_log::warn!(%error, "cannot create the directory for reassigned replicas");
     }
+    let mut verified_ends = BTreeMap::new();
     while !host.is_closing() {
-        let pause_ms = Box::pin(release_all(&host)).await.unwrap_or_else(|error| {
+        let pause_ms = Box::pin(release_all(&host, &mut verified_ends)).await.unwrap_or_else(|error| {
             remote.note_failure(host.now_ms(), "deleting reassigned replicas", &error);
             Some(eviction::RETRY_TICKS * remote.settings.tick_ms)
         });
@@ -31,16 +36,19 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Returns the backoff in ms if a replica has to wait.
-async fn release_all<H: RemoteHost>(host: &Rc<H>) -> Result<Option<i64>, StorageError> {
-    let mut pause_ms = None;
+/// Returns the backoff in ms if a replica has to wait. It resumes at its entry in `verified_ends`.
+async fn release_all<H: RemoteHost>(
+    host: &Rc<H>,
+    verified_ends: &mut BTreeMap<PathBuf, Offset>,
+) -> Result<Option<i64>, StorageError> {
+    let (mut pause_ms, earlier_ends) = (None, std::mem::take(verified_ends));
     for replica in host.store().reassigned_replicas().await? {
         let (id, image) = (replica.id, host.image());
         let (is_deleted, topic) = (image.is_deleted(id.topic_id), image.topic_by_id(id.topic_id));
         let Some(topic) = topic.filter(|topic| topic.partition(id.partition).is_some()) else {
             drop(image);
             match is_deleted {
-                true => host.store().delete_reassigned(&replica).await?,
+                true => delete(&**host, &replica).await?,
                 false => host.store().set_aside_reassigned(&replica, None).await?,
             }
             continue;
@@ -49,16 +57,26 @@ async fn release_all<H: RemoteHost>(host: &Rc<H>) -> Result<Option<i64>, Storage
         let (name, is_needless) = (topic.name.to_string(), replica.is_empty() || !topic.is_tiered());
         drop(image);
         let partition = format!("{name}-{}", id.partition);
-        match if is_needless { Ok(()) } else { verify(host, &replica).await } {
-            Ok(()) => host.store().delete_reassigned(&replica).await?,
+        let mut verified_end = earlier_ends.get(&replica.path).copied().unwrap_or_default();
+        match if is_needless { Ok(()) } else { verify(host, &replica, &mut verified_end).await } {
+            Ok(()) => delete(&**host, &replica).await?,
             Err(Failure::LastCopy(cause)) => {
                 broker_log::error!(partition, %cause, "a reassigned replica may have the last copy of a chunk");
                 host.store().set_aside_reassigned(&replica, Some(&name)).await?;
             }
-            Err(error) => pause_ms = pause_ms.max(Some(eviction::report(&**host, id, &partition, &error))),
+            Err(error) => {
+                pause_ms = pause_ms.max(Some(eviction::report(&**host, id, &partition, &error)));
+                verified_ends.insert(replica.path, verified_end);
+            }
         }
     }
     Ok(pause_ms)
+}
+
+async fn delete(host: &impl RemoteHost, replica: &ReassignedReplica) -> Result<(), StorageError> {
+    host.store().delete_reassigned(replica).await?;
+    broker_log::info!(partition = %replica.id, "deleted a reassigned replica");
+    Ok(())
 }
 
 /// The manifest, once the current leader has opened it. From then on it lists all records that the leader lacks.
@@ -68,30 +86,53 @@ async fn opened_manifest<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> R
     manifest.filter(|manifest| manifest.leader_epoch >= leader_epoch).ok_or(Failure::Outdated)
 }
 
-/// Fails with [`Failure::LastCopy`] if one of its chunks is damaged.
-async fn verify<H: RemoteHost>(host: &Rc<H>, replica: &ReassignedReplica) -> Result<(), Failure> {
+/// Fails with [`Failure::LastCopy`] if one of its chunks is damaged, and leaves a marker for the leader.
+async fn verify<H: RemoteHost>(
+    host: &Rc<H>,
+    replica: &ReassignedReplica,
+    verified_end: &mut Offset,
+) -> Result<(), Failure> {
     let (id, remote) = (replica.id, host.remote());
     let manifest = opened_manifest(host, id).await?;
     let offsets = replica.offsets_in(&manifest);
-    if offsets.is_empty() {
-        return Ok(());
-    }
-    probe::check_shared(&**host, &[]).map_err(|_| Failure::Outdated)?;
-    let _transfer = remote.transfers.acquire().await;
-    let markers = MarkerKind::Damaged.list(remote.bucket()?, Some(id)).await?;
-    let overlaps = |extent: &&Extent| extent.end > offsets.start && extent.start < offsets.end;
+    let offsets = offsets.start.max(*verified_end)..offsets.end;
+    let overlaps = |extent: &&Extent| extent.end.min(offsets.end) > extent.start.max(offsets.start);
     for extent in manifest.extents.iter().filter(overlaps) {
+        probe::check_shared(&**host, &[]).map_err(|_| Failure::Outdated)?;
         for chunk in remote.downloads()?.chunks(id, extent).await?.iter().filter(overlaps) {
-            let is_suspect = markers.iter().any(|marker| marker.object == chunk.object);
-            match eviction::verify_chunk(&**host, id, chunk, offsets.start, is_suspect).await {
+            match verify_chunk(&**host, id, chunk, offsets.start).await {
                 Err(Failure::Bucket(cause)) => {
                     follower::confirm_damage(&**host, id, chunk, &cause).await?;
-                    let is_listed = follower::is_listed(&opened_manifest(host, id).await?, extent, chunk);
-                    return Err(if is_listed { Failure::LastCopy(cause) } else { Failure::Outdated });
+                    if !follower::is_listed(&opened_manifest(host, id).await?, extent, chunk) {
+                        return Err(Failure::Outdated);
+                    }
+                    let marker = Marker { id, object: chunk.object, time_ms: 0 };
+                    MarkerKind::Damaged.put(remote.bucket()?, &marker).await?;
+                    return Err(Failure::LastCopy(cause));
                 }
                 verified => verified?,
             }
+            *verified_end = chunk.end;
         }
     }
     Ok(())
+}
+
+/// Reads only the footer if the operator has turned the scrub off to avoid downloads.
+async fn verify_chunk(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+    chunk: &Extent,
+    start: Offset,
+) -> Result<(), Failure> {
+    let remote = host.remote();
+    let reads_records = remote.settings.scrub_bytes_per_second > 0;
+    if reads_records {
+        take_quota(host, &remote.settings.fetch_pace, chunk.bytes as usize).await;
+    }
+    let _transfer = remote.transfers.acquire().await;
+    match host.is_closing() {
+        true => Err(Failure::Outdated),
+        false => eviction::verify_chunk(host, id, chunk, start, reads_records).await,
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! A *check* lists a partition's objects, which finds those that are missing or truncated, and has them [repaired](super::repair). The
 //! *scrub* reads all chunks at a low rate. What it, a consumer or an eviction finds corrupt is a *suspect*: each check reads it again,
-//! and markers in the bucket report all damage to the other replicas.
+//! and markers in the bucket report damage among the replicas.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +27,10 @@ const OBJECTS_PER_TICK: usize = 1_000;
 const FIRST_DELAY_MS: i64 = 600_000;
 /// What reading a footer counts as.
 const CHUNK_COST_BYTES: usize = 256 << 10;
-/// Between two checks that fail, and between two listings of all markers.
+/// Between two checks that fail.
 const RETRY_TICKS: i64 = 30;
+/// Between two listings of all markers.
+const MARKER_TICKS: i64 = 60;
 const ALL_OFFSETS: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 
 /// What a leader knows about the damage of its chunks.
@@ -72,6 +74,14 @@ pub(super) fn suspect(host: &impl RemoteHost, id: TopicIdPartition, error: &Remo
 }
 
 impl Condition {
+    /// Makes a check due if another broker has written the marker since they were loaded.
+    fn note(&self, marker: Marker) {
+        if let Some(known) = self.markers.borrow_mut().as_mut().filter(|known| !known.contains(&marker)) {
+            known.push(marker);
+            self.suspect(marker.object, true);
+        }
+    }
+
     /// Makes a check due. After a mere failure of a request, it only has to show that the object can be read.
     fn suspect(&self, object: ObjectId, is_corrupt: bool) {
         let mut suspects = self.suspects.borrow_mut();
@@ -121,14 +131,16 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
                 && (has_objects || has_failed || !damage.borrow().is_empty())
                 && checked_ms.get().is_none_or(|at_ms| host.now_ms() - at_ms >= interval_ms)
         };
-        let due: Vec<_> = remote.writers.borrow().values().filter(is_due).cloned().collect();
-        let unchecked = due.iter().filter(|writer| writer.condition.checked_ms.get().is_none()).count();
-        if unchecked > 1
-            && marked_ms.is_none_or(|at_ms| host.now_ms() - at_ms >= RETRY_TICKS * settings.tick_ms)
+        if !remote.writers.borrow().is_empty()
+            && marked_ms.is_none_or(|at_ms| host.now_ms() - at_ms >= MARKER_TICKS * settings.tick_ms)
             && let Ok(markers) = async { MarkerKind::Damaged.list(remote.bucket()?, None).await }.await
         {
             (marked, marked_ms) = (markers.iter().map(|marker| marker.id).collect(), Some(host.now_ms()));
+            for marker in markers {
+                remote.writers.borrow().get(&marker.id).inspect(|writer| writer.condition.note(marker));
+            }
         }
+        let due: Vec<_> = remote.writers.borrow().values().filter(is_due).cloned().collect();
         let next = due.into_iter().min_by_key(|writer| {
             let is_urgent =
                 marked.contains(&writer.log.id()) || !writer.condition.suspects.borrow().is_empty();

@@ -34,9 +34,10 @@ fn keeps_record(cluster: &RunningCluster, directory: &str) -> bool {
     files_in(&cluster.data_dir(1).join(directory)).iter().any(|file| position_of("record", file).is_some())
 }
 
-fn await_release(cluster: &RunningCluster) {
-    let is_empty = |name| fs::read_dir(cluster.data_dir(1).join(name)).unwrap().next().is_none();
-    wait_until(|| !cluster.data_dir(1).join("topics/t-0").exists() && is_empty("reassigned"));
+fn await_deletion(cluster: &RunningCluster) {
+    wait_until(|| cluster.log(1).contains("deleted a reassigned replica"));
+    wait_until(|| files_in(&cluster.data_dir(1).join("reassigned")).is_empty());
+    assert!(!cluster.data_dir(1).join("strays").exists());
 }
 
 #[test]
@@ -108,8 +109,7 @@ fn it_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_rec
         run(broker, "partition move t --to 2");
         wait_until(|| keeps_record(&cluster, "reassigned"));
     });
-    await_release(&cluster);
-    assert!(!cluster.data_dir(1).join("strays").exists());
+    await_deletion(&cluster);
 }
 
 #[test]
@@ -197,7 +197,9 @@ fn it_rejoins_the_isr_during_an_outage() {
 /// Removes broker 1 from a partition whose other replica has skipped the record.
 fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1");
+    // The first chunk uses up what evictions may read.
+    let mut cluster = start(&bucket, &[PROMPT[0], "remote_scrub_bytes_per_second=1"], "1");
+    upload(cluster.node(3), "t", &numbers(1..=200));
     upload(cluster.node(3), "t", "record\n");
     run(cluster.node(3), "partition move t --to 1,2");
     if is_damaged {
@@ -211,11 +213,12 @@ fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     if is_down {
         cluster.restart(1);
     }
-    await_release(&cluster);
-    assert_eq!(keeps_record(&cluster, "strays"), is_damaged);
     if is_damaged {
+        wait_until(|| keeps_record(&cluster, "strays"));
         await_problem(cluster.node(3), "in strays/");
+        await_problem(cluster.node(3), "offsets 200 to 200 of t-0 cannot be read");
     } else {
+        await_deletion(&cluster);
         run(cluster.node(3), "cluster --wait 60");
     }
 }
@@ -245,6 +248,50 @@ fn a_removed_replica_waits_across_a_restart_and_goes_with_its_topic() {
         await_problem(cluster.node(3), "tiered storage is failing on broker 1");
         assert!(keeps_record(&cluster, "reassigned"));
         run(cluster.node(3), "topic delete t");
-        await_release(&cluster);
+        await_deletion(&cluster);
     });
+}
+
+#[test]
+fn decommissioning_waits_for_the_verification_and_reports_a_last_copy() {
+    let bucket = Bucket::new();
+    let cluster = RunningCluster::start(4, &bucket.settings(PROMPT));
+    let broker = cluster.node(3);
+    run(broker, "cluster --wait 60");
+    run(broker, &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"));
+    run(broker, "partition move t --to 1");
+    upload(broker, "t", "record\n");
+    run(broker, "partition move t --to 1,2");
+    corrupt("record", &bucket.chunks_with("record")[0]);
+    in_outage(&bucket, || {
+        run(broker, "partition move t --to 2");
+        assert!(refusal(broker, "broker decommission 1 --execute").contains("cannot verify the chunks"));
+    });
+    wait_until(|| keeps_record(&cluster, "strays"));
+    assert!(refusal(broker, "broker decommission 1 --execute").contains("keeps 1 partition in strays/"));
+    fs::remove_dir_all(cluster.data_dir(1).join("strays")).unwrap();
+    assert!(run(broker, "broker decommission 1 --execute").contains("has no replicas left"));
+}
+
+#[test]
+fn it_never_uploads_records_that_an_unclean_leader_has_replaced() {
+    let bucket = Bucket::new();
+    // Neither an upload nor a restore point may carry the first record over to broker 2.
+    let mut cluster = start(&bucket, &["restore_point_interval_ms=0"], "1,2");
+    let produce = |cluster: &RunningCluster, value: &str| {
+        let record = format!("{{\"value\":\"{value}\",\"timestamp\":1}}\n");
+        brokerctl(cluster.node(3), "produce t --json-input", &record);
+    };
+    cluster.terminate(2);
+    produce(&cluster, "wrong");
+    cluster.terminate(1);
+    cluster.restart(2);
+    elect_uncleanly(cluster.node(3), "t", 2);
+    produce(&cluster, "right");
+    run(cluster.node(3), "topic alter t --set local.retention.ms=0");
+    tier(cluster.node(3), "t", "", "");
+    fs::remove_file(&bucket.chunks_with("right")[0]).unwrap();
+    cluster.restart(1);
+    wait_until(|| cluster.log(1).contains("this broker may have the last copy"));
+    assert_eq!(bucket.chunks_with("wrong"), [] as [PathBuf; 0]);
 }

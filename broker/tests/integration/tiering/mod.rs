@@ -8,6 +8,7 @@ mod retention;
 mod topics;
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -94,9 +95,9 @@ fn position_of(text: &str, path: &Path) -> Option<usize> {
 
 /// Flips a bit of the text in a file.
 fn corrupt(text: &str, path: &Path) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[position_of(text, path).unwrap()] ^= 1;
-    fs::write(path, bytes).unwrap();
+    // In place, because a check would notice a truncation.
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&[text.as_bytes()[0] ^ 1], position_of(text, path).unwrap() as u64).unwrap();
 }
 
 /// Copies the files that are new in a directory. Files that are deleted during the copy are skipped.

@@ -45,7 +45,7 @@ fn an_unknown_lease_fails_the_probe_while_the_controller_does_not_respond() {
     cluster.kill(2);
     let lease = bucket.objects("leases").remove(0);
     let (owner, _) = lease.to_str().unwrap().rsplit_once('-').unwrap();
-    fs::copy(&lease, format!("{owner}-7fffffffffffffff")).unwrap();
+    fs::write(format!("{owner}-7fffffffffffffff"), "1\n").unwrap();
     wait_until(|| {
         cluster.log(3).contains("this broker does not know it, and the controller does not respond")
     });

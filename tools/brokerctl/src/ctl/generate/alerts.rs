@@ -71,7 +71,7 @@ pub static OF_BROKERS: &[Alert] = &[
         "StrayPartitions",
         "broker_log_stray_partitions > 0",
         "0s",
-        "partitions that the metadata does not account for were [set aside](deletion.md#stray-partitions), and use disk space until you delete them",
+        "partitions that may be the only copy were [set aside](deletion.md#stray-partitions), and use disk space until you delete them",
     ),
     alert(
         "JournalFull",
