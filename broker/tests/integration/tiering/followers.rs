@@ -6,7 +6,13 @@ const PROMPT: &[&str] = &["remote_upload_delay_max_ms=0"];
 
 /// Topic `t` is on `replicas`, and the first of them leads.
 fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
-    let cluster = RunningCluster::start(3, &bucket.settings(settings));
+    start_brokers(3, bucket, settings, replicas)
+}
+
+fn start_brokers(count: usize, bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
+    fs::create_dir(bucket.dir.path().join("available")).unwrap();
+    link_chunks(bucket, "available");
+    let cluster = RunningCluster::start(count, &bucket.settings(settings));
     let broker = cluster.node(3);
     run(broker, "cluster --wait 60");
     run(broker, &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"));
@@ -15,14 +21,19 @@ fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
     cluster
 }
 
+/// Atomic, because chunks count as lost while their directory is absent.
+fn link_chunks(bucket: &Bucket, target: &str) {
+    let link = bucket.dir.path().join("link");
+    std::os::unix::fs::symlink(target, &link).unwrap();
+    fs::rename(link, bucket.dir.path().join("chunks")).unwrap();
+}
+
 /// Runs `during` while no chunk can be listed, read or written.
 fn in_outage(bucket: &Bucket, during: impl FnOnce()) {
-    let (chunks, hidden) = (bucket.dir.path().join("chunks"), bucket.dir.path().join("hidden"));
-    fs::rename(&chunks, &hidden).unwrap();
-    fs::write(&chunks, "").unwrap();
+    fs::write(bucket.dir.path().join("not-a-directory"), "").unwrap();
+    link_chunks(bucket, "not-a-directory");
     during();
-    fs::remove_file(&chunks).unwrap();
-    fs::rename(hidden, chunks).unwrap();
+    link_chunks(bucket, "available");
 }
 
 fn await_replicas(broker: &RunningBroker) {
@@ -197,9 +208,8 @@ fn it_rejoins_the_isr_during_an_outage() {
 /// Removes broker 1 from a partition whose other replica has skipped the record.
 fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     let bucket = Bucket::new();
-    // The first chunk uses up what evictions may read.
-    let mut cluster = start(&bucket, &[PROMPT[0], "remote_scrub_bytes_per_second=1"], "1");
-    upload(cluster.node(3), "t", &numbers(1..=200));
+    // The scrub's rate does not limit the verification.
+    let mut cluster = start(&bucket, &[PROMPT[0], "remote_scrub_bytes_per_second=0"], "1");
     upload(cluster.node(3), "t", "record\n");
     run(cluster.node(3), "partition move t --to 1,2");
     if is_damaged {
@@ -216,7 +226,7 @@ fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     if is_damaged {
         wait_until(|| keeps_record(&cluster, "strays"));
         await_problem(cluster.node(3), "in strays/");
-        await_problem(cluster.node(3), "offsets 200 to 200 of t-0 cannot be read");
+        await_problem(cluster.node(3), "offsets 0 to 0 of t-0 cannot be read");
     } else {
         await_deletion(&cluster);
         run(cluster.node(3), "cluster --wait 60");
@@ -236,7 +246,7 @@ fn a_replica_that_was_removed_while_down_is_deleted_only_if_its_chunks_are_intac
 }
 
 #[test]
-fn a_removed_replica_waits_across_a_restart_and_goes_with_its_topic() {
+fn a_removed_replica_waits_across_a_restart_and_is_deleted_with_its_topic() {
     let bucket = Bucket::new();
     let mut cluster = start(&bucket, PROMPT, "1,2");
     upload(cluster.node(3), "t", "record\n");
@@ -255,11 +265,8 @@ fn a_removed_replica_waits_across_a_restart_and_goes_with_its_topic() {
 #[test]
 fn decommissioning_waits_for_the_verification_and_reports_a_last_copy() {
     let bucket = Bucket::new();
-    let cluster = RunningCluster::start(4, &bucket.settings(PROMPT));
+    let cluster = start_brokers(4, &bucket, PROMPT, "1");
     let broker = cluster.node(3);
-    run(broker, "cluster --wait 60");
-    run(broker, &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"));
-    run(broker, "partition move t --to 1");
     upload(broker, "t", "record\n");
     run(broker, "partition move t --to 1,2");
     corrupt("record", &bucket.chunks_with("record")[0]);
