@@ -115,7 +115,7 @@ impl Problem {
     /// A broker has `count` directories in `strays/`.
     pub fn strays(broker: i32, count: usize) -> Problem {
         let text = format!(
-            "broker {broker} keeps {} in strays/ that the metadata does not assign to it; see \"Stray partitions\" in docs/deletion.md",
+            "broker {broker} keeps {} in strays/ that may be the only copy; see \"Stray partitions\" in docs/deletion.md",
             counted(count, "partition")
         );
         Problem { kind: ProblemKind::Strays, text }

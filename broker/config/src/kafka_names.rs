@@ -103,7 +103,7 @@ pub fn stray_partitions(count: usize) -> BrokerSetting {
     BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
 }
 
-/// How many tiered replicas this broker still stores, in the manner of [`produce_refusal`].
+/// How many tiered replicas this broker still stores, reported like [`produce_refusal`].
 pub fn tiered_replicas(count: usize) -> BrokerSetting {
     let name = protocol::client::TIERED_REPLICAS_CONFIG;
     let documentation =

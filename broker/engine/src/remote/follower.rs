@@ -130,7 +130,7 @@ pub(super) fn is_listed(manifest: &Manifest, listed: &Extent, chunk: &Extent) ->
 }
 
 /// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
-/// A former leader may have other records of the same sizes at its offsets, so only those count that match the manifest's writer.
+/// A former leader may have other records of the same sizes at its offsets, so only those that match the manifest's writer count.
 pub(super) async fn upload_again<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,

@@ -54,11 +54,11 @@ async fn release_all<H: RemoteHost>(
             continue;
         };
         // Turning tiering off deletes the records that the leader no longer has.
-        let (name, is_needless) = (topic.name.to_string(), replica.is_empty() || !topic.is_tiered());
+        let (name, is_obsolete) = (topic.name.to_string(), replica.is_empty() || !topic.is_tiered());
         drop(image);
         let partition = format!("{name}-{}", id.partition);
         let mut verified_end = earlier_ends.get(&replica.path).copied().unwrap_or_default();
-        match if is_needless { Ok(()) } else { verify(host, &replica, &mut verified_end).await } {
+        match if is_obsolete { Ok(()) } else { verify(host, &replica, &mut verified_end).await } {
             Ok(()) => delete(&**host, &replica).await?,
             Err(Failure::LastCopy(cause)) => {
                 broker_log::error!(partition, %cause, "a reassigned replica may have the last copy of a chunk");
@@ -118,7 +118,6 @@ async fn verify<H: RemoteHost>(
     Ok(())
 }
 
-/// Reads only the footer if the operator has turned the scrub off to avoid downloads.
 async fn verify_chunk(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -126,13 +125,10 @@ async fn verify_chunk(
     start: Offset,
 ) -> Result<(), Failure> {
     let remote = host.remote();
-    let reads_records = remote.settings.scrub_bytes_per_second > 0;
-    if reads_records {
-        take_quota(host, &remote.settings.fetch_pace, chunk.bytes as usize).await;
-    }
+    take_quota(host, &remote.settings.fetch_pace, chunk.bytes as usize).await;
     let _transfer = remote.transfers.acquire().await;
     match host.is_closing() {
         true => Err(Failure::Outdated),
-        false => eviction::verify_chunk(host, id, chunk, start, reads_records).await,
+        false => eviction::verify_chunk(host, id, chunk, start, true).await,
     }
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
+use coord::metadata::names::REMOTE_LOGS_TOPIC;
 use protocol::ErrorCode;
 use serde_json::json;
 
@@ -52,16 +53,15 @@ pub fn run(
     }
     let mut moves = moves;
     for _ in 0..ROUNDS_MAX {
-        if moves.is_empty() && !leaving.is_fenced {
-            moves = match await_verification(client, args.id, json, out) {
+        if moves.is_empty() && leaving.is_fenced {
+            warn_unverified(&topics, args.id, "it is down");
+        } else if moves.is_empty() {
+            moves = match await_verification(client, args) {
                 // Reassigning needs no DescribeConfigs.
                 Err(CtlError::Client(error))
                     if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
                 {
-                    eprintln!(
-                        "brokerctl: broker {} may still have the last copy of tiered records: {error}",
-                        args.id
-                    );
+                    warn_unverified(&topics, args.id, &error.to_string());
                     Moves::new()
                 }
                 moves => moves?,
@@ -82,14 +82,17 @@ pub fn run(
     )))
 }
 
+fn warn_unverified(topics: &[Topic], id: i32, reason: &str) {
+    if topics.iter().any(|topic| topic.name == REMOTE_LOGS_TOPIC) {
+        eprintln!(
+            "brokerctl: broker {id} may have the last copy of tiered records ({reason}); keep its disks until 'brokerctl log verify' passes"
+        );
+    }
+}
+
 /// Waits until the broker has verified and deleted its tiered replicas. Returns the moves for any that it is assigned meanwhile.
-fn await_verification(
-    client: &mut Client,
-    id: i32,
-    json: bool,
-    out: &mut dyn Write,
-) -> Result<Moves, CtlError> {
-    let mut is_announced = json;
+fn await_verification(client: &mut Client, args: &DecommissionArgs) -> Result<Moves, CtlError> {
+    let (id, mut announced) = (args.id, None);
     while let Some(count) = client.tiered_replicas(id)? {
         let (_, moves, _) = planned(client, id)?;
         if !moves.is_empty() {
@@ -101,10 +104,15 @@ fn await_verification(
                  'brokerctl cluster --check' passes"
             )));
         }
-        if !std::mem::replace(&mut is_announced, true) {
-            let replicas = count_text(count, "tiered replica");
-            writeln!(out, "Waiting for broker {id} to verify the chunks of {replicas}.")
-                .map_err(CtlError::stdout)?;
+        let replicas = count_text(count, "tiered replica");
+        let waiting = format!(
+            "broker {id} is still verifying the chunks of {replicas}, which needs a leader for each partition"
+        );
+        if args.options.is_hurried() {
+            return Err(CtlError::Refused(format!("{waiting}; keep it running")));
+        }
+        if announced.replace(count) != Some(count) {
+            eprintln!("brokerctl: {waiting}");
         }
         std::thread::sleep(POLL);
     }
