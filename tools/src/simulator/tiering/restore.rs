@@ -45,6 +45,8 @@ impl World {
         let new = World::starting_at(self.now_us, self.random.bits(), settings, Some((bucket, variant)));
         let mut old = std::mem::replace(self, new);
         old.has_successor = true;
+        // The restored topics keep their configs.
+        self.profile.lowers_min_insync |= old.profile.lowers_min_insync;
         std::mem::swap(&mut self.trace, &mut old.trace);
         (self.events_done, self.oracle.counts) = (old.events_done, std::mem::take(&mut old.oracle.counts));
         self.predecessor = Some(Box::new(Predecessor {
