@@ -111,7 +111,9 @@ where
         if options.event_loop == EventLoop::IoUring {
             let on_glommio = launch::run(glommio_builder(&options), async {
                 launch::beat(HEARTBEATS);
-                Ok(run(Turns::new(options.defers_results)?).await)
+                let outcome = run(Turns::new(options.defers_results)?).await;
+                drain_blocking_thread().await;
+                Ok(outcome)
             });
             match on_glommio.flatten() {
                 Err(error) if options.may_fall_back => broker_log::warn!(
@@ -135,6 +137,11 @@ pub fn block_on<F: Future + 'static>(future: F) -> io::Result<F::Output> {
         .run(Duration::ZERO, future)
         .now_or_never()
         .expect("only glommio suspends the event loop"))
+}
+
+/// glommio's blocking thread panics if an operation completes after its executor is dropped. There is one such thread, and it works in order.
+async fn drain_blocking_thread() {
+    glommio::executor().spawn_blocking(|| ()).await;
 }
 
 fn glommio_builder(options: &ExecutorOptions) -> LocalExecutorBuilder {

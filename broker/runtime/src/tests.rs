@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
@@ -196,6 +197,26 @@ fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
             yield_now().await;
         }
     });
+}
+
+#[test]
+fn an_executor_ends_after_its_abandoned_blocking_operations() {
+    // Hazard: the blocking thread panics when it completes the first of them, and never runs the others.
+    const OPERATIONS: usize = 1000;
+    let completed = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&completed);
+    let executor = spawn_executor(ExecutorOptions::default(), move || async move {
+        for _ in 0..OPERATIONS {
+            let count = Arc::clone(&count);
+            let operation = glommio::executor().spawn_blocking(move || {
+                std::hint::black_box(vec![1u8; 1 << 20]);
+                count.fetch_add(1, Ordering::Relaxed);
+            });
+            let _ = operation.now_or_never();
+        }
+    });
+    executor.expect("an executor").join().expect("an orderly end");
+    assert_eq!(completed.load(Ordering::Relaxed), OPERATIONS);
 }
 
 #[test]

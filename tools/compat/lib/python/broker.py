@@ -10,6 +10,7 @@ BROKER_KEEP     when set, data and log of a broker stay there at the end, and th
 import atexit
 import logging
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -25,6 +26,8 @@ import ready
 OUR_VARIABLES = {"BROKER_BIN", "BROKER_COMMAND", "BROKER_ARGS", "BROKER_TMP", "BROKER_KEEP", "BROKER_READY_SECONDS"}
 START_SECONDS = 120
 STOP_SECONDS = 60
+# Releases up to 0.3.0 can panic here after their data is on disk, if a file operation is in flight at shutdown.
+OLD_SHUTDOWN_PANIC = b"glommio-0.9.0/src/sys/blocking.rs"
 
 
 def quiet(client, config):
@@ -59,6 +62,7 @@ class Broker:
             self.command = [os.environ["BROKER_BIN"], "--listen", self.bootstrap, "--admin", f"{address}:{self.admin}", "--data-dir", names["data"],
                             *shlex.split(os.environ.get("BROKER_ARGS", "")), *arguments]
         self.log_path = os.path.join(self.folder, "log")
+        self.starts = []
         atexit.register(self._clean_up)
         for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, lambda *_: sys.exit(143))
@@ -78,6 +82,7 @@ class Broker:
     def start_unanswered(self):
         """Starts one that serves no clients, or does not yet."""
         with open(self.log_path, "ab") as log:
+            self.starts.append((log.tell(), self.command[0]))
             self.process = subprocess.Popen(self.command, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self):
@@ -115,12 +120,15 @@ class Broker:
 
     def panicked(self):
         """Also prints the first panic, which may be from an earlier process and so is not among the last lines."""
-        with open(self.log_path, errors="replace") as log:
-            lines = log.readlines()
-        first = next((number for number, line in enumerate(lines) if "panicked at" in line), None)
-        if first is not None:
-            print("".join(lines[max(0, first - 10):first + 40]), flush=True)
-        return first is not None
+        with open(self.log_path, "rb") as log:
+            text = log.read()
+        for panic in re.finditer(rb"panicked at .*", text):
+            programs = [program for position, program in self.starts if position <= panic.start()]
+            is_old_release = programs and programs[-1] != os.environ.get("BROKER_BIN")
+            if not (is_old_release and OLD_SHUTDOWN_PANIC in panic.group()):
+                print(text[max(0, panic.start() - 2000):panic.end() + 6000].decode(errors="replace"), flush=True)
+                return True
+        return False
 
     def end(self):
         """Stops the process if it runs, whatever that takes."""
