@@ -173,6 +173,15 @@ mod tests {
     use super::*;
     use crate::{LeaderEpoch, remote::Extent};
 
+    proptest::proptest! {
+        #[test]
+        fn a_name_is_parsed_back(topic_id in 1u128.., partition in 0..i32::MAX, number: u32, text in "\\PC*") {
+            let id = TopicIdPartition::new(uuid::Uuid::from_u128(topic_id), PartitionId(partition));
+            assert_eq!(parse_name(&format!("{}.{number}", strays::name_by_id(id))), Some((id, number)));
+            assert_eq!(parse_name(&format!("{text}.{number}x")), None);
+        }
+    }
+
     #[test]
     fn only_chunks_that_its_files_can_reach_are_verified() {
         let mut manifest = Manifest::new(1, LeaderEpoch::default(), Offset(10));
