@@ -342,7 +342,10 @@ impl Observation {
                 add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
             }
         }
-        let observer = self.members.iter().find(|member| !member.is_voter && member.is_responding);
+        // A running observer counts although it does not respond for a moment after each election and membership change.
+        let is_running = |id: &i32| !self.brokers_down.contains(id) && !diverged.contains(id);
+        let observers = self.members.iter().filter(|member| !member.is_voter && is_running(&member.id));
+        let observer = observers.min_by_key(|member| !member.is_responding);
         if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {
             let text = format!(
                 "the metadata quorum has two voters and fails if either stops; add a third, for example with 'brokerctl quorum add {id}'"
@@ -437,7 +440,9 @@ mod tests {
     #[test]
     fn two_voters_are_a_problem_only_while_a_third_could_be_added() {
         assert_eq!(kinds("VVO", &[]), [ProblemKind::TwoVoters]);
-        for members in ["VV", "VVo", "VOO"] {
+        assert_eq!(kinds("VVo", &[]), [ProblemKind::TwoVoters]);
+        assert_eq!(kinds("VVo", &[3]), [ProblemKind::BrokerDown]);
+        for members in ["VV", "VOO"] {
             assert_eq!(kinds(members, &[]), [], "{members}");
         }
     }
