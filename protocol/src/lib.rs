@@ -7,6 +7,7 @@
 //! - [`api`]: API keys and header versions;
 //! - [`error`]: Kafka's error codes;
 //! - [`client`]: what clients make of Metadata, and ask in the same way;
+//! - [`crypto`]: hashes and MACs;
 //! - [`duration`]: ISO 8601 durations in configs;
 //! - [`otlp`]: the metrics that clients push;
 //! - [`partitioner`]: which partition a key belongs to;
@@ -19,6 +20,7 @@
 pub mod api;
 pub mod client;
 pub mod compression;
+pub mod crypto;
 pub mod duration;
 pub mod error;
 pub mod frame;

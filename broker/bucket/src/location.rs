@@ -54,6 +54,8 @@ impl Location<'_> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_bucket =
             !bucket.is_empty() && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        // reqwest takes the process's provider. Installing it fails only if that has been done.
+        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let options = ClientOptions::new()
             .with_allow_http(self.is_plain_http()?)
             .with_timeout(4 * TIMEOUT)

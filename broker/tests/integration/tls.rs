@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use crate::client::Client;
 use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use brokerctl::client::{Connection, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::Tls;
-use jsonwebtoken::jwk::{Jwk, JwkSet};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::bearer;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
@@ -133,8 +133,8 @@ impl KeyServer {
     }
 
     fn have(&self, keys: &[&Signer]) {
-        let keys = JwkSet { keys: keys.iter().map(|signer| signer.public.clone()).collect() };
-        self.say("200 OK", &serde_json::to_string(&keys).expect("JSON"));
+        let keys: Vec<_> = keys.iter().map(|signer| signer.public_key()).collect();
+        self.say("200 OK", &json!({ "keys": keys }).to_string());
     }
 }
 
@@ -154,24 +154,26 @@ fn respond(
 /// Somebody who signs tokens.
 struct Signer {
     name: &'static str,
-    key: EncodingKey,
-    public: Jwk,
+    key: EcdsaKeyPair,
 }
 
 impl Signer {
     fn new(name: &'static str) -> Signer {
-        let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-        let key = EncodingKey::from_ec_der(key.expect("a key").as_ref());
-        let mut public = Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a public part");
-        public.common.key_id = Some(name.to_owned());
-        Signer { name, key, public }
+        Signer { name, key: EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key") }
+    }
+
+    fn public_key(&self) -> serde_json::Value {
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        json!({ "kty": "EC", "crv": "P-256", "kid": self.name, "x": BASE64.encode(x), "y": BASE64.encode(y) })
     }
 
     /// Whether the broker lets in who has a token of this signer.
     fn lets_in(&self, broker: &RunningBroker) -> bool {
-        let header = Header { kid: Some(self.name.to_owned()), ..Header::new(Algorithm::ES256) };
-        let claims = json!({ "sub": "alice", "exp": get_current_timestamp() + 600 });
-        let message = bearer::message(&encode(&header, &claims, &self.key).expect("signed"));
+        let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+        let parts = [json!({ "alg": "ES256", "kid": self.name }), json!({ "sub": "alice", "exp": now + 600 })];
+        let signed = parts.map(|part| BASE64.encode(part.to_string())).join(".");
+        let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
+        let message = bearer::message(&format!("{signed}.{}", BASE64.encode(signature)));
         let mut client = Client::new(broker);
         let handshake = SaslHandshakeRequest { mechanism: bearer::NAME.into() };
         assert_eq!(client.call(&handshake, 1, |answer| answer.error_code), 0);

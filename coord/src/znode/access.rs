@@ -9,7 +9,7 @@ use std::rc::Rc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use protocol::zookeeper::{Acl, ErrorCode, permission};
-use sha1::{Digest, Sha1};
+use protocol::crypto::sha1;
 
 use super::node::AclList;
 
@@ -171,7 +171,7 @@ impl Identities {
 pub fn digest(credentials: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(credentials).ok()?;
     let user = text.split(':').next().unwrap_or_default();
-    Some(format!("{user}:{}", STANDARD.encode(Sha1::digest(credentials))))
+    Some(format!("{user}:{}", STANDARD.encode(sha1(&[credentials.as_bytes()]))))
 }
 
 fn is_valid(scheme: &str, id: &str) -> bool {

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use hmac::{Hmac, Mac};
+use protocol::crypto::{constant_time_eq, hmac_sha256};
 use protocol::zookeeper::reply::PASSWORD_BYTES;
 use protocol::zookeeper::{ConnectRequest, ConnectResponse, Reader, Reply, Writer};
-use sha2::Sha256;
 
 use super::access::Identities;
 use super::coordinator::{Client, ENDING, Output, Timer, ZnodeCoordinator};
@@ -37,19 +36,13 @@ fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str
 
 /// What proves that a session is the client's own: any leader can check it.
 fn password(secret: &[u8; SECRET_BYTES], session: i64) -> [u8; PASSWORD_BYTES] {
-    let whole = session_mac(secret, session).finalize().into_bytes();
+    let whole = hmac_sha256(secret, &[&session.to_be_bytes()]);
     whole[..PASSWORD_BYTES].try_into().expect("a digest is longer")
 }
 
 /// Compares in constant time.
 fn is_password(secret: &[u8; SECRET_BYTES], session: i64, given: &[u8]) -> bool {
-    given.len() == PASSWORD_BYTES && session_mac(secret, session).verify_truncated_left(given).is_ok()
-}
-
-fn session_mac(secret: &[u8; SECRET_BYTES], session: i64) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("any length is a key");
-    mac.update(&session.to_be_bytes());
-    mac
+    constant_time_eq(&password(secret, session), given)
 }
 
 impl ZnodeCoordinator {

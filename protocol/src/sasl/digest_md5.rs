@@ -89,8 +89,13 @@ impl Response {
             .chain_update(format!(":{nonce}:{client_nonce}{authorization}"))
             .finalize();
         let a2 = Md5::digest(format!("{method}:{}", self.get("digest-uri")));
-        format!("{:x}", Md5::digest(format!("{a1:x}:{nonce}:{FIRST_USE}:{client_nonce}:auth:{a2:x}")))
+        let (a1, a2) = (hex(a1.into()), hex(a2.into()));
+        hex(Md5::digest(format!("{a1}:{nonce}:{FIRST_USE}:{client_nonce}:auth:{a2}")).into())
     }
+}
+
+fn hex(digest: [u8; 16]) -> String {
+    format!("{:032x}", u128::from_be_bytes(digest))
 }
 
 fn malformed(problem: &'static str) -> SaslError {

@@ -10,9 +10,9 @@ pub mod digest_md5;
 pub mod plain;
 pub mod scram;
 
-use hmac::digest::CtOutput;
-use sha2::{Digest, Sha256};
 use thiserror::Error;
+
+use crate::crypto::{constant_time_eq, sha256};
 
 /// What the other side has sent is no message of the mechanism, or does not fit the exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -26,5 +26,5 @@ pub struct SaslError {
 
 /// Compares in constant time.
 pub fn is_same_secret(one: &str, other: &str) -> bool {
-    CtOutput::<Sha256>::new(Sha256::digest(one)) == CtOutput::new(Sha256::digest(other))
+    constant_time_eq(&sha256(&[one.as_bytes()]), &sha256(&[other.as_bytes()]))
 }

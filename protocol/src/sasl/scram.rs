@@ -8,15 +8,14 @@
 //! ```
 
 use std::fmt::Write;
+use std::num::NonZeroU32;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
-use pbkdf2::pbkdf2_hmac;
-use sha2::{Digest, Sha256, Sha512};
 
 use super::SaslError;
+use crate::crypto::constant_time_eq;
 
 /// The fewest iterations that a credential may have, as in Kafka (RFC 7677 asks for as many).
 pub const ITERATIONS_MIN: u32 = 4096;
@@ -72,26 +71,25 @@ impl Mechanism {
 
     /// HMAC with the mechanism's hash function.
     pub fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
-        match self {
-            Mechanism::Sha256 => hmac_of::<Hmac<Sha256>>(key, message),
-            Mechanism::Sha512 => hmac_of::<Hmac<Sha512>>(key, message),
-        }
+        hmac::sign(&hmac::Key::new(self.algorithms().0, key), message).as_ref().to_vec()
     }
 
     fn hash(self, message: &[u8]) -> Vec<u8> {
+        digest::digest(self.algorithms().0.digest_algorithm(), message).as_ref().to_vec()
+    }
+
+    fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
         match self {
-            Mechanism::Sha256 => Sha256::digest(message).to_vec(),
-            Mechanism::Sha512 => Sha512::digest(message).to_vec(),
+            Mechanism::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+            Mechanism::Sha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
         }
     }
 
-    /// The salted password of RFC 5802: one block of PBKDF2. Takes milliseconds by design.
+    /// The salted password of RFC 5802: one block of PBKDF2, with at least one iteration. Takes milliseconds by design.
     pub fn salt_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let mut salted = vec![0; self.key_bytes()];
-        match self {
-            Mechanism::Sha256 => pbkdf2_hmac::<Sha256>(password.as_bytes(), salt, iterations, &mut salted),
-            Mechanism::Sha512 => pbkdf2_hmac::<Sha512>(password.as_bytes(), salt, iterations, &mut salted),
-        }
+        pbkdf2::derive(self.algorithms().1, iterations, salt, password.as_bytes(), &mut salted);
         salted
     }
 
@@ -103,12 +101,6 @@ impl Mechanism {
             server_key: self.hmac(salted_password, b"Server Key"),
         }
     }
-}
-
-fn hmac_of<M: Mac + KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
-    let mut mac = <M as Mac>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(message);
-    mac.finalize().into_bytes().to_vec()
 }
 
 /// Bytes as they stand in messages, and in files of users.
@@ -144,21 +136,17 @@ impl ServerKeys {
             return None;
         }
         let client_key: Vec<u8> = signature.iter().zip(proof).map(|(a, b)| a ^ b).collect();
-        is_same(&mechanism.hash(&client_key), &self.stored_key)
+        constant_time_eq(&mechanism.hash(&client_key), &self.stored_key)
             .then(|| mechanism.hmac(&self.server_key, auth_message))
     }
 
     /// Whether these are the keys of the salted password.
     pub fn are_of(&self, mechanism: Mechanism, salted_password: &[u8]) -> bool {
-        is_same(&mechanism.keys(salted_password).stored_key, &self.stored_key)
+        constant_time_eq(&mechanism.keys(salted_password).stored_key, &self.stored_key)
     }
 }
 
 /// Takes the same time for all contents.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
-}
-
 const NAME: &str = "SCRAM";
 
 fn malformed(problem: &'static str) -> SaslError {
@@ -334,7 +322,7 @@ impl Client {
     /// Whether the server has proved that it knows the user, too.
     pub fn is_proof(&self, server_final: &[u8]) -> bool {
         let signature = server_final.strip_prefix(b"v=").and_then(|text| BASE64.decode(text).ok());
-        matches!((&self.expected_signature, signature), (Some(expected), Some(signature)) if is_same(expected, &signature))
+        matches!((&self.expected_signature, signature), (Some(expected), Some(signature)) if constant_time_eq(expected, &signature))
     }
 }
 

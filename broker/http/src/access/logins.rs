@@ -14,7 +14,7 @@ use coord::security::{Principal, ScramCredential};
 use futures::FutureExt;
 use hyper::header;
 use protocol::sasl::scram::from_base64;
-use sha2::{Digest, Sha256};
+use protocol::crypto::sha256;
 use tokio::sync::Semaphore;
 
 use super::caller::{Caller, Port};
@@ -226,6 +226,6 @@ impl Logins {
     }
 
     fn key(&self, kind: &str, secret: &[u8]) -> [u8; 32] {
-        Sha256::new_with_prefix(&self.secret).chain_update(kind).chain_update(secret).finalize().into()
+        sha256(&[self.secret.as_ref(), kind.as_bytes(), secret])
     }
 }

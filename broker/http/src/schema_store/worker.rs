@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use schemas::{Invalid, Parsed, RECORD_BYTES_MAX};
-use sha2::{Digest, Sha256};
+use protocol::crypto::sha256;
 
 use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Output};
 
@@ -60,7 +60,7 @@ fn perform(operation: &Operation, schema: &Parsed, input: &[u8], cache: &mut Cac
         Operation::Inspect(normalize) => job::to_json(&Inspection {
             text: schema.text(*normalize)?,
             fingerprint: [schema.resolved(true)?, if *normalize { String::new() } else { schema.layout() }]
-                .map(|text| Sha256::digest(text).into()),
+                .map(|text| sha256(&[text.as_bytes()])),
             record_names: schema.record_names(),
             defect: schema.defect().map(|defect| defect.to_string()),
         }),

@@ -20,7 +20,7 @@ use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
-use sha2::{Digest, Sha256};
+use protocol::crypto::sha256;
 
 /// What a listener's clients agree on with this broker.
 #[derive(Debug, Clone)]
@@ -158,11 +158,8 @@ pub fn exposed_key(config: &Config, listener: &Listener) -> Option<String> {
 }
 
 pub(crate) fn fingerprint<'f>(files: impl IntoIterator<Item = &'f PathBuf>) -> Fingerprint {
-    let mut hash = Sha256::new();
-    for file in files {
-        hash.update(Sha256::digest(std::fs::read(file).unwrap_or_default()));
-    }
-    hash.finalize().into()
+    let digests = files.into_iter().flat_map(|file| sha256(&[&std::fs::read(file).unwrap_or_default()]));
+    sha256(&[&digests.collect::<Vec<u8>>()])
 }
 
 pub(crate) fn listener_fingerprint(own: &Config) -> Fingerprint {

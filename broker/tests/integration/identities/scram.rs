@@ -4,7 +4,7 @@ use std::path::Path;
 
 use coord::security::{ScramCredential, UserLine};
 use protocol::sasl::scram::{Mechanism, auth_message, from_base64, to_base64};
-use sha2::{Digest, Sha256};
+use protocol::crypto::sha256;
 use uuid::Uuid;
 
 use super::{authenticate, begin_login, launch};
@@ -80,7 +80,7 @@ fn the_final_message_has_to_repeat_the_gs2_header() {
         let client_key = mechanism.hmac(&mechanism.salt_password("secret", &salt, ITERATIONS), b"Client Key");
         let last = format!("c={},r={}", to_base64(binding.as_bytes()), field(&challenge, "r="));
         let signature =
-            mechanism.hmac(&Sha256::digest(&client_key), auth_message(bare, &challenge, &last).as_bytes());
+            mechanism.hmac(&sha256(&[&client_key]), auth_message(bare, &challenge, &last).as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(a, b)| a ^ b).collect();
         authenticate(&mut client, format!("{last},p={}", to_base64(&proof)).as_bytes()).is_some()
     };

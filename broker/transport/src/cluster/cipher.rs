@@ -11,7 +11,6 @@ use std::sync::Arc;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use broker_runtime::TcpStream;
-use broker_tls::ciphers;
 use bytes::Bytes;
 use futures::{AsyncReadExt, AsyncWriteExt};
 use rustls::client::UnbufferedClientConnection;
@@ -56,7 +55,7 @@ impl LinkKeys {
         let public: Arc<[u8]> = public.as_ref().into();
         let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
-        let crypto = Arc::new(ciphers::provider());
+        let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(|error| failed(&error))?

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use hmac::{Hmac, Mac};
-use sha2::Sha256;
+use protocol::crypto::{constant_time_eq, hmac_sha256};
 
 /// A shorter secret could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
@@ -50,20 +49,13 @@ impl Secret {
     /// Proves knowledge of the secret in the role `role`, for the messages `said`. Nobody who does not know it can make one, and a proof is good for
     /// these messages and this role only.
     pub fn proof(&self, role: &str, said: &[&[u8]]) -> [u8; PROOF_BYTES] {
-        self.mac(role, said).finalize().into_bytes().into()
+        // The roles differ in length and the messages have fixed ones, so no two inputs read the same.
+        hmac_sha256(&self.0, &[&[role.as_bytes()], said].concat())
     }
 
     /// Whether `proof` is what [`Secret::proof`] gives; takes the same time for all wrong ones.
     pub fn is_proof(&self, role: &str, said: &[&[u8]], proof: &[u8]) -> bool {
-        self.mac(role, said).verify_slice(proof).is_ok()
-    }
-
-    fn mac(&self, role: &str, said: &[&[u8]]) -> Hmac<Sha256> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
-        mac.update(role.as_bytes());
-        // The roles differ in length and the messages have fixed ones, so no two inputs read the same.
-        said.iter().for_each(|part| mac.update(part));
-        mac
+        constant_time_eq(&self.proof(role, said), proof)
     }
 }
 
