@@ -9,7 +9,7 @@ use coord::security::{
     AclBinding, Acls, Allowed, Asker, Operation, PatternType, Permission, Principal, Question, ResourceType,
     Rules,
 };
-use criterion::{Criterion, criterion_group, criterion_main};
+use divan::Bencher;
 
 /// Rights of this many users on one topic, and as many on the beginnings of names.
 const USERS: [usize; 2] = [1, 100];
@@ -32,22 +32,27 @@ fn acls(users: usize) -> Acls {
     acls
 }
 
-fn authorizer(criterion: &mut Criterion) {
-    let (rules, principal) = (Arc::new(Rules::default()), Principal::user("0"));
-    let asker = Asker { principal: &principal, host: IpAddr::V4(Ipv4Addr::LOCALHOST) };
-    let question =
-        Question { operation: Operation::Write, resource_type: ResourceType::Topic, name: "orders" };
-    for users in USERS {
-        let acls = acls(users);
-        let is_allowed = || decide(black_box(&acls), &rules, asker, black_box(question)).is_allowed();
-        criterion.bench_function(&format!("decide, {users} users"), |bencher| bencher.iter(is_allowed));
-        let mut allowed = Allowed::default();
-        criterion.bench_function(&format!("decided before, {users} users"), |bencher| {
-            bencher
-                .iter(|| allowed.or_decide(black_box(&acls), &rules, asker, black_box(question), is_allowed));
-        });
-    }
+const QUESTION: Question<'static> =
+    Question { operation: Operation::Write, resource_type: ResourceType::Topic, name: "orders" };
+const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+#[divan::bench(args = USERS)]
+fn uncached(bencher: Bencher, users: usize) {
+    let (acls, rules, principal) = (acls(users), Rules::default(), Principal::user("0"));
+    let asker = Asker { principal: &principal, host: HOST };
+    bencher.bench_local(|| decide(black_box(&acls), &rules, asker, black_box(QUESTION)).is_allowed());
 }
 
-criterion_group!(benches, authorizer);
-criterion_main!(benches);
+#[divan::bench(args = USERS)]
+fn cached(bencher: Bencher, users: usize) {
+    let (acls, rules, principal) = (acls(users), Arc::new(Rules::default()), Principal::user("0"));
+    let asker = Asker { principal: &principal, host: HOST };
+    let is_allowed = || decide(&acls, &rules, asker, QUESTION).is_allowed();
+    let mut allowed = Allowed::default();
+    bencher
+        .bench_local(|| allowed.or_decide(black_box(&acls), &rules, asker, black_box(QUESTION), is_allowed));
+}
+
+fn main() {
+    divan::main();
+}

@@ -1,7 +1,7 @@
 //! Decoding and encoding of the messages that carry the load, Produce and Fetch, and of Metadata, with few and with many partitions.
 
 use bytes::Bytes;
-use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use divan::Bencher;
 use protocol::{
     Decoder, Encoder, Message, Records,
     messages::{
@@ -21,6 +21,7 @@ const FETCH_VERSION: i16 = 17;
 const PRODUCE_VERSION: i16 = 12;
 const METADATA_VERSION: i16 = 12;
 const BATCH_BYTES: usize = 16 * 1024;
+const PARTITIONS: [i32; 3] = [1, 100, 5_000];
 
 fn produce_request(partitions: i32) -> ProduceRequest<'static> {
     let batch = Bytes::from(vec![7; BATCH_BYTES]);
@@ -102,56 +103,54 @@ fn encode<'a, M: Message<'a>>(message: &M, version: i16) -> Encoder {
     e
 }
 
-fn codec(c: &mut Criterion) {
-    for partitions in [1, 100, 5_000] {
-        let mut group = c.benchmark_group(format!("{partitions} partitions"));
-        group.throughput(Throughput::Elements(partitions as u64));
-
-        if partitions <= 100 {
-            let produce = produce_request(partitions);
-            let frame = encode(&produce, PRODUCE_VERSION).finish_contiguous();
-            group.bench_function("produce request decode", |b| {
-                b.iter(|| ProduceRequest::decode(&mut Decoder::new(black_box(&frame)), PRODUCE_VERSION))
-            });
-            group.bench_function("produce request encode", |b| {
-                b.iter(|| encode(black_box(&produce), PRODUCE_VERSION).finish())
-            });
-        }
-
-        let fetch = fetch_request(partitions);
-        let frame = encode(&fetch, FETCH_VERSION).finish_contiguous();
-        group.bench_function("fetch request decode", |b| {
-            b.iter(|| FetchRequest::decode(&mut Decoder::new(black_box(&frame)), FETCH_VERSION))
-        });
-        group.bench_function("fetch request encode", |b| {
-            b.iter(|| encode(black_box(&fetch), FETCH_VERSION).finish())
-        });
-
-        let response = fetch_response(partitions);
-        group.bench_function("fetch response encode", |b| {
-            b.iter_batched_ref(
-                || response.clone(),
-                |response| encode(black_box(response), FETCH_VERSION).finish(),
-                BatchSize::LargeInput,
-            )
-        });
-
-        let request = metadata_request((partitions / 10).max(1));
-        let frame = encode(&request, METADATA_VERSION).finish_contiguous();
-        group.bench_function("metadata request decode", |b| {
-            b.iter(|| MetadataRequest::decode(&mut Decoder::new(black_box(&frame)), METADATA_VERSION))
-        });
-        let response = metadata_response(partitions);
-        let frame = encode(&response, METADATA_VERSION).finish_contiguous();
-        group.bench_function("metadata response encode", |b| {
-            b.iter(|| encode(black_box(&response), METADATA_VERSION).finish())
-        });
-        group.bench_function("metadata response decode", |b| {
-            b.iter(|| MetadataResponse::decode(&mut Decoder::new(black_box(&frame)), METADATA_VERSION))
-        });
-        group.finish();
-    }
+#[divan::bench(args = [1, 100])]
+fn produce_request_decode(bencher: Bencher, partitions: i32) {
+    let frame = encode(&produce_request(partitions), PRODUCE_VERSION).finish_contiguous();
+    bencher.bench(|| ProduceRequest::decode(&mut Decoder::new(black_box(&frame)), PRODUCE_VERSION));
 }
 
-criterion_group!(benches, codec);
-criterion_main!(benches);
+#[divan::bench(args = [1, 100])]
+fn produce_request_encode(bencher: Bencher, partitions: i32) {
+    let message = produce_request(partitions);
+    bencher.bench(|| encode(black_box(&message), PRODUCE_VERSION).finish());
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn fetch_request_decode(bencher: Bencher, partitions: i32) {
+    let frame = encode(&fetch_request(partitions), FETCH_VERSION).finish_contiguous();
+    bencher.bench(|| FetchRequest::decode(&mut Decoder::new(black_box(&frame)), FETCH_VERSION));
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn fetch_request_encode(bencher: Bencher, partitions: i32) {
+    let message = fetch_request(partitions);
+    bencher.bench(|| encode(black_box(&message), FETCH_VERSION).finish());
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn fetch_response_encode(bencher: Bencher, partitions: i32) {
+    let message = fetch_response(partitions);
+    bencher.bench(|| encode(black_box(&message), FETCH_VERSION).finish());
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn metadata_request_decode(bencher: Bencher, partitions: i32) {
+    let frame = encode(&metadata_request((partitions / 10).max(1)), METADATA_VERSION).finish_contiguous();
+    bencher.bench(|| MetadataRequest::decode(&mut Decoder::new(black_box(&frame)), METADATA_VERSION));
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn metadata_response_decode(bencher: Bencher, partitions: i32) {
+    let frame = encode(&metadata_response(partitions), METADATA_VERSION).finish_contiguous();
+    bencher.bench(|| MetadataResponse::decode(&mut Decoder::new(black_box(&frame)), METADATA_VERSION));
+}
+
+#[divan::bench(args = PARTITIONS)]
+fn metadata_response_encode(bencher: Bencher, partitions: i32) {
+    let message = metadata_response(partitions);
+    bencher.bench(|| encode(black_box(&message), METADATA_VERSION).finish());
+}
+
+fn main() {
+    divan::main();
+}

@@ -5,7 +5,7 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use divan::{Bencher, counter::BytesCount};
 use protocol::{
     compression::Compression,
     records::{
@@ -15,9 +15,23 @@ use protocol::{
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// Batch size and record size in bytes, as their name says.
-const SHAPES: [(&str, usize, usize); 2] =
-    [("1MiB_of_1KiB", 1 << 20, 1 << 10), ("16KiB_of_100B", 16 << 10, 100)];
+/// A batch's size and that of its records in bytes, and its codec.
+#[derive(Clone, Copy)]
+struct Shape(usize, usize, Compression);
+
+impl std::fmt::Display for Shape {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} KiB of {} B, {}", self.0 >> 10, self.1, self.2)
+    }
+}
+
+fn shapes(codecs: &[Compression]) -> impl Iterator<Item = Shape> {
+    codecs.iter().flat_map(|codec| [Shape(1 << 20, 1 << 10, *codec), Shape(16 << 10, 100, *codec)])
+}
+
+const PLAIN: [Compression; 1] = [Compression::None];
+const ALL: [Compression; 5] =
+    [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
 /// Text-like values that compress about as well as JSON does.
 fn values(record_bytes: usize) -> Vec<Vec<u8>> {
@@ -34,7 +48,7 @@ fn values(record_bytes: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn build(batch_bytes: usize, record_bytes: usize, compression: Compression, values: &[Vec<u8>]) -> Bytes {
+fn batch(Shape(batch_bytes, record_bytes, compression): Shape, values: &[Vec<u8>]) -> Bytes {
     let options = BatchOptions { compression, ..BatchOptions::default() };
     let mut builder = BatchBuilder::with_capacity(options, batch_bytes);
     for (value, timestamp) in values.iter().cycle().zip(NOW_MS..) {
@@ -46,60 +60,54 @@ fn build(batch_bytes: usize, record_bytes: usize, compression: Compression, valu
     builder.build().expect("the codec works")
 }
 
-fn plain(criterion: &mut Criterion) {
-    for (name, batch_bytes, record_bytes) in SHAPES {
-        let values = values(record_bytes);
-        let batch = build(batch_bytes, record_bytes, Compression::None, &values);
-        let view = BatchView::parse(&batch).expect("just built");
-        let limits = ValidationLimits { max_message_bytes: usize::MAX, ..ValidationLimits::default() };
-        let header_only = ValidationLimits { depth: Depth::Header, ..limits.clone() };
-        eprintln!("{name}: {} records in {} bytes", view.record_count(), batch.len());
-
-        let mut group = criterion.benchmark_group(name);
-        group.throughput(Throughput::Bytes(batch.len() as u64));
-        group.bench_function("yardstick_crc", |bencher| bencher.iter(|| black_box(view).computed_crc()));
-        group.bench_function("validate_header", |bencher| {
-            bencher.iter(|| validate(black_box(&batch), &header_only, NOW_MS).expect("valid"));
-        });
-        group.bench_function("validate_records", |bencher| {
-            bencher.iter(|| validate(black_box(&batch), &limits, NOW_MS).expect("valid"));
-        });
-        group.bench_function("iterate", |bencher| {
-            bencher.iter(|| {
-                RecordIter::new(&view, view.payload())
-                    .map(|record| record.expect("valid").value.map_or(0, <[u8]>::len))
-                    .sum::<usize>()
-            });
-        });
-        group.bench_function("build", |bencher| {
-            bencher.iter(|| build(batch_bytes, record_bytes, Compression::None, &values));
-        });
-        group.finish();
-    }
+/// Measures `work` on a batch of this shape, in uncompressed bytes per second.
+fn measure<T>(bencher: Bencher, shape: Shape, work: impl Fn(&Bytes, BatchView<'_>) -> T) {
+    let batch = batch(shape, &values(shape.1));
+    let view = BatchView::parse(&batch).expect("just built");
+    bencher.counter(BytesCount::new(shape.0)).bench_local(|| work(black_box(&batch), black_box(view)));
 }
 
-fn compressed(criterion: &mut Criterion) {
-    for (name, batch_bytes, record_bytes) in SHAPES {
-        let values = values(record_bytes);
-        let limits = ValidationLimits { max_message_bytes: usize::MAX, ..ValidationLimits::default() };
-        let mut group = criterion.benchmark_group(format!("{name}_compressed"));
-        group.throughput(Throughput::Bytes(batch_bytes as u64));
-        for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-            let batch = build(batch_bytes, record_bytes, codec, &values);
-            let view = BatchView::parse(&batch).expect("just built");
-            group.bench_function(BenchmarkId::new("validate", codec), |bencher| {
-                bencher.iter(|| validate(black_box(&batch), &limits, NOW_MS).expect("valid"));
-            });
-            group.bench_function(BenchmarkId::new("decompress", codec), |bencher| {
-                bencher.iter(|| decompress(black_box(&view), usize::MAX).expect("valid").len());
-            });
-            group.bench_function(BenchmarkId::new("build", codec), |bencher| {
-                bencher.iter(|| build(batch_bytes, record_bytes, codec, &values));
-            });
-        }
-        group.finish();
-    }
+fn limits(depth: Depth) -> ValidationLimits {
+    ValidationLimits { max_message_bytes: usize::MAX, depth, ..ValidationLimits::default() }
 }
 
-criterion_group!(benches, plain, compressed);
-criterion_main!(benches);
+#[divan::bench(args = shapes(&PLAIN))]
+fn crc(bencher: Bencher, shape: Shape) {
+    measure(bencher, shape, |_, view| view.computed_crc());
+}
+
+#[divan::bench(args = shapes(&PLAIN))]
+fn validate_header(bencher: Bencher, shape: Shape) {
+    let limits = limits(Depth::Header);
+    measure(bencher, shape, |batch, _| validate(batch, &limits, NOW_MS).expect("valid"));
+}
+
+#[divan::bench(args = shapes(&ALL))]
+fn validate_records(bencher: Bencher, shape: Shape) {
+    let limits = limits(ValidationLimits::default().depth);
+    measure(bencher, shape, |batch, _| validate(batch, &limits, NOW_MS).expect("valid"));
+}
+
+#[divan::bench(args = shapes(&PLAIN))]
+fn iterate(bencher: Bencher, shape: Shape) {
+    measure(bencher, shape, |_, view| {
+        RecordIter::new(&view, view.payload())
+            .map(|record| record.expect("valid").value.map_or(0, <[u8]>::len))
+            .sum::<usize>()
+    });
+}
+
+#[divan::bench(args = shapes(&ALL[1..]))]
+fn decompress_records(bencher: Bencher, shape: Shape) {
+    measure(bencher, shape, |_, view| decompress(&view, usize::MAX).expect("valid").len());
+}
+
+#[divan::bench(args = shapes(&ALL))]
+fn build(bencher: Bencher, shape: Shape) {
+    let values = values(shape.1);
+    bencher.counter(BytesCount::new(shape.0)).bench(|| batch(shape, &values));
+}
+
+fn main() {
+    divan::main();
+}

@@ -39,7 +39,10 @@ mod tests {
     fn a_message_in_parts_has_the_published_digests() {
         assert_eq!(sha1(&[b"a", b"", b"bc"])[..4], [0xa9, 0x99, 0x3e, 0x36]);
         assert_eq!(sha256(&[b"ab", b"c"])[..4], [0xba, 0x78, 0x16, 0xbf]);
-        assert_eq!(hmac_sha256(b"Jefe", &[b"what do ya want ", b"for nothing?"])[..4], [0x5b, 0xdc, 0xc1, 0x46]);
+        assert_eq!(
+            hmac_sha256(b"Jefe", &[b"what do ya want ", b"for nothing?"])[..4],
+            [0x5b, 0xdc, 0xc1, 0x46]
+        );
     }
 
     #[test]

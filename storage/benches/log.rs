@@ -2,7 +2,7 @@
 //! answers to fetches from the cache.
 
 use bytes::Bytes;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use divan::{Bencher, counter::BytesCount};
 use futures::{FutureExt, executor::LocalPool, task::LocalSpawnExt};
 use protocol::{
     Records,
@@ -71,59 +71,51 @@ const CONTEXT: AppendContext = AppendContext {
     transaction_version: 0,
 };
 
-fn append(c: &mut Criterion) {
-    let mut group = c.benchmark_group("append");
-    for (records, value_bytes) in [(1, 100), (100, 100), (256, 1024)] {
-        let (mut pool, store, log) = store();
-        let batch = batch(records, value_bytes);
-        let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
-        let mut appended = 0;
-        group.throughput(Throughput::Bytes(batch.len() as u64));
-        group.bench_function(format!("{records} records of {value_bytes} bytes"), |b| {
-            b.iter(|| {
-                if !store.has_room() {
-                    pool.run_until(store.wait_for_room());
-                }
-                black_box(log.append(&batch, &validated, CONTEXT)).expect("there is room");
-                appended += 1;
-                if appended % 1000 == 0 {
-                    pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW))).expect("nothing fails");
-                }
-            })
-        });
-    }
-    group.finish();
+/// By records per batch and bytes per value.
+#[divan::bench(args = [(1, 100), (100, 100), (256, 1024)], min_time = 1)]
+fn append(bencher: Bencher, (records, value_bytes): (usize, usize)) {
+    let (mut pool, store, log) = store();
+    let batch = batch(records, value_bytes);
+    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
+    let mut appended = 0;
+    bencher.counter(BytesCount::new(batch.len())).bench_local(|| {
+        if !store.has_room() {
+            pool.run_until(store.wait_for_room());
+        }
+        black_box(log.append(&batch, &validated, CONTEXT)).expect("there is room");
+        appended += 1;
+        if appended % 1000 == 0 {
+            pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW))).expect("nothing fails");
+        }
+    });
 }
 
 /// From the cache to the segments of an answer: what a fetch does besides sending.
-fn assemble_fetch(c: &mut Criterion) {
-    let mut group = c.benchmark_group("fetch assembly from the cache");
-    for (batches, records) in [(1, 1), (64, 16), (1000, 1)] {
-        let (mut pool, store, log) = store();
-        let batch = batch(records, 1000);
-        let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
-        for _ in 0..batches {
-            let appended = log.append(&batch, &validated, CONTEXT).expect("there is room");
-            pool.run_until(store.durable(appended.commit)).expect("durable");
-        }
-        let end = log.offsets().high_watermark;
-        group.throughput(Throughput::Bytes((batches * batch.len()) as u64));
-        group.bench_function(format!("{batches} commits of {} bytes", batch.len()), |b| {
-            b.iter(|| {
-                let read = log.read(Offset(0), end, usize::MAX, true).now_or_never();
-                let read = read.expect("in memory").expect("readable");
-                let records = Some(Records::Shared(read.slices));
-                let partition = PartitionData { records, high_watermark: end.0, ..Default::default() };
-                let topic = FetchableTopicResponse { partitions: Few::one(partition), ..Default::default() };
-                let response = FetchResponse { responses: Few::one(topic), ..Default::default() };
-                black_box(encode_response(1, &response, FETCH_VERSION)).expect("encodable")
-            })
-        });
+/// By commits and records per commit.
+#[divan::bench(args = [(1, 1), (64, 16), (1000, 1)])]
+fn assemble_fetch(bencher: Bencher, (batches, records): (usize, usize)) {
+    let (mut pool, store, log) = store();
+    let batch = batch(records, 1000);
+    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
+    for _ in 0..batches {
+        let appended = log.append(&batch, &validated, CONTEXT).expect("there is room");
+        pool.run_until(store.durable(appended.commit)).expect("durable");
     }
-    group.finish();
+    let end = log.offsets().high_watermark;
+    bencher.counter(BytesCount::new(batches * batch.len())).bench_local(|| {
+        let read = log.read(Offset(0), end, usize::MAX, true).now_or_never();
+        let read = read.expect("in memory").expect("readable");
+        let records = Some(Records::Shared(read.slices));
+        let partition = PartitionData { records, high_watermark: end.0, ..Default::default() };
+        let topic = FetchableTopicResponse { partitions: Few::one(partition), ..Default::default() };
+        let response = FetchResponse { responses: Few::one(topic), ..Default::default() };
+        black_box(encode_response(1, &response, FETCH_VERSION)).expect("encodable")
+    });
 }
 
-fn look_up(c: &mut Criterion) {
+/// In the index of a 1 GiB segment.
+#[divan::bench]
+fn look_up(bencher: Bencher) {
     let mut index = SegmentIndex::default();
     let batches = (1u64 << 30) / 4096;
     for i in 0..batches {
@@ -136,13 +128,12 @@ fn look_up(c: &mut Criterion) {
         index.note(Offset(0), batch, 4096);
     }
     let mut at = 0u64;
-    c.bench_function("index look-up in a segment of 1 GiB", |b| {
-        b.iter(|| {
-            at = (at + 7_919_993) % (batches * 40);
-            black_box(index.position_floor(Offset(0), Offset(at as i64)))
-        })
+    bencher.bench_local(|| {
+        at = (at + 7_919_993) % (batches * 40);
+        index.position_floor(Offset(0), Offset(at as i64))
     });
 }
 
-criterion_group!(benches, append, look_up, assemble_fetch);
-criterion_main!(benches);
+fn main() {
+    divan::main();
+}

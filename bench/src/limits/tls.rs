@@ -68,7 +68,9 @@ fn nonce(number: u64) -> Nonce {
 pub fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
     [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)]
         .into_iter()
-        .map(|(name, algorithm)| measure_one(name, &Key::new(algorithm).ok_or_else(wrong)?, cores, duration / 8))
+        .map(|(name, algorithm)| {
+            measure_one(name, &Key::new(algorithm).ok_or_else(wrong)?, cores, duration / 8)
+        })
         .collect()
 }
 

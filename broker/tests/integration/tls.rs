@@ -10,11 +10,11 @@ use crate::client::Client;
 use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use brokerctl::client::{Connection, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::Tls;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::bearer;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
@@ -170,7 +170,8 @@ impl Signer {
     /// Whether the broker lets in who has a token of this signer.
     fn lets_in(&self, broker: &RunningBroker) -> bool {
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
-        let parts = [json!({ "alg": "ES256", "kid": self.name }), json!({ "sub": "alice", "exp": now + 600 })];
+        let parts =
+            [json!({ "alg": "ES256", "kid": self.name }), json!({ "sub": "alice", "exp": now + 600 })];
         let signed = parts.map(|part| BASE64.encode(part.to_string())).join(".");
         let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
         let message = bearer::message(&format!("{signed}.{}", BASE64.encode(signature)));

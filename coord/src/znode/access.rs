@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use protocol::zookeeper::{Acl, ErrorCode, permission};
 use protocol::crypto::sha1;
+use protocol::zookeeper::{Acl, ErrorCode, permission};
 
 use super::node::AclList;
 

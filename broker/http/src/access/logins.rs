@@ -13,8 +13,8 @@ use broker_server::shard::http::HttpLink;
 use coord::security::{Principal, ScramCredential};
 use futures::FutureExt;
 use hyper::header;
-use protocol::sasl::scram::from_base64;
 use protocol::crypto::sha256;
+use protocol::sasl::scram::from_base64;
 use tokio::sync::Semaphore;
 
 use super::caller::{Caller, Port};

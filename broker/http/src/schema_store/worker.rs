@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
-use schemas::{Invalid, Parsed, RECORD_BYTES_MAX};
 use protocol::crypto::sha256;
+use schemas::{Invalid, Parsed, RECORD_BYTES_MAX};
 
 use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Output};
 

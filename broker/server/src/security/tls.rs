@@ -15,12 +15,12 @@ use broker_runtime::clock::wall_clock_ms;
 use broker_tls::stores::{Keystore, Source, trusted_certificates};
 use broker_tls::subject::ends_s;
 use broker_tls::truststore::Truststore;
+use protocol::crypto::sha256;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
-use protocol::crypto::sha256;
 
 /// What a listener's clients agree on with this broker.
 #[derive(Debug, Clone)]

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use coord::security::{ScramCredential, UserLine};
-use protocol::sasl::scram::{Mechanism, auth_message, from_base64, to_base64};
 use protocol::crypto::sha256;
+use protocol::sasl::scram::{Mechanism, auth_message, from_base64, to_base64};
 use uuid::Uuid;
 
 use super::{authenticate, begin_login, launch};

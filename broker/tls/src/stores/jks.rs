@@ -44,7 +44,10 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) 
         match (purpose, encrypted_key) {
             (Purpose::Identity(key_password), Some(encrypted)) => {
                 let key = decrypt_key(encrypted, &utf_16(key_password)).ok_or_else(|| {
-                    format!("cannot decrypt the key {:?}; check ssl.key.password", String::from_utf8_lossy(alias))
+                    format!(
+                        "cannot decrypt the key {:?}; check ssl.key.password",
+                        String::from_utf8_lossy(alias)
+                    )
                 })?;
                 store.keys.push(PrivateKeyDer::Pkcs8(key.into()));
             }
