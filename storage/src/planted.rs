@@ -1,8 +1,8 @@
 //! Bugs for the tests of the tests: each takes one rule out of replication, transactions or znodes, and a simulation that does not notice is worth nothing. They stand here because
 //! everybody who has rules to leave out knows this crate.
 //!
-//! Only tests and the feature `planted-bugs` can switch one on; in everything else [`Planted`] is empty and every question to it is `false` at
-//! compile time.
+//! A bug can be planted only in a build with debug assertions, and no setting of the broker does it. In a release build,
+//! [`Planted::has`] is `false` at compile time.
 
 /// A rule that is left out. Those of replication come first, then those of streams and share groups, transactions, znodes, repair and moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -265,26 +265,23 @@ impl PlantedBug {
 /// At most one planted bug; none in a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Planted {
-    #[cfg(any(test, feature = "planted-bugs"))]
     bug: Option<PlantedBug>,
 }
 
 impl Planted {
     /// With this bug.
-    #[cfg(any(test, feature = "planted-bugs"))]
+    ///
+    /// # Panics
+    /// In a build without debug assertions, where the bug would have no effect.
     pub fn bug(bug: PlantedBug) -> Self {
-        Planted { bug: Some(bug) }
+        let planted = Planted { bug: Some(bug) };
+        assert!(planted.has(bug), "planted bugs need a build with debug assertions");
+        planted
     }
 
     /// Whether it is this one.
-    #[cfg(any(test, feature = "planted-bugs"))]
+    #[inline]
     pub fn has(self, bug: PlantedBug) -> bool {
-        self.bug == Some(bug)
-    }
-
-    /// Whether it is this one.
-    #[cfg(not(any(test, feature = "planted-bugs")))]
-    pub fn has(self, _: PlantedBug) -> bool {
-        false
+        cfg!(debug_assertions) && self.bug == Some(bug)
     }
 }

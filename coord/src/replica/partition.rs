@@ -352,7 +352,6 @@ impl Replica {
     }
 
     /// What [`PlantedBug::TruncateToHighWatermark`] has a shell do when it hears that the replica follows: the new end of the log, if it was cut.
-    #[cfg(any(test, feature = "planted-bugs"))]
     pub fn truncate_to_high_watermark(&mut self) -> Option<Offset> {
         let is_planted = self.config.planted.has(PlantedBug::TruncateToHighWatermark);
         let cuts = is_planted && self.high_watermark < self.log.end();

@@ -46,7 +46,6 @@ pub struct Arguments {
     #[arg(long, value_name = "FILTER", requires = "seed")]
     log: Option<String>,
     /// Disable one protocol rule to verify that the checks detect it.
-    #[cfg(feature = "planted-bugs")]
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     plant: Option<coord::planted::PlantedBug>,
 }
@@ -58,7 +57,6 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(wanted()) }
 }
 
-#[cfg(feature = "planted-bugs")]
 fn parse_bug(text: &str) -> Result<coord::planted::PlantedBug, String> {
     let all = coord::planted::PlantedBug::ALL;
     let names: Vec<String> = all.iter().map(|bug| format!("{bug:?}")).collect();
@@ -71,12 +69,7 @@ impl Arguments {
         let brokers = self.brokers.unwrap_or([3, 3, 4, 5][(seed % 4) as usize]);
         let settings =
             Settings { brokers, steps: self.steps, workload: self.workload, traces, ..Settings::default() };
-        #[cfg(feature = "planted-bugs")]
-        let settings = match self.plant {
-            Some(bug) => settings.with_planted(bug),
-            None => settings,
-        };
-        settings
+        self.plant.map_or(settings, |bug| settings.with_planted(bug))
     }
 }
 

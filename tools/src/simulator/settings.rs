@@ -29,7 +29,6 @@ impl Workload {
     }
 
     /// The one in which a rule matters.
-    #[cfg(feature = "planted-bugs")]
     pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
             _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
@@ -79,7 +78,6 @@ impl Default for Settings {
 
 impl Settings {
     /// With a rule left out.
-    #[cfg(feature = "planted-bugs")]
     pub fn with_planted(self, bug: coord::planted::PlantedBug) -> Self {
         let planted = Planted::bug(bug);
         // What the controller does then is what a topic can ask for.

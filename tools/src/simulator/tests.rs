@@ -1,9 +1,8 @@
-//! The simulator's own promises. That it finds what is left out of the protocol is tested with the feature `planted-bugs`.
+//! Runs are deterministic, cover their workloads, and find the planted bugs.
 
 use super::{Report, Settings, run};
 
-/// Without optimisation a run takes its time.
-const SEEDS: u64 = if cfg!(feature = "planted-bugs") { 60 } else { 24 };
+const SEEDS: u64 = 60;
 
 fn settings(seed: u64) -> Settings {
     let brokers = [3, 3, 4, 5][(seed % 4) as usize];
@@ -100,7 +99,6 @@ fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
     assert_eq!(report.map(|report| report.violation), Some(None));
 }
 
-#[cfg(feature = "planted-bugs")]
 mod planted {
     use coord::planted::PlantedBug;
 

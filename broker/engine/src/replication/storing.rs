@@ -64,15 +64,13 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
                 if !is_current(host, hosted) {
                     continue;
                 }
-                #[cfg(feature = "planted-bugs")]
                 let known_epoch = hosted.leader_epoch();
                 input(host, hosted, |replica, now_ms, effects| {
                     replica.state_changed(&state, now_ms, effects)
                 });
                 log_start::require(host, hosted);
                 hosted.answer_deleted();
-                #[cfg(feature = "planted-bugs")]
-                if hosted.leader_epoch() > known_epoch {
+                if cfg!(debug_assertions) && hosted.leader_epoch() > known_epoch {
                     truncate_to_high_watermark(host, hosted).await;
                 }
             }
@@ -189,7 +187,6 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
 }
 
 /// What [`PlantedBug::TruncateToHighWatermark`](coord::planted::PlantedBug::TruncateToHighWatermark) has a new follower do.
-#[cfg(feature = "planted-bugs")]
 async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if !matches!(hosted.role(), coord::replica::Role::Follower { .. }) {
         return;
